@@ -119,13 +119,13 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
     return {
       lines,
       json: {
-        /** `certificate`. */
+        /** Always `certificate`. */
         kind: 'certificate',
         /** Id of the node. */
         node,
         /** Name of the node. */
         name,
-        /** Rises with everything that the operator signs. */
+        /** Serial number, which increases each time the operator signs. */
         serial,
         /** The certificate, for `starling admin install`. */
         paper: credentialText(bytes),
@@ -142,11 +142,11 @@ export async function revoke(id: string, options: Signing): Promise<number> {
     return {
       lines,
       json: {
-        /** `revocation`. */
+        /** Always `revocation`. */
         kind: 'revocation',
         /** Id of the node or the join token. */
         subject: id,
-        /** Rises with everything that the operator signs. */
+        /** Serial number, which increases each time the operator signs. */
         serial,
         /** The revocation, for `starling admin install`. */
         paper: credentialText(bytes),
@@ -171,9 +171,9 @@ export async function token(options: TokenOptions): Promise<number> {
     return {
       lines: made.map(tokenText),
       json: {
-        /** `tokens`. */
+        /** Always `tokens`. */
         kind: 'tokens',
-        /** Rises with everything that the operator signs. */
+        /** Serial number, which increases each time the operator signs. */
         serial,
         /** The new tokens. */
         tokens: json,
@@ -202,7 +202,7 @@ export async function show(file: string, options: Offline): Promise<number> {
   }
   if (options.json)
     printJson({
-      /** What the file holds, in order. */
+      /** The credentials in the file, in order. */
       papers: shown,
     })
   else for (const each of shown) console.log(shownText(each))
@@ -222,9 +222,9 @@ export async function install(file: string, shared: Shared): Promise<number> {
 interface Shown {
   /** `certificate`, `revocation` or `token`. */
   readonly kind: 'certificate' | 'revocation' | 'token'
-  /** Cluster that it is for. */
+  /** Cluster that the credential is valid for. */
   readonly cluster: string
-  /** Rises with everything that the operator signs. */
+  /** Serial number, which increases each time the operator signs. */
   readonly serial: number
   /** Id of the node or the token. */
   readonly id: string
@@ -234,9 +234,9 @@ interface Shown {
   readonly prefixes: readonly string[]
   /** Other prefixes that the node may announce. */
   readonly announce: readonly string[]
-  /** When it expires. */
+  /** When the credential expires. */
   readonly until: string
-  /** Id of the join token with which the node made the certificate. */
+  /** Id of the join token that the node used to create the certificate. */
   readonly token: string
 }
 

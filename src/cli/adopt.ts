@@ -10,7 +10,10 @@ import type { LeaseMessage } from '../wire/proto/starling.ts'
 
 export type Found = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
 
-/** Returns a text if the cache cannot be read. Skips files that are not results, but not unreadable ones. */
+/**
+ * Returns the cached leases, or an error message if the directory or any file in it is unreadable. Files that are not
+ * CNI results are skipped.
+ */
 export async function readCniResults(directory: string): Promise<readonly Found[] | string> {
   try {
     const entries = await readdir(directory, { withFileTypes: true })
@@ -37,7 +40,7 @@ function leasesOf(cached: JsonObject): Found[] {
   }))
 }
 
-/** Supports all versions: a list of `ips`, or `ip4` and `ip6`. */
+/** Extracts the addresses from a CNI result of any version: either the `ips` list, or `ip4` and `ip6`. */
 function addressesOf({ ips, ip4, ip6 }: JsonObject): string[] {
   const texts = [
     ...(Array.isArray(ips) ? ips.map((each) => objectOf(each).address) : []),

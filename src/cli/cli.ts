@@ -55,7 +55,7 @@ async function runCommand(args: readonly string[], features: Features): Promise<
 const exitCodesText =
   'Exit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.'
 
-/** Does not include the settings, because there are many. */
+/** Builds the command tree. The many flags for settings are left out; `describeSettings` adds them when needed. */
 export async function createProgram(features: Features, outcome = { code: 0 }): Promise<Command> {
   const program = new Command('starling')
     .description('Container subnets and routes for every host of a cluster.')
@@ -126,7 +126,7 @@ export async function createProgram(features: Features, outcome = { code: 0 }): 
   return program
 }
 
-/** Pipes such as `starling routes | head` must not cause an error. */
+/** Exits quietly on EPIPE, so that `starling routes | head` does not print an error. */
 function endQuietlyWithReader(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(exitCode.fine)

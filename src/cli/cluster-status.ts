@@ -36,10 +36,10 @@ function problemsText({ problems, problemCount, reason }: HostHealthMessage): st
   return more > 0 ? `${codes} and ${more} more` : codes
 }
 
-/** A thousand hosts may have the same problem, and the advice must fit on one screen. */
+/** How many problem codes are explained. The advice must fit on one screen, even with a thousand hosts. */
 const explainedMax = 8
 
-/** Explains each code once, with the words of the first host that has it. */
+/** Explains each problem code once, using the message of the first host that reports it. */
 function adviceLines({ hosts }: ClusterHealthResponse): string[] {
   const all = hosts.flatMap(({ name, problems }) => problems.map((each) => ({ name, ...each })))
   const lines = [...Map.groupBy(all, ({ code }) => code).values()]

@@ -11,11 +11,11 @@ export type { CommandRunner } from './feature.ts'
  */
 export const settingsCommands: readonly string[] = ['up', 'down', 'agent', 'config', 'doctor']
 
-/** For commands that talk to the agent. */
+/** Adds the description, `--socket` and `--json` to a command that calls the agent. */
 export const shared = (command: Command, about: string): Command =>
   withSocket(command.option('--json', 'print JSON'), about)
 
-/** For commands without JSON output. */
+/** Adds only the description and `--socket`, for commands without JSON output. */
 export const withSocket = (command: Command, about: string): Command =>
   command
     .description(about)

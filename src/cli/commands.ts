@@ -1,4 +1,4 @@
-/** Defines the general commands. */
+/** Defines the commands that do not belong to a feature. */
 
 import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
 import { type CommandRunner, countFrom, shared, withSocket } from './command-runner.ts'
@@ -93,7 +93,7 @@ export function addChange({ program, run }: CommandRunner): void {
     'resync',
     "Read the kernel's routes again, repair what differs, and refill the nftables tables.",
   ).action(run(actions, 'resync'))
-  // Used by the package.
+  // Hidden, because only the installed package calls this command.
   program
     .command('limit-forwarding', { hidden: true })
     .addArgument(

@@ -1,6 +1,6 @@
 /**
- * Implements `starling config`, which shows the running agent's settings or, with flags or variables, those that a
- * start would use.
+ * Implements `starling config`, which shows the running agent's settings. Given flags or environment variables, it
+ * shows the settings that a new agent would use.
  */
 
 import { storedPools } from '../adapters/store/store.ts'
@@ -20,12 +20,12 @@ export async function config(args: readonly string[], features: Features): Promi
   if (args.includes('--json')) {
     printJson({
       settings,
-      /** An agent is running with them. */
+      /** Whether these are the settings of a running agent. */
       running: running !== undefined,
     })
     return exitCode.fine
   }
-  // People search and save this output, so only a screen may cut a value off.
+  // Truncate values only on a terminal, because piped output is searched and saved.
   const shown = process.stdout.isTTY ? columns : columns.map(({ shorten: _, ...whole }) => whole)
   console.log(table(settings, shown).join('\n'))
   console.log(
@@ -36,7 +36,10 @@ export async function config(args: readonly string[], features: Features): Promi
   return exitCode.fine
 }
 
-/** Prints what is wrong with the settings. `others`: the command's flags that are no settings. */
+/**
+ * Loads the settings. If they are invalid, prints the problems and returns undefined. `others` lists the command's own
+ * flags, which are not settings.
+ */
 export function loadOrReport(
   args: readonly string[],
   others: readonly string[],
@@ -53,7 +56,10 @@ export function loadOrReport(
   return result
 }
 
-/** Returns undefined if no agent answers. `defaults` determine the type of each value. */
+/**
+ * Fetches the running agent's settings, or undefined if no agent responds. Each value is converted to the type that it
+ * has in `defaults`.
+ */
 async function inForce(
   socket: string,
   defaults: readonly EffectiveSetting[],

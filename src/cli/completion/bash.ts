@@ -3,8 +3,8 @@
 import { type Flag, inNotation, type Step, type Word, withSubcommands } from './grammar.ts'
 
 /**
- * The script splits words itself, because bash also splits at colons, which addresses contain. Text from the agent is
- * compared as text. `compgen -W` would execute it.
+ * The script splits the command line itself, because bash also splits at colons, which IPv6 addresses contain.
+ * Candidates from the agent are matched as plain strings, because `compgen -W` would expand them as shell code.
  */
 export const bashScript = (program: Step): string => `# bash completion of starling
 # Written by: starling completion bash
@@ -106,7 +106,7 @@ const optionCases = ({ path, flags }: Step): string[] =>
 
 const takesValue = (flag: Flag): flag is Flag & { value: Word } => flag.value !== undefined
 
-/** `any` completes nothing. No command has that name. */
+/** Encodes a value type for the bash script. `any` means no completions, and does not clash with a command name. */
 const kindOf = inNotation({
   anything: 'any',
   file: 'file',

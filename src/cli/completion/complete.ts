@@ -1,5 +1,6 @@
 /**
- * Implements `starling complete`, which asks the agent for words that only it knows. Prints nothing without an agent.
+ * Implements `starling complete`, which fetches completions such as node names from the agent. Prints nothing if no
+ * agent is running.
  */
 
 import { type ApiClient, ApiError, talkTo } from '../../api/client.ts'
@@ -7,7 +8,7 @@ import { usualSocket } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
 import type { AgentList } from './grammar.ts'
 
-/** Short, because the user has just pressed a key. */
+/** The timeout is short, because the user has pressed Tab and is waiting. */
 const patienceMs = 1_000
 
 export async function complete(what: AgentList, line: readonly string[]): Promise<number> {
@@ -16,7 +17,7 @@ export async function complete(what: AgentList, line: readonly string[]): Promis
   return exitCode.fine
 }
 
-/** `line`: the words so far, which may contain `--socket`. */
+/** Fetches completions from the agent. `line` holds the words typed so far, which may include `--socket`. */
 export async function wordsFor(
   what: AgentList,
   line: readonly string[],

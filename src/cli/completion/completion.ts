@@ -20,7 +20,7 @@ export function completion(runner: CommandRunner, shell: Shell): number {
   return exitCode.fine
 }
 
-/** `program` must not contain the settings yet. */
+/** Generates the script for a shell. Adds the settings' flags to `program`, which must not have them yet. */
 export function completionScript(
   { program, features }: Pick<CommandRunner, 'program' | 'features'>,
   shell: Shell,

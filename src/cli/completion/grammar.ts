@@ -5,7 +5,7 @@ import type { Argument, Command, Option } from 'commander'
 export type Word =
   | { readonly type: 'anything' | 'file' | 'directory' }
   | { readonly type: 'one-of'; readonly words: readonly string[] }
-  /** Only a running agent knows these words. `starling complete` asks it. */
+  /** Values that `starling complete` fetches from the running agent. */
   | { readonly type: 'asked'; readonly what: AgentList }
 
 export type AgentList = 'nodes' | 'announced' | 'places'
@@ -20,7 +20,7 @@ export interface Flag {
 }
 
 export interface Step {
-  /** The names of the command, such as `ip` and `list`. */
+  /** The command and its subcommands, such as `['ip', 'list']`. */
   readonly path: readonly string[]
   readonly about: string
   readonly steps: readonly Step[]
@@ -30,15 +30,18 @@ export interface Step {
   readonly isVariadic: boolean
 }
 
-/** `topics`: what `starling help` explains besides commands. */
+/**
+ * Derives the completion grammar from the command tree. `topics` lists the arguments of `starling help` other than
+ * command names.
+ */
 export function grammarOf(program: Command, topics: readonly string[]): Step {
   const commands = program.commands.filter(isShown).map((each) => each.name())
   return stepOf(program, [], new Map([['help', oneOf([...commands, ...topics])]]))
 }
 
-/** How a shell's script asks for each type of word. */
+/** A shell's syntax for completing each type of value. */
 interface Notation extends Readonly<Record<'anything' | 'file' | 'directory', string>> {
-  /** The words are separated by blanks. */
+  /** `words` is a space-separated list. */
   oneOf(words: string): string
   asked(what: AgentList): string
 }
@@ -50,7 +53,7 @@ export const inNotation =
     return word.type === 'asked' ? notation.asked(word.what) : notation[word.type]
   }
 
-/** Returns the first sentence, which fits a shell's list. */
+/** Returns the first sentence of a description, so that it fits in a shell's completion menu. */
 export const shortened = (about: string): string =>
   about.replace(/([a-z)])[.:;] .*$/s, '$1').replace(/\.$/, '')
 
@@ -68,7 +71,7 @@ function stepOf(command: Command, path: readonly string[], known: ReadonlyMap<st
     steps: command.commands
       .filter(isShown)
       .map((each) => stepOf(each, [...path, each.name()], known)),
-    // Help hides most settings, and only help knows `--help`.
+    // Both lists are needed: the visible options omit most settings, and `command.options` omits `--help`.
     flags: [...new Set([...command.options, ...command.createHelp().visibleOptions(command)])].map(
       flagOf,
     ),
@@ -91,7 +94,7 @@ function flagOf(option: Option): Flag {
   }
 }
 
-/** Derives the type from the value's name in help texts. */
+/** Derives the type of a flag's value from its placeholder in the help, such as `<path>`. */
 function flagWord(name: string): Word {
   if (name === 'path' || name === 'file') return { type: 'file' }
   if (name === 'directory') return { type: 'directory' }

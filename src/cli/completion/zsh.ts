@@ -74,7 +74,7 @@ function flagSpec({ names, about, value, isRepeatable }: Flag): string {
 }
 
 const action = inNotation({
-  // A blank completes nothing.
+  // In zsh, a single space as the action offers no completions.
   anything: ' ',
   file: '_files',
   directory: '_files -/',

@@ -1,4 +1,7 @@
-/** Replaces names and addresses consistently, so that a reader still sees what belongs together. */
+/**
+ * Anonymizes names and addresses. The same input always gets the same replacement, so a reader can still correlate
+ * them.
+ */
 
 import { createHmac } from 'node:crypto'
 import { type Address, address, bitsOf, type Family, parseAddress } from '../../core/ip/address.ts'
@@ -29,7 +32,7 @@ export function anonymizer(
 const peerId = /12D3KooW[1-9A-HJ-NP-Za-km-z]{44}/g
 const macAddress = /(?<![0-9a-f:])(?:[0-9a-f]{2}:){5}[0-9a-f]{2}(?![0-9a-f:])/gi
 const nameWithMac = /(?<![A-Za-z0-9])enx[0-9a-f]{12}(?![A-Za-z0-9])/g
-/** The tunnel's guard has addresses in the names of its chains, and as numbers in its rules. */
+/** The tunnel's nftables filter embeds addresses in its chain names, and as raw numbers in its rules. */
 const senderChain = /\bfrom_[0-9a-f]*_[0-9a-f_]+\b/g
 const rawBits = /(@th,\d+,(?:32|128)) [0-9a-fx-]+/g
 /** Comments in firewall rules, which may contain names of services. */
@@ -63,7 +66,9 @@ class Labels {
     return label
   }
 
-  /** Replaces hardware addresses of individual machines by locally administered ones. */
+  /**
+   * Replaces a MAC address with a locally administered address. Zero, broadcast and IP multicast addresses are kept.
+   */
   ofMac(mac: string): string {
     if (/^(00:00:00:00:00:00|ff:ff:ff:ff:ff:ff|33:33|01:00:5e)/i.test(mac)) return mac
     const number = Number(this.of(mac.toLowerCase(), 'mac').slice('mac'.length))
@@ -88,10 +93,10 @@ class Labels {
   }
 }
 
-/** Blocks with a special meaning, which stay as they are. */
+/** Special-purpose address blocks, which are not anonymized. */
 const whole = ['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3', '::/127', 'ff00::/8'].map(block)
 
-/** Blocks whose addresses stay inside them, so that private addresses remain private. */
+/** An address in one of these blocks is mapped within the block, so that private addresses remain private. */
 const starts = [
   ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '169.254.0.0/16'],
   ...['fc00::/7', 'fe80::/64'],
@@ -103,12 +108,12 @@ function block(text: string): Prefix {
   return parsed
 }
 
-/** The last bits stay, so that gateways and broadcast addresses remain recognizable. */
+/** How many low bits are left unchanged, so that gateways and broadcast addresses remain recognizable. */
 const keptBits = 8
 
 /**
- * Follows Crypto-PAn: a keyed hash of the preceding bits decides whether a bit is flipped. Two addresses with n common
- * leading bits still have exactly n of them afterwards.
+ * Anonymizes addresses as Crypto-PAn does: a keyed hash of the preceding bits decides whether each bit is flipped. The
+ * length of the common prefix of any two addresses is preserved.
  */
 function prefixPreserving(key: Uint8Array): (text: string, length: string | undefined) => string {
   const flips = new Map<string, bigint>()

@@ -29,7 +29,7 @@ export interface BundleOptions {
   readonly path: string
   readonly socket: string
   readonly anonymize: boolean
-  /** Removed wherever it occurs. */
+  /** Strings to mask wherever they occur in the bundle. */
   readonly secrets: readonly string[]
   readonly facts: Facts
   /** The settings that an agent started here would have. Used when no agent answers. */
@@ -37,14 +37,14 @@ export interface BundleOptions {
   readonly report: Report
 }
 
-/** Explains why no bundle can be written there, or returns an empty text. */
+/** Returns an error message if `path` already exists, or else an empty string. */
 export const refusal = (path: string): string =>
   existsSync(path) ? `${path} is there already: remove it, or name another file` : ''
 
-/** Resolves with an error text, or an empty one. */
+/** Writes the bundle. Resolves with an error message, or with an empty string on success. */
 export async function packBundle(options: BundleOptions): Promise<string> {
   const { facts, path, socket } = options
-  // The checks do not need these.
+  // Fetch leases and events here: no check uses them, so they are not in `facts`.
   const answers = await talkTo(socket, (agent) =>
     Promise.all([agent.call('Leases', {}, answerMs), agent.call('Events', { last: 0 }, answerMs)]),
   )
@@ -91,7 +91,7 @@ export async function packBundle(options: BundleOptions): Promise<string> {
   const entries = entriesOf(contents, (text) => replace(scrubbed(text, options.secrets)))
   try {
     const attrs = { mode: '600', uid: 0, gid: 0 }
-    // Two empty blocks end an archive. The library pads with fewer at some sizes.
+    // A tar archive must end with two zero blocks, but the library writes fewer for some archive sizes.
     const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
     await createFile(path, gzipSync(archive), 0o600)
     return ''
@@ -123,7 +123,10 @@ function entriesOf({ objects, texts, lines }: Contents, clean: Anonymize): TarFi
 
 const folder = 'starling-doctor'
 
-/** Cleans all texts in a value. Keys stay, except for kernel settings, which contain interface names. */
+/**
+ * Applies `clean` to every string in a JSON value. Keys are left alone, except for sysctl paths, which contain
+ * interface names.
+ */
 function cleaned(value: unknown, clean: Anonymize): unknown {
   if (typeof value === 'string') return clean(value)
   if (Array.isArray(value)) return value.map((each) => cleaned(each, clean))
@@ -136,7 +139,7 @@ function cleaned(value: unknown, clean: Anonymize): unknown {
   )
 }
 
-/** Settings are already masked. This covers secrets that people put into names or comments of rules. */
+/** Masks secrets in free text, such as names or firewall rule comments. The settings are already masked. */
 function scrubbed(text: string, secrets: readonly string[]): string {
   const known = secrets.reduce((left, secret) => left.replaceAll(secret, mask), text)
   return known
@@ -159,7 +162,7 @@ async function addHost(contents: Contents, facts: Facts, missing: string[]): Pro
     if (shown.isKnown) contents.objects[name] = JSON.parse(shown.value.trim() || '[]')
     else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
-  // Only `run` knows which nft can read the rules.
+  // Try `run` first, because it picks an nft binary that can read this host's rules.
   const ruleset = await run(['nft', 'list', 'ruleset']).then(known, () =>
     ask('nft', 'list', 'ruleset'),
   )

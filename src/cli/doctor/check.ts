@@ -12,7 +12,7 @@ import type { Answer } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-/** `unknown`: it could not be checked, so it counts as neither good nor bad. */
+/** The result of a check. `unknown` means that the check could not run, which is neither a pass nor a failure. */
 export type Verdict = 'ok' | 'warn' | 'fail' | 'unknown'
 
 export type Group = 'host' | 'network' | 'firewall' | 'containers' | 'cluster'
@@ -22,7 +22,7 @@ export interface Finding {
   readonly verdict: Verdict
   /** What was found. */
   readonly message: string
-  /** How to fix it. Empty if all is well. */
+  /** How to fix the problem. Empty if there is none. */
   readonly mend: string
 }
 
@@ -35,17 +35,19 @@ export interface Line extends Finding {
 
 export interface Check<Known extends Facts = Facts> {
   readonly code: string
-  /** Places the check of a feature among the base's. */
+  /** The section of the report in which a feature's check appears. */
   readonly group?: Group
-  /** When the check warns or fails, and why that matters. */
+  /** For the documentation: when the check warns or fails, and why that matters. */
   readonly wrong: string
-  /** How to fix it on any host. */
+  /** For the documentation: general advice on fixing the problem. */
   readonly fix: string
   /** Returns an empty list if the check does not apply to this host. */
   judge(facts: Known): Findings
 }
 
-/** The checks get the base's facts together with those from `gather`. */
+/**
+ * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gather`.
+ */
 export interface FeatureChecks {
   readonly checks?: readonly Check[]
   gather?(facts: Facts): Promise<object>
@@ -78,7 +80,7 @@ export interface Facts {
   readonly docker: Fact<Docker>
   readonly iptables: Fact<readonly Flavour[]>
   readonly forwarding: Fact<readonly ForwardingChain[]>
-  /** The families in which starling has switched forwarding on, and no firewall limits it. */
+  /** The address families for which starling has enabled forwarding and no firewall restricts it. */
   readonly unlimited: readonly (4 | 6)[]
   readonly seeds: readonly SeedFacts[]
   /** Undefined if nothing was probed. `unprobed` explains why. */
@@ -86,12 +88,12 @@ export interface Facts {
   readonly unprobed: string
 }
 
-/** Modules of the kernel that a setting needs. */
+/** Kernel modules that a setting requires. */
 export interface Need {
   readonly modules: readonly Module[]
-  /** The consequence if one is missing, as a clause. */
+  /** A clause that says what breaks if one of the modules is missing. */
   readonly loss: string
-  /** Not every host with the setting uses them. */
+  /** True if only some hosts with this setting need the modules. */
   readonly mayDoWithout?: boolean
 }
 
@@ -109,7 +111,7 @@ export interface SeedFacts {
   readonly seed: string
   /** Empty if the name cannot be resolved. */
   readonly addresses: readonly string[]
-  /** The best answer from any of its addresses. Undefined if none was asked. */
+  /** The best probe result among the seed's addresses. Undefined if no address was probed. */
   readonly answer: Answer | undefined
 }
 
@@ -123,11 +125,11 @@ export interface Reachability {
 export interface GatewayProbe {
   /** Name of the node. */
   readonly name: string
-  /** Address of its gateway. */
+  /** Address of the node's gateway. */
   readonly gateway: string
   /** How the gateway answered. */
   readonly outcome: Answer['outcome']
-  /** Milliseconds until that was known. */
+  /** Duration of the probe in milliseconds. */
   readonly ms: number
 }
 
@@ -140,12 +142,12 @@ export const warn = finding('warn')
 export const fail = finding('fail')
 export const unknown = finding('unknown')
 
-/** Judges a known fact. Reports an unknown one as unknown. */
+/** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
 export function judged<T>(fact: Fact<T>, what: string, judge: (value: T) => Findings): Findings {
   return fact.isKnown ? judge(fact.value) : unknown(`${what}: ${fact.why}`, fact.fix)
 }
 
-/** Texts are empty for unset settings and for `none`. */
+/** The settings that the checks use. A string is empty if its setting is unset or `none`. */
 export type Setup = ReturnType<typeof setupOf>
 
 export function setupOf(settings: readonly api.SettingMessage[]) {
@@ -156,7 +158,7 @@ export function setupOf(settings: readonly api.SettingMessage[]) {
     return value === 'none' ? '' : value
   }
   return {
-    /** For the settings of features. */
+    /** The first value of every setting, by key, so that features can read their own settings. */
     written: new Map(settings.map(({ key }) => [key, one(key)])),
     pools: values('pool').flatMap((text) => parsePrefix(text) ?? []),
     bridge: one('bridge'),

@@ -151,7 +151,9 @@ function judgeSeeds({ agent, seeds, setup }: Facts): Findings {
   return [isAlone ? fail(text, fix) : warn(text, fix)]
 }
 
-/** True if the agent has found its cluster, and no node has the seed's address, as after that host has left. */
+/**
+ * True if the agent has joined its cluster but no node has the seed's address, for example because that host has left.
+ */
 function isFormerSeed({ addresses }: SeedFacts, { status, peers }: AgentFacts): boolean {
   const isAlone = status.problems.some(({ code }) => code === 'joined-alone')
   if (addresses.length === 0 || status.phase === 'joining' || isAlone) return false

@@ -10,7 +10,10 @@ import { checksWith, diagnose, verdictOf } from './checks.ts'
 import { gatherFacts } from './gather.ts'
 import { reportText } from './report.ts'
 
-/** Also accepts an agent's settings, for hosts on which none is running yet. */
+/**
+ * Runs the command. It accepts the agent's settings as flags, so that a host can be checked before its agent first
+ * starts.
+ */
 export async function doctor(args: readonly string[], features: Features): Promise<number> {
   const { value: bundle, rest } = takeOption(args, '--bundle')
   const [all, anonymize] = [rest.includes('--all'), rest.includes('--anonymize')]
@@ -34,7 +37,7 @@ export async function doctor(args: readonly string[], features: Features): Promi
     /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
     verdict,
     lines,
-    /** Answers of other nodes' gateways. */
+    /** Results of probing the other nodes' gateways. */
     reachability: reachability?.probed ?? [],
   }
   print(wanted, json, reportText(lines, reachability).join('\n'))

@@ -9,7 +9,10 @@ import { listed } from '../../core/text/listed.ts'
 import { unlimitedFix, unlimitedText } from '../unlimited-forwarding.ts'
 import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
 
-/** Without a managed bridge, it is unknown whose packets must pass. */
+/**
+ * Puts checks in the firewall group. They are skipped without a managed bridge, because container traffic cannot be
+ * identified then.
+ */
 export const ofFirewall = (checks: readonly Check[]): Check[] =>
   checks.map((check) => ({
     ...check,
@@ -72,13 +75,13 @@ export const firewallChecks: readonly Check[] = [
     wrong:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    // It never says ok, because an agent in a container cannot tell who has switched forwarding on.
+    // This check never reports ok, because an agent in a container cannot tell who enabled forwarding.
     judge: ({ unlimited }) =>
       unlimited.length > 0 ? warn(unlimitedText(unlimited), unlimitedFix) : [],
   },
 ]
 
-/** A running agent with the setting has already done what it can. */
+/** Suggests `commands`, and also `--open-forward` unless the agent is already running with that flag. */
 const openFix = ({ setup, agent }: Pick<Facts, 'setup' | 'agent'>, commands: string): string =>
   setup.opens && agent ? commands : `start the agent with --open-forward; or ${commands}`
 
@@ -101,7 +104,7 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: Facts):
     conditions.map((each) => `nft insert rule ${family} ${table} ${name} ${each} accept`).join('; ')
   if (hook === 'forward')
     return openFix(facts, inserted([`iifname ${bridge}`, `oifname ${bridge}`]))
-  // The packets' interfaces are not known in these chains.
+  // Outside the forward hook, a packet's interfaces are not both known, so match on addresses.
   return inserted(
     pools.flatMap((pool) =>
       ['saddr', 'daddr'].map((word) => `${pool.family === 4 ? 'ip' : 'ip6'} ${word} ${pool.text}`),
@@ -110,8 +113,8 @@ function chainFix({ family, table, name, hook }: ForwardingChain, facts: Facts):
 }
 
 /**
- * With the pool as a source in `trusted`, a LAN inside the pool could reach everything on this host. Only the bridge is
- * opened then.
+ * Returns the firewall-cmd commands that allow container traffic. They normally add the pool to the `trusted` zone. If
+ * the LAN overlaps the pool, that would expose the whole host to the LAN, so they open only the bridge.
  */
 function zoneFix({ setup, routes, uplink }: Facts): string {
   const isLanInside = routes.routes.some(
@@ -120,7 +123,7 @@ function zoneFix({ setup, routes, uplink }: Facts): string {
   )
   const opening = isLanInside
     ? [
-        // Docker puts its bridges into this zone, and refuses one that is in another.
+        // Docker puts its bridges in the `docker` zone, and rejects a bridge that is already in another zone.
         '--info-zone=docker || firewall-cmd --permanent --new-zone=docker',
         '--zone=docker --set-target=ACCEPT',
         `--zone=docker --change-interface=${setup.bridge}`,
@@ -157,7 +160,7 @@ function judgePolicies(all: readonly Flavour[], facts: Facts): Findings {
   return ok(`FORWARD lets containers' packets through (${policies.join(', ') || 'no iptables'})`)
 }
 
-/** Returns the variants whose FORWARD chain drops containers' packets, or all but some of them. */
+/** Returns the iptables variants whose FORWARD chain drops container traffic, even if it makes some exceptions. */
 const closedFlavours = (all: readonly Flavour[], { setup, uplink }: Facts): readonly Flavour[] =>
   all.filter(({ family, saved }) => {
     const chains = parseSaved(saved).filter(({ isOpenable }) => isOpenable)

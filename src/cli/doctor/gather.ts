@@ -24,7 +24,7 @@ import { answerMs, statusOf } from '../session.ts'
 import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
 import { probeGateways, withAgentsProbes } from './reachability.ts'
 
-/** `given`: the settings that an agent started here would have. Used when no agent answers. */
+/** Collects all facts. Uses the running agent's settings, or `given` if no agent responds. */
 export async function gatherFacts(
   socket: string,
   given: Setup,
@@ -35,7 +35,8 @@ export async function gatherFacts(
   const agent = await askAgent(socket, features)
   const answering = typeof agent === 'string' ? undefined : agent
   const setup = answering ? setupOf(answering.settings) : given
-  // The agent's addresses and names may mean other hosts in another network namespace.
+  // Do not probe if the agent is in another network namespace: its addresses and names may refer to different hosts
+  // here.
   const isElsewhere = answering?.isHere === false
   const [seeds, routes, links] = await Promise.all([
     isElsewhere ? [] : askSeeds(setup),
@@ -83,7 +84,7 @@ export async function gatherFacts(
   return facts
 }
 
-/** Returns the agent's facts, or why it does not answer. */
+/** Returns the agent's facts, or an error message if the agent cannot be queried. */
 async function askAgent(socket: string, features: Features): Promise<AgentFacts | string> {
   const facts = await talkTo(
     socket,
@@ -120,7 +121,7 @@ async function askSeeds({ seeds, port }: Setup): Promise<readonly SeedFacts[]> {
 
 const seedMs = 2_000
 
-/** A name may have several hosts. One working host is enough. */
+/** Picks the best probe result. A seed's name may resolve to several hosts, and one working host is enough. */
 const best = (answers: readonly Answer[]): Answer | undefined =>
   answers.find(({ outcome }) => outcome === 'answered') ??
   answers.find(({ outcome }) => outcome === 'refused') ??
@@ -132,7 +133,10 @@ const canWrite = (path: string): Promise<boolean> =>
     () => false,
   )
 
-/** Returns the interface to the seeds, or of the default route, or the only one with a network. Empty if unclear. */
+/**
+ * Guesses the uplink: the interface that leads to the seeds, else the default route's interface, else the only
+ * interface with routes. Returns an empty string if none applies.
+ */
 export function uplinkBy(
   routes: readonly HostRoute[],
   seeds: readonly string[],
