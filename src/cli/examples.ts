@@ -1,4 +1,4 @@
-/** Examples for the help texts. Each command line works after its names are replaced. */
+/** Examples for the help. Each example runs as written once the host names and addresses are adapted. */
 
 import type { Command } from 'commander'
 import { helpCommandLine, helpParagraph } from './help-layout.ts'
@@ -10,7 +10,7 @@ export interface Example {
 
 const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa'
 
-/** The name of a command, followed by its examples with comments. */
+/** Each unindented line names a command. Its examples follow, each as a comment line and a command line. */
 const written = `
 up
   # Start a cluster, and print the line for the other hosts:
@@ -186,7 +186,7 @@ export const examplesWith = (features: readonly { readonly examples: string }[])
 export function addExamples(command: Command, examples: Examples, above = ''): void {
   for (const each of command.commands) {
     const name = `${above}${each.name()}`
-    // A group of commands shows the first example of each.
+    // A command with subcommands shows the first example of each subcommand.
     const own =
       examples.get(name) ??
       each.commands.flatMap((one) => examples.get(`${name} ${one.name()}`)?.slice(0, 1) ?? [])

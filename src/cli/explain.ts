@@ -56,7 +56,10 @@ export async function explain(
   })
 }
 
-/** Each end is an address or a name. Names take the first family that both ends have. */
+/**
+ * Explains the path between two endpoints, each an address or a name. Names resolve to the first address family that
+ * both endpoints have.
+ */
 async function explainEnds(ends: readonly string[], shared: Options): Promise<number> {
   const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
   if (wrong !== undefined) {
@@ -83,7 +86,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
     const pairs = sources.flatMap((from) => destinations.map((to) => ({ from, to })))
     const isOfOneFamily = ({ from, to }: Record<'from' | 'to', string>) =>
       from.includes(':') === to.includes(':')
-    // The agent refuses a pair of two families, and gives the reason.
+    // If the endpoints share no family, send a mixed pair anyway: the agent rejects it with a suitable message.
     const [pair = { from: '', to: '' }] = [...pairs.filter(isOfOneFamily), ...pairs]
     return explainPath(agent, { ...pair, port: 0, protocol: '', ...shared.port }, shared)
   })
@@ -159,7 +162,7 @@ function nodeRows(answer: api.ExplainNodeResponse): Rows {
 const announcerRows = (announcers: readonly api.AnnouncerMessage[]): Rows =>
   announcers.map(({ prefix, name }) => ['announced', `${prefix} by ${name}`])
 
-/** Returns `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
+/** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
 function peerText(peer: api.PeerMessage): string {
   const state = fullPeerText(peer, Date.now())
   if (peer.self) return state
@@ -212,7 +215,7 @@ function wholeRoute(route: api.RouteMessage, remark = ''): string {
   return `${wanted}, ${routeStateText(state)}${alien}${remark}${reason && `: ${reason}`}${fix && ` -> ${fix}`}`
 }
 
-/** Follows a packet and its answer from host to host, and marks the first problem. */
+/** Traces a packet and its reply from host to host, and marks the first problem. */
 async function explainPath(
   agent: ApiClient,
   request: api.ExplainPathRequest,
@@ -253,7 +256,7 @@ function hopLines(
     title,
     ...steps.flatMap((step) => {
       const { verdict, message } = step
-      // Also visible without colours.
+      // Mark the first failing step with `>`, so that it stands out without colours too.
       const mark = `${step === first ? '  > ' : '    '}${verdict.padEnd(9)}`
       return wrap(paint(colours.get(verdict), mark), message)
     }),

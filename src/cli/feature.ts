@@ -1,4 +1,4 @@
-/** The slice of a feature that the command line needs. */
+/** The hooks through which a feature extends the command line. */
 
 import type { Command } from 'commander'
 import type { FeatureTables } from '../adapters/firewall/own-tables.ts'
@@ -26,18 +26,24 @@ export interface CliFeature<Own extends Fields = Record<never, never>>
 export interface FeatureCommands {
   addCommands(runner: CommandRunner): void
   readonly examples: string
-  /** Its lines of `starling status`. An empty text leaves the line out. */
+  /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
-  /** Finds an address that stands for several containers. It takes precedence over containers of the same name. */
+  /**
+   * Resolves a name to a virtual address that is translated to several containers. Takes precedence over a container
+   * with the same name.
+   */
   findTranslated?(search: Search): Promise<Named | undefined>
-  /** Finds a container for `starling explain`. Returns undefined if it has nothing to add. */
+  /**
+   * Resolves a container name for `starling explain`. Returns undefined if the feature has neither a match nor an error
+   * to report.
+   */
   findContainer?(search: Search): Promise<Named | undefined>
 }
 
 export interface CommandRunner {
   readonly program: Command
   readonly features: Features
-  /** Loads a module, calls its function `name`, and keeps the exit code. */
+  /** Creates a command action that loads a module, calls its export `name`, and records the result as the exit code. */
   readonly run: <Name extends string, Module extends Readonly<Record<Name, Perform>>>(
     load: () => Promise<Module>,
     name: Name,
@@ -50,7 +56,7 @@ export interface Search {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string
-  /** The answer of the last feature that did not know the name. */
+  /** The "not found" result of the previous feature that tried this name, if any. */
   readonly miss: Named | undefined
 }
 

@@ -2,7 +2,10 @@
 
 import { Help, type HelpConfiguration } from 'commander'
 
-/** A longer name of an option or command gets a line of its own, so that it does not squeeze all descriptions. */
+/**
+ * The maximum width of the name column. A longer option or command name gets its own line, to leave room for the
+ * descriptions.
+ */
 const termWidthMax = 24
 
 export const helpLayout: HelpConfiguration = {
@@ -17,13 +20,16 @@ export const helpLayout: HelpConfiguration = {
   },
 }
 
-/** Each line begins with `prefix`. */
+/** Wraps text to the help width, starting each line with `prefix`. */
 export const helpParagraph = (text: string, prefix = ''): string =>
   fill(text.split(' '), helpWidth() - prefix.length)
     .map((line) => prefix + line)
     .join('\n')
 
-/** Breaks a command line so that a shell still takes it: outside quotes, and not between a flag and its value. */
+/**
+ * Wraps a command line with backslashes, so that it can be pasted into a shell. Never breaks inside quotes or between a
+ * flag and its value.
+ */
 export function helpCommandLine(line: string): string {
   if (line.length + 2 <= helpWidth()) return `  ${line}`
   const parts = line.match(/(?:--\S+ (?![-|>]))?(?:'[^']*'|"[^"]*"|\S)+/g) ?? []

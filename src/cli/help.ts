@@ -85,7 +85,7 @@ function eventText(name: string, message: Message): string[] {
         ]
       : []),
     ...(facts.length > 0 ? wrap('Facts in JSON: ', facts.join(', ')) : []),
-    // Only problems have a heading there.
+    // Only problem codes have an anchor in codes.md.
     ...(isProblem(message) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }
@@ -97,5 +97,5 @@ const words: Readonly<Record<Level, string>> = {
   error: 'an error',
 }
 
-/** Removes links. */
+/** Replaces Markdown links with their text. */
 const plain = (text: string): string => text.replace(/\[([^\]]+)\]\([^)]+\)/g, '$1')

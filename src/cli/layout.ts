@@ -14,11 +14,11 @@ export interface Column<Row> {
   readonly shorten?: { readonly to: number; readonly keep: 'start' | 'end' }
 }
 
-/** At most 120 columns, so that lines stay readable in logs and mails. */
+/** The output width. It is capped at 120 columns, so that lines stay readable in logs and email. */
 const screenWidth = (): number =>
   Math.max(60, Math.min(120, process.stdout.isTTY ? process.stdout.columns || 120 : 120))
 
-/** Uses colours only on a terminal and without NO_COLOR. */
+/** Styles text, but only if stdout is a terminal and NO_COLOR is not set. */
 export const paint = (format: Format | undefined, text: string): string =>
   format === undefined ? text : styleText(format, text, { stream: process.stdout })
 
@@ -49,7 +49,7 @@ export function table<Row>(rows: readonly Row[], columns: readonly Column<Row>[]
   ]
 }
 
-/** Wraps `text`. The first line starts with `first`, which may have colours. The others are indented equally. */
+/** Wraps `text` with a hanging indent. The first line starts with `first`, which may be coloured. */
 export function wrap(first: string, text: string): string[] {
   const indent = ' '.repeat(stripVTControlCharacters(first).length)
   const width = screenWidth() - indent.length
@@ -72,7 +72,7 @@ export const toneColours = { good: 'green', warn: 'yellow', bad: 'red' } as cons
 export const verdictLines = ({ tone, word, text }: Verdict): string[] =>
   wrap(`${paint(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
 
-/** Prints one labelled fact per line. Omits empty ones. */
+/** Formats rows as a label followed by a value. Rows with an empty value are omitted. */
 export function factLines(rows: readonly (readonly [label: string, text: string])[]): string[] {
   return rows
     .filter(([, text]) => text !== '')
@@ -81,7 +81,10 @@ export function factLines(rows: readonly (readonly [label: string, text: string]
 
 const labelWidth = 11
 
-/** Shortens the widest column that allows it, one character at a time, until the line fits. */
+/**
+ * Computes the column widths. Narrows the widest shrinkable column, one character at a time, until the table fits the
+ * screen.
+ */
 function fit<Row>(columns: readonly Column<Row>[], natural: readonly number[]): number[] {
   const widths = [...natural]
   const spare = screenWidth() - 2 * (columns.length - 1)

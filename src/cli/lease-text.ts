@@ -1,12 +1,12 @@
-/** Formats leases and the use of subnets. */
+/** Formats leases and subnet usage. */
 
 import type * as api from '../wire/proto/starling.ts'
 
-/** Returns `cni pods/4f2a.../eth0`. */
+/** Formats the holder of a lease, such as `cni pods/4f2a.../eth0`. */
 export const attachmentText = ({ door, network, id, interface: link }: api.LeaseMessage): string =>
   `${door} ${[network, id, link].filter((part) => part !== '').join('/')}`
 
-/** Returns `172.16.8.0/22: 12 used, 3 resting, 1006 free`. */
+/** Formats a subnet's usage, such as `172.16.8.0/22: 12 used, 3 resting, 1006 free`. */
 export const useText = ({ prefix, used, resting, withheld, free }: api.SubnetUseMessage): string =>
   [
     `${prefix}: ${used} used`,
@@ -15,7 +15,7 @@ export const useText = ({ prefix, used, resting, withheld, free }: api.SubnetUse
     `${free} free`,
   ].join(', ')
 
-/** Returns `3 of 172.16.8.0/22, now of h7, 1 lost to another container`. */
+/** Formats the addresses still in use in a lost subnet, such as `3 of 172.16.8.0/22, which h7 has now, 1 lost`. */
 export const keptText = ({ prefix, holder, addresses, lost }: api.KeptUseMessage): string =>
   [
     `${addresses} of ${prefix}`,

@@ -1,4 +1,7 @@
-/** Implements `starling limit-forwarding`, with which the package keeps a host with Docker closed while no agent runs. */
+/**
+ * Implements `starling limit-forwarding`. The package runs it so that a Docker host does not forward arbitrary traffic
+ * while no agent is running.
+ */
 
 import { ProgramError } from '../adapters/firewall/program.ts'
 import { markEarlierVersion, TransitRules } from '../adapters/firewall/transit/transit.ts'
@@ -29,7 +32,7 @@ export async function limitForwarding(
     args: [],
     env: { ...(await readService()), ...process.env },
   })
-  // A mistake in the settings must not leave the host open.
+  // Fall back to the defaults: invalid settings must not leave forwarding unrestricted.
   const loaded = ofService.ok ? ofService : loadConfig({ schema, args: [], env: {} })
   if (!loaded.ok)
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
@@ -49,12 +52,12 @@ export async function limitForwarding(
   return exitCode.fine
 }
 
-/** Returns what the agent would ask for, by the record of its last run. */
+/** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
 async function storedTransit(config: Config): Promise<Transit> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStored(stateDir, identity.id))
-    // The agent reports a damaged state.
+    // Ignore damaged state here. The agent reports it.
     .catch(() => undefined)
   const record = recordIn(stored?.own.entry)
   const pools = (record ?? config).pools.map(({ prefix }) => prefix)

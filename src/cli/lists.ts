@@ -38,7 +38,7 @@ export const peers = (shared: Shared): Promise<number> =>
     listText([...table(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
   )
 
-/** `none`: the text for an empty table. */
+/** Joins the lines of a table, or returns `none` if the table has only its header. */
 export const listText = (lines: readonly string[], none: string): string =>
   lines.length > 1 ? lines.join('\n') : none
 
@@ -106,7 +106,7 @@ const peerColumns: readonly Column<PeerMessage>[] = [
   { title: 'NODE ID', text: ({ node }) => node, shorten: { to: 10, keep: 'end' } },
 ]
 
-/** Lists each path once. */
+/** Formats the table of paths, with one row per node and address family. */
 function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[]): string[] {
   const rows = new Map(
     hosts.flatMap(({ name, node, paths }) =>

@@ -1,11 +1,11 @@
-/** Finds the node or container that a name on the command line stands for. */
+/** Resolves a name on the command line to a node or a container. */
 
 import type { ApiClient } from '../api/client.ts'
 import { codeOf } from '../ports/thrown.ts'
 import { commandsOf, type Features, type Named } from './feature.ts'
 import { actionMs, statusOf } from './session.ts'
 
-/** Nodes come first. The full name reaches a container that has the name of a node. */
+/** Node names take precedence. A container with the same name as a node can be selected by its fully qualified name. */
 export async function findNamed(
   agent: ApiClient,
   name: string,

@@ -1,4 +1,4 @@
-/** Asks the agent where a network of Docker or podman belongs. */
+/** Queries the agent for the bridge, subnets and MTU that a Docker or podman network must use. */
 
 import { mtuOf } from '../adapters/host/mtu.ts'
 import { printable } from '../core/text/printable.ts'
@@ -12,7 +12,10 @@ export interface Place {
   readonly mtu: number | undefined
 }
 
-/** Calls `use`, or prints why this host cannot have the network. Returns the exit code. */
+/**
+ * Calls `use` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
+ * code.
+ */
 export async function withPlace(
   name: string,
   options: Shared,
@@ -41,7 +44,7 @@ export async function withPlace(
 /** A property of an existing network, with its actual and its required value. */
 export type Property = readonly [what: string, has: string | undefined, wanted: string]
 
-/** Accepts an existing network, or throws a CommandError that names its first wrong property. */
+/** Validates an existing network. Throws a CommandError that names the first property with a wrong value. */
 export function checkNetwork(
   runtime: string,
   { name }: Place,
@@ -54,7 +57,7 @@ export function checkNetwork(
   throw new CommandError('network-differs', `network ${name} already exists, but ${how}: ${fix}`)
 }
 
-/** `command`: the runtime's own command that creates the network. */
+/** Prints the outcome. `command` is the equivalent Docker or podman command. */
 export function printNetwork(
   options: Shared,
   { name, subnets }: Place,
@@ -70,7 +73,7 @@ export function printNetwork(
   const json = {
     /** Name of the network. */
     network: name,
-    /** This call created it. */
+    /** Whether this call created the network. */
     created: outcome === 'created',
     /** The runtime's own command that creates the same network. */
     command,

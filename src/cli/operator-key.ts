@@ -10,11 +10,11 @@ import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
 export interface Operator {
   readonly cluster: string
   readonly keys: KeyPair
-  /** Stored before it is returned. */
+  /** Allocates the next serial number, and persists it before returning. */
   nextSerial(): Promise<number>
 }
 
-/** Returns a text that explains a missing key and what to do. */
+/** Loads the operator key. If it is missing or damaged, returns an error message with advice. */
 export async function openOperator(directory: string): Promise<Operator | string> {
   const file = join(directory, 'key')
   let written: string
@@ -34,7 +34,9 @@ export async function openOperator(directory: string): Promise<Operator | string
   return { cluster, keys, nextSerial: () => nextSerial(directory) }
 }
 
-/** Based on the clock, so that it keeps increasing after the directory was restored from a backup. */
+/**
+ * Serial numbers are based on the clock, so that they keep increasing even if the directory is restored from a backup.
+ */
 async function nextSerial(directory: string): Promise<number> {
   const file = join(directory, 'serial')
   const last = Number(await readFile(file, 'utf8').catch(() => '0'))

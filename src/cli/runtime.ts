@@ -9,37 +9,40 @@ import type { Steps } from './steps.ts'
 
 export interface Runtime<Own extends Fields = Record<never, never>> {
   readonly name: string
-  /** Returns false if the host does not have it. */
+  /** Detects the runtime and returns how to connect it, or false if it is not installed. */
   find(config: Config & ValuesOf<Own>): Promise<Connection | false>
-  /** Returns false unless the runtime has a plugin or network that is too old for these settings. */
+  /** Returns how to update the runtime's plugin or network if it is out of date for these settings, or else false. */
   refresh?(config: Config & ValuesOf<Own>): Promise<Connection | false>
-  /** Lines about the steps that are left to the operator. */
+  /** Instructions for the steps that the operator must do by hand. */
   advice?(status: StatusResponse): string[]
-  /** Adds what only the runtime knows. */
+  /** Adds runtime-specific details to a problem's message. */
   reword?(problem: ProblemMessage): Promise<ProblemMessage>
-  /** Changes nothing. Rejects with a CodedError. */
+  /**
+   * Finds the networks and plugins that `starling down` must remove, without changing anything. Rejects with a
+   * CodedError.
+   */
   findRemains(agent: InstalledAgent<Own>): Promise<Remains>
 }
 
-/** The starling command that connects a runtime, or why it is left alone. */
+/** The starling command that connects a runtime, or the reason for skipping the runtime. */
 export type Connection = { readonly command: readonly string[] } | { readonly skipped: string }
 
 export interface InstalledAgent<Own extends Fields = Record<never, never>> {
   readonly config: Config & ValuesOf<Own>
-  /** False for a second agent on this host, which has another socket. */
+  /** True for the host's main agent, false for an additional agent with its own socket. */
   readonly isUsual: boolean
   /** Undefined if no agent runs. */
   readonly status: StatusResponse | undefined
 }
 
-/** The networks and plugins of starling that a runtime has. */
+/** The networks and plugins that starling has installed in a runtime. */
 export interface Remains {
-  /** The containers that keep it from removing a network. */
+  /** The containers that still use a network, and so block its removal. */
   readonly users?: readonly string[]
-  /** Another reason to change nothing. */
+  /** Any other reason why `starling down` must refuse to proceed. */
   readonly obstacle?: string | false
   removeBeforeLeave?(steps: Steps): Promise<void>
-  /** Called once the agent has ended, and can write nothing again. */
+  /** Called after the agent has exited, so that the agent cannot recreate what is removed. */
   remove?(steps: Steps): Promise<void>
 }
 

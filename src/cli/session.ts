@@ -1,4 +1,4 @@
-/** Connects a command with the agent and determines the exit code. */
+/** Shared plumbing for commands: calls the agent, prints the result and determines the exit code. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
@@ -13,13 +13,13 @@ export const exitCode = {
   fine: 0,
   /** The agent refused, or reports a problem. */
   failed: 1,
-  /** The command line or the configuration is wrong. starling.ts uses the same code for an old Node. */
+  /** The command line or the configuration is invalid. starling.ts also uses this code if Node is too old. */
   usage: 2,
   /** No agent answered. */
   unreachable: 3,
 } as const
 
-/** Ends a command with one line, as every CodedError does. */
+/** An expected failure of a command. Like any CodedError, it is printed as one line without a stack trace. */
 export class CommandError extends CodedError<FailureCode> {}
 
 export interface Shared {
@@ -28,13 +28,13 @@ export interface Shared {
   readonly features: Features
 }
 
-/** For commands that read their flags themselves. */
+/** Detects `--json`, for commands that parse their own flags. */
 export const outputOf = (args: readonly string[]): Pick<Shared, 'json'> =>
   args.includes('--json') ? { json: true } : {}
 
 /**
- * Calls `talk` and prints a failure as one line or as JSON. For up to `waitMs` it waits for a missing agent and tries
- * again. `talk` gets the remaining time.
+ * Connects to the agent and calls `talk`, printing any failure as one line or as JSON. If no agent is running, retries
+ * for up to `waitMs`. `talk` receives the remaining time.
  */
 export async function withAgent(
   shared: Shared,
@@ -62,7 +62,7 @@ export async function withAgent(
   }
 }
 
-/** Makes one call and prints the answer as JSON or with `text`. */
+/** Makes one API call and prints the response, either as JSON or formatted by `text`. */
 export const ask = <Name extends keyof Calls>(
   shared: Shared,
   name: Name,
@@ -73,10 +73,13 @@ export const ask = <Name extends keyof Calls>(
     print(shared, await agent.call(name, request, known.has(name) ? answerMs : actionMs), text),
   )
 
-/** Calls that the agent answers from memory. The others change something, or ask the kernel or other hosts. */
+/**
+ * Calls that the agent answers from memory, which get the shorter timeout. Other calls change state, or query the
+ * kernel or other hosts.
+ */
 const known: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
 
-/** Does not wait for convergence. */
+/** Fetches the agent's status without waiting for convergence. */
 export const statusOf = (agent: ApiClient): Promise<Calls['Status'][1]> =>
   agent.call('Status', { wait: false, timeoutMs: 0 }, answerMs)
 
@@ -95,7 +98,7 @@ export function fail(shared: Pick<Shared, 'json'>, code: FailureCode, message: s
   return code === 'usage' ? exitCode.usage : exitCode.failed
 }
 
-/** Prints an answer as JSON or with `text`. */
+/** Prints a response, either as JSON or formatted by `text`. */
 export function print<Answer>(
   { json }: Pick<Shared, 'json'>,
   answer: Answer,
@@ -106,12 +109,12 @@ export function print<Answer>(
   return exitCode.fine
 }
 
-/** The agent's answer to a command. */
+/** Formats a response that consists of a single message. */
 export const sentence = ({ message }: { readonly message: string }): string => printable(message)
 
 export const printJson = (value: unknown): void => console.log(JSON.stringify(value, null, 2))
 
-/** Time limits for answers and for changes. */
+/** Timeouts for queries and for calls that change state. */
 export const answerMs = 5_000
 export const actionMs = 20_000
 /** Interval between attempts to reach an agent. */

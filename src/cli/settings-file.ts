@@ -1,4 +1,4 @@
-/** Finds the settings file that `starling set` and `starling key` change, and refuses where the file has no effect. */
+/** Finds the settings file that `starling set` and `starling key` edit, and refuses edits that would have no effect. */
 
 import { existsSync } from 'node:fs'
 import { realpath, stat } from 'node:fs/promises'
@@ -26,13 +26,19 @@ export interface SettingsFile {
   readonly running: readonly SettingMessage[] | undefined
   /** True if systemd's service reads this file. */
   readonly isServed: boolean
-  /** Loads the settings as a start would, with `text` in place of the file's contents. Throws a CommandError. */
+  /**
+   * Loads the settings as the agent would at start-up, optionally with `text` as the file's contents. Throws a
+   * CommandError.
+   */
   load(text?: string): LoadedConfig
   /** Throws a CommandError if a flag or a variable overrides one of these settings. */
   refuseOverridden(keys: readonly string[]): void
 }
 
-/** `subject`: the setting to name in the advice if there is no file. `more` ends each advice. Throws a CommandError. */
+/**
+ * Locates the agent's settings file, or throws a CommandError with advice. `subject` is the setting that the advice
+ * mentions, and `more` is appended to the advice.
+ */
 export async function findSettingsFile(
   { socket, features }: Shared,
   subject: string,
@@ -76,7 +82,7 @@ export async function findSettingsFile(
     const place = service ? `in ${variablesFile}` : `or ${flagOf(subject)} where it is started`
     throw refusal('the agent reads no settings file', `set ${variableOf(subject)} ${place}`)
   }
-  // The agent masks its secrets.
+  // Skip secrets, because the agent only reports them masked.
   const args = given
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagOf(key)}=${values.join()}`)
@@ -104,7 +110,10 @@ const fileIn = (settings: readonly SettingMessage[]): string | undefined =>
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
     .find((path) => basename(path) !== installationFile)
 
-/** Runs `change` while no other command changes this host's settings. The lock ends with the process. */
+/**
+ * Runs `change` under a lock on this host's settings. The lock is a listening socket, so it is released if the process
+ * dies.
+ */
 export async function whileLocked<T>(socket: string, change: () => Promise<T>): Promise<T> {
   const lock = createServer((connection) => connection.destroy())
   await listenOnSocket(lock, join(dirname(socket), 'edit'), '--socket', 0o600).catch((thrown) => {
@@ -119,10 +128,12 @@ export async function whileLocked<T>(socket: string, change: () => Promise<T>): 
   }
 }
 
-/** The fixed name keeps crashes from piling up copies of a key. */
+/** The temporary file for an atomic write. Its name is fixed, so that crashes cannot accumulate copies of a key. */
 export const draftOf = (path: string): string => `${path}.draft`
 
-/** Replaces a file as a whole. It gets the mode and owner of `model`, and a symbolic link stays one. */
+/**
+ * Replaces a file atomically, with the mode and owner of `model`. If `path` is a symbolic link, replaces its target.
+ */
 export async function rewrite(
   path: string,
   contents: string | Buffer,

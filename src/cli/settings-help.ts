@@ -7,7 +7,7 @@ import type { Schema } from '../config/schema.ts'
 import { settingsCommands } from './command-runner.ts'
 import { helpParagraph } from './help-layout.ts'
 
-/** The settings that people use with each command. Its help hides the others, which it accepts all the same. */
+/** The settings that each command's help shows. The other settings are hidden, but still accepted. */
 const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
   ['up', ['name', 'pool', 'encrypt', 'isolate', 'interface', 'publicAddress']],
   ['down', ['socket']],

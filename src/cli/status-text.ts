@@ -119,7 +119,7 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
   return factLines(rows)
 }
 
-/** Empty if there are none, or if the agent is too old to report them. */
+/** Formats the path counts. Empty if there are no paths, or if the agent is too old to report them. */
 function pathsText({ paths }: StatusResponse): string {
   const { works = 0, silent = 0, untested = 0 } = paths ?? {}
   const counts = Object.entries({ working: works, silent, untested }).filter(

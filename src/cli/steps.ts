@@ -38,7 +38,7 @@ export class Steps {
     if (!this.#isJson) console.log(factLines([[subject, text]]).join('\n'))
   }
 
-  /** A dry run only prints what it would do. */
+  /** Performs a step and prints it. In a dry run, only prints what would be done. */
   async take(
     subject: string,
     [verb, object]: readonly [keyof typeof past, string],

@@ -15,7 +15,7 @@ export interface TopOptions extends Omit<Shared, 'json'> {
 /** Redraws at most twice per second, and every 2 s without events. */
 const drawMsMin = 500
 const drawMsMax = 2_000
-/** More than any terminal shows. */
+/** How many event lines are kept, which is more than any terminal can show. */
 const eventsMax = 200
 
 export const top = (options: TopOptions): Promise<number> =>
@@ -71,16 +71,17 @@ function frame(status: readonly string[], events: readonly string[]): string[] {
   return room > 0 ? [...lines, ...events.slice(-room)] : lines.slice(0, rows)
 }
 
-/** Resolves at once when aborted. */
+/** Sleeps for `ms`, or until `signal` aborts. Never rejects. */
 const pause = (ms: number, signal: AbortSignal): Promise<void> =>
   sleep(ms, undefined, { signal }).catch(() => undefined)
 
-// Disables line wrapping, because wrapped lines would push the top off the screen.
+// Switches to the alternate screen, hides the cursor and disables line wrapping, which would scroll the top off the
+// screen.
 const enterScreen = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const leaveScreen = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const ctrlC = '\x03'
 
-/** `changed`: the size changed. `quit`: the user pressed q or Ctrl-C, or a signal arrived. */
+/** Takes over the terminal. Calls `changed` on a resize, and `quit` on q, Ctrl-C or a termination signal. */
 function openTerminal({ changed, quit }: { changed: () => void; quit: () => void }) {
   const { stdin, stdout } = process
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const

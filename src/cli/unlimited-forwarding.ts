@@ -1,4 +1,4 @@
-/** Words the warning of `up`, `down` and `doctor` about a host that routes for anybody because of starling. */
+/** The warning that `up`, `down` and `doctor` print if starling has enabled forwarding and no firewall restricts it. */
 
 import type { Family } from '../core/ip/address.ts'
 

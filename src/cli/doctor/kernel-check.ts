@@ -30,7 +30,7 @@ export const kernelCheck: Check = {
   judge,
 }
 
-/** A table with NAT needs these, and `nft_masq` or `nft_nat`. */
+/** The modules that every NAT table needs, in addition to `nft_masq` or `nft_nat`. */
 export const natModules = ['nf_tables', 'nf_conntrack', 'nft_chain_nat'] as const
 
 function needsOf({ bridge, masquerades, opens, wraps, wireguardPort, written }: Setup): Need[] {
@@ -38,7 +38,8 @@ function needsOf({ bridge, masquerades, opens, wraps, wireguardPort, written }: 
   const needs: (Need | false)[] = [
     bridge !== '' && { modules: ['bridge', 'veth'], loss: losses.bridge },
     masquerades && { modules: [...natModules, 'nft_masq'], loss: losses.masquerade },
-    // Legacy iptables does without nft_compat, and a host with an open firewall without both.
+    // Optional, because legacy iptables does not need nft_compat, and a host with an open firewall needs neither
+    // module.
     opens && { modules: ['nft_compat', 'xt_comment'], loss: losses.opening, mayDoWithout: true },
     wraps && {
       modules: ['vxlan', ...guarding],
@@ -63,7 +64,8 @@ function judge({ setup, kernel, featureNeeds, agent }: Facts): Findings {
   const needs = [...needsOf(setup), ...featureNeeds]
   if (needs.length === 0) return []
   const { release } = kernel
-  // The agent has asked the kernel, which may refuse a module whose file is there. "A or B" proves nothing about either.
+  // Also count the modules that the agent reports as missing: the kernel may refuse to load a module whose file exists.
+  // Skip reports of the form "module A or B", which do not say which module is missing.
   const refused = (agent?.status.problems ?? [])
     .filter(({ message }) => !/ module \w+ or /.test(message))
     .flatMap(({ message }) => lackIn(message)?.modules ?? [])

@@ -47,13 +47,13 @@ export function namesIn(sources: {
   ]
 }
 
-/** True for usual interface names, which reveal nothing. */
+/** True for standard interface names, which need no anonymizing. */
 const isUsual = (link: string): boolean =>
   /^(lo|eth\d+|en[ops]\d\w*|wl[ops]\d\w*|docker\d+|br\d+|veth.*|v-c\d+|starling\d+|wg\d+|tun\d+|tap\d+|bond\d+|cni\d+|sit\d+|tunl\d+|gre\d+|ip6tnl\d+|erspan\d+|gretap\d+|ip_vti\d+|ip6_vti\d+|ip6gre\d+)$/.test(
     link,
   )
 
-/** Fields of events that contain names. `subject` and `id` do so only for some codes. */
+/** Event fields that always contain names. `subject` and `id` contain names only for the codes below. */
 const nameFields = [
   'name',
   'rivalName',
@@ -71,7 +71,7 @@ function namesOfEvent({ code, fields }: api.EventMessage): string[] {
   const facts = JSON.parse(fields) as Record<string, unknown>
   const textsAt = (...keys: string[]): string[] =>
     keys.flatMap((key) => [facts[key] ?? []].flat()).filter((each) => typeof each === 'string')
-  // In these events the name is that of an interface.
+  // In bridge and uplink events, `name` is an interface name, which is handled separately.
   const names =
     code.startsWith('bridge-') || code.startsWith('uplink-') ? [] : textsAt(...nameFields)
   const lists = Array.isArray(facts.by) ? textsAt('by') : []

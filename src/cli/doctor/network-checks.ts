@@ -158,9 +158,9 @@ function judgeAdvertisements({ sysctls, setup, uplink, agent }: Facts): Findings
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
-  // Without IPv6 or the bridge there is nothing to accept.
+  // The sysctl does not exist if IPv6 is disabled or the bridge is missing.
   if (value === undefined) return []
-  // 1 means "unless the interface forwards".
+  // accept_ra=1 accepts advertisements only while forwarding is off. accept_ra=2 always accepts them.
   const believes =
     value === '2' || (value === '1' && sysctls.get(`ipv6/conf/${bridge}/forwarding`) !== '1')
   if (!believes) return ok(`containers on ${bridge} cannot give this host a route`)
@@ -211,7 +211,7 @@ const judgeNeighbours =
   (family: 4 | 6): Findings => {
     const isOfFamily = (text: string): boolean => text.includes(':') === (family === 6)
     const limit = sysctls.get(`ipv${family}/neigh/default/gc_thresh3`)
-    // Only visible in the host's own namespace.
+    // This sysctl is only visible in the host's initial network namespace.
     if (limit === undefined) {
       return unknown(
         `how many IPv${family} neighbours the kernel remembers`,
@@ -229,7 +229,7 @@ const judgeNeighbours =
     return warn(message, `sysctl -w ${setting}2=8192 ${setting}3=16384`)
   }
 
-/** `*` matches anything. */
+/** Matches a name against a glob pattern in which `*` is the only wildcard. */
 function fits(pattern: string, name: string): boolean {
   const parts = pattern.split('*').map((part) => part.replace(/[.+?^${}()|[\]\\]/g, '\\$&'))
   return new RegExp(`^${parts.join('.*')}$`).test(name)
@@ -237,7 +237,7 @@ function fits(pattern: string, name: string): boolean {
 
 function judgeUplink({ agent, setup, uplink, links, routes }: Facts): Findings {
   const named = setup.interface
-  // The agent found the interface by its alternative name.
+  // If the agent has an uplink, the configured name is valid: it is an altname, which `links` does not list.
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
     return fail(
       `there is no interface ${named}`,

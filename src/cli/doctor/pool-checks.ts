@@ -59,7 +59,10 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
   return ok(`no network of this host lies in ${listed(setup.pools.map(({ text }) => text))}`)
 }
 
-/** A prefix at least as broad as a pool takes nothing from it, because routes to subnets are more specific. */
+/**
+ * Whether a prefix takes up part of a pool. A prefix that covers the whole pool does not count, because our subnet
+ * routes are more specific.
+ */
 const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))
 
@@ -81,7 +84,7 @@ function networkText({ prefix, link, isOnLink }: HostRoute): string {
   return `${whose}${prefix.text} on ${link || 'no link'}`
 }
 
-/** Omits routes inside other ones. */
+/** Drops duplicate routes, and routes whose prefix lies inside another route's prefix. */
 function distinct(routes: readonly HostRoute[]): HostRoute[] {
   return routes.filter(
     ({ prefix }, index) =>

@@ -1,4 +1,4 @@
-/** Tests whether packets between this host's subnet and others arrive, with one connection to each gateway. */
+/** Tests connectivity from this host's subnet to the other subnets, by connecting to each subnet's gateway. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inTurns, probe } from '../../adapters/host/probe.ts'
@@ -7,7 +7,10 @@ import { parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClaimMessage } from '../../wire/proto/starling.ts'
 import type { AgentFacts, GatewayProbe, Reachability } from './check.ts'
 
-/** The default limit. It is enough to detect a network that drops packets, and takes only seconds. */
+/**
+ * How many gateways are probed without `--all`. This is enough to detect a network that drops packets, and takes only
+ * seconds.
+ */
 const probedMax = 64
 
 export async function probeGateways(
@@ -17,7 +20,8 @@ export async function probeGateways(
 ): Promise<Reachability | string> {
   const own = status.claims.filter(({ state }) => state === 'confirmed')
   if (own.length === 0) return 'this node has no confirmed subnet to send tests from'
-  // Nodes whose hosts should answer. A host without a running agent refuses, which also counts as an answer.
+  // The nodes whose hosts should respond. A host whose agent is stopped refuses the connection, which also proves
+  // connectivity.
   const there = new Set(
     peers
       .filter(({ liveness }) => !['host-down', 'displaced'].includes(liveness))
@@ -44,10 +48,13 @@ export async function probeGateways(
   }
 }
 
-/** The agent notices a network that drops packets within this time. */
+/** How long the agent needs to detect that a path drops packets. */
 const noticeMs = 8_000
 
-/** A host's input rules may drop the connection, while containers' packets and the agent's own probes pass. */
+/**
+ * Marks a silent gateway as reachable if the agent's own probes to it keep succeeding. The remote host's INPUT rules
+ * may drop our test connection even though container traffic passes.
+ */
 export async function withAgentsProbes(
   reachability: Reachability,
   agent: AgentFacts,
@@ -68,7 +75,7 @@ export async function withAgentsProbes(
   return { ...reachability, probed }
 }
 
-/** True for other nodes' subnets that have a route. */
+/** True for another node's confirmed, winning claim, which therefore has a route. */
 const isStanding = ({ own, standing, state }: ClaimMessage): boolean =>
   !own && standing === 'winner' && state === 'confirmed'
 
@@ -80,7 +87,7 @@ function gatewayOfClaim({ prefix }: Pick<ClaimMessage, 'prefix'>): string | unde
 const isSameFamily = (a: string, b: string): boolean =>
   b !== '' && a.includes(':') === b.includes(':')
 
-/** After this time the packet counts as dropped. A LAN answers within milliseconds. */
+/** The probe timeout. A host on a LAN responds within milliseconds. */
 const silenceMs = 1_000
 
 /** Returns a random selection in the original order. */

@@ -44,7 +44,7 @@ function reachabilityText(reachability: Reachability | undefined): string[] {
 
 const shownMax = 16
 
-/** Sorts silent hosts first, then by time. */
+/** A sort key: failed probes rank highest, followed by the slowest responses. */
 const gravity = ({ outcome, ms }: GatewayProbe): number =>
   outcome === 'answered' || outcome === 'refused' ? ms : 1_000_000
 

@@ -55,7 +55,8 @@ async function takeDown(
     await steps.take('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
   await removeFromKernel(installation.config, ownTablesOf(features), steps)
-  // Without Docker, forwarding stays on, because another program may have come to rely on it.
+  // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
+  // restricts it.
   const unlimited = steps.all.length > 0 ? await readUnlimited(ownTablesOf(features)) : []
   if (unlimited.length > 0)
     steps.print('firewall', `${unlimitedText(unlimited)} until its next boot`)

@@ -1,4 +1,4 @@
-/** Finds the settings with which starling runs or last ran on this host, and removes them on request. */
+/** Finds the settings of the agent that is installed on this host, and deletes them on request. */
 
 import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
@@ -23,7 +23,7 @@ import type { Steps } from '../steps.ts'
 import { readService, usualSettings, variablesFile } from '../up/service.ts'
 
 export interface Installation extends InstalledAgent {
-  /** The flags and variables that start its agent. */
+  /** The flags and environment variables with which to start the agent. */
   readonly args: readonly string[]
   readonly env: Environment
   /** The settings file. Undefined if there is none. */
@@ -31,7 +31,10 @@ export interface Installation extends InstalledAgent {
   readonly hasService: boolean
 }
 
-/** `others`: the command's flags that are no settings. Throws a CommandError. */
+/**
+ * Determines the installed agent's settings and status. `others` lists the command's own flags, which are not settings.
+ * Throws a CommandError.
+ */
 export async function findInstallation(
   schema: Schema,
   args: readonly string[],
@@ -49,13 +52,14 @@ export async function findInstallation(
     const env = { ...variables, [fileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
-  // The service may name a file that is gone. If the operator does, the defaults would be those of another agent.
+  // A missing settings file is tolerated if the service names it. If the operator names it, fail here: falling back to
+  // the defaults could take down a different agent.
   const own = writtenEnvironment(process.env)[fileVariable]
   if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
     load([], { [fileVariable]: own })
   const service = await readService()
   const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
-  // With another socket, the operator means a second agent on this host.
+  // A socket other than the service's means that the operator is addressing a second agent on this host.
   const first = settingsOf([], service ?? {}, usualSettings)
   const isUsual = usual.config.socket === first.config.socket
   const written = isUsual
@@ -72,7 +76,8 @@ export async function findInstallation(
     return { ...written, status: undefined }
   }
   const [status, { settings }] = answers
-  // An agent that was started by hand has its own places.
+  // An agent that was started by hand may use other directories and devices than the file says, so prefer the running
+  // agent's values.
   const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
@@ -82,7 +87,10 @@ export async function findInstallation(
   return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
 }
 
-/** A stopped agent cannot report its places, and the defaults are those of the first agent. */
+/**
+ * Throws if a second agent's state directory, bridge or route protocol is the same as the main agent's. A stopped agent
+ * cannot report its real values, and the defaults would remove the main agent's resources.
+ */
 function refuseShared(second: Config, first: Config): void {
   const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(
     (key) => second[key] === first[key] && second[key] !== '',
@@ -100,12 +108,13 @@ export async function removeSettings(
 ): Promise<void> {
   const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
   const key = join(dirname(path ?? ''), 'cluster.key')
-  // In any directory but starling's, the key may be another program's.
+  // Outside /etc/starling, a `cluster.key` may belong to another program, so delete it only if the settings refer to
+  // it.
   const isOwnKey =
     resolve(dirname(key)) === dirname(usualSettings)
       ? isUsual || !existsSync(usualSettings)
       : clusterKeyFile === resolve(key)
-  // A rotation has replaced the operator's key by one of starling's.
+  // After a rotation, the key file holds a key that starling wrote, even if the operator created the file.
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [
@@ -139,7 +148,10 @@ export async function removeSettings(
     steps.print('warning', `kept keys that starling did not write: ${others.join(', ')}`)
 }
 
-/** The agent creates `lists` as a directory, so anything else with that name is the operator's. */
+/**
+ * Lists the agent's files in the state directory. `lists` is included only if it is a directory: otherwise the agent
+ * did not create it.
+ */
 async function stateFilesIn(directory: string): Promise<string[]> {
   const entries = existsSync(directory) ? await readdir(directory, { withFileTypes: true }) : []
   return entries
@@ -147,7 +159,7 @@ async function stateFilesIn(directory: string): Promise<string[]> {
     .map(({ name }) => join(directory, name))
 }
 
-/** A change of the key by hand leaves files that no setting names any more. */
+/** Finds all key files in a directory. A manual key change can leave files behind that no setting refers to. */
 async function keyFilesIn(directory: string): Promise<string[]> {
   const entries = await readdir(directory, { withFileTypes: true }).catch(() => [])
   return entries
@@ -159,14 +171,14 @@ async function keyFilesIn(directory: string): Promise<string[]> {
     })
 }
 
-/** Also removes their directory, if that is starling's and has nothing else. */
+/** Removes the files, and then their directory if it is named `starling` and is empty. */
 async function removeFiles(paths: readonly string[]): Promise<void> {
   for (const path of paths) await (basename(path) === 'lists' ? removeLists(path) : rm(path))
   const directory = dirname(paths[0] ?? '')
   if (directory.endsWith('/starling')) await rmdir(directory).catch(() => undefined)
 }
 
-/** The directory stays if the operator has files in it. */
+/** Removes the agent's list files. Keeps the directory if it contains other files. */
 async function removeLists(directory: string): Promise<void> {
   const names = await readdir(directory)
   for (const name of names.filter(isListFile)) await rm(join(directory, name))

@@ -19,7 +19,10 @@ const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
 export const hasOwnBridge = ({ bridge }: Config): boolean => isOwnBridge(bridge)
 
-/** Returns nothing for a bridge of the operator, whose ports may have other uses. */
+/**
+ * Lists the ports of starling's own bridge. Returns none for a bridge that the operator provided, whose ports may have
+ * other uses.
+ */
 export async function bridgePorts(config: Config): Promise<string[]> {
   if (!hasOwnBridge(config)) return []
   return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
@@ -33,7 +36,7 @@ export async function removeFromKernel(
   const { protocol, table, bridge } = config
   const own = ['proto', `${protocol}`, 'table', `${table}`]
   for (const family of ['-4', '-6']) {
-    // A table without routes does not exist, which ip counts as a failure.
+    // `ip` fails for an empty routing table, because such a table does not exist in the kernel.
     const routes = await ask('ip', family, 'route', 'show', ...own)
     if (!routes.isKnown || routes.value === '') continue
     await steps.take(

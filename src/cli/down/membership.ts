@@ -14,17 +14,17 @@ import { stopService } from '../up/service.ts'
 import type { Installation } from './installation.ts'
 import { hasOwnBridge } from './kernel.ts'
 
-/** How long an agent gets to start or to end, and to find a peer. */
+/** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
 const patience = { everyMs: 100, withinMs: 20_000 }
 
-/** Starts an agent for the time of `use` if the host is a member without one. */
+/** Runs `use`. If the host is a cluster member but no agent is running, starts a temporary agent for the duration. */
 export async function withAgentRunning(
   { config, args, env, hasService, status }: Installation,
   steps: Steps,
   use: () => Promise<void>,
 ): Promise<void> {
   if (status || steps.isDry || !(await isMember(config))) return use()
-  // systemd may be about to try again.
+  // Stop the service first, because systemd may be about to restart it.
   if (hasService) await stopService()
   const words = [process.argv[1] ?? '', 'agent', ...args]
   const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
@@ -60,9 +60,10 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
         return !isUnconfirmed
       }
       await until(systemClock, hasPeer, patience)
-      // An empty bridge proves that no container uses the remaining leases.
+      // Forcing is safe with starling's own bridge: it was checked to have no ports, so no container uses the remaining
+      // leases.
       const left = await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
-      // An older agent does not report it.
+      // Older agents never set `unconfirmed`, so keep the result of the peer check too.
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
@@ -72,11 +73,11 @@ export async function leaveCluster({ config }: Installation, steps: Steps): Prom
   if (isUnconfirmed) warnUnconfirmed(status.node)
 }
 
-/** Other nodes may have the same name, so that serves only if the identity is lost. */
+/** Returns the node's id. Falls back to its name, which may not be unique, only if the identity cannot be read. */
 const idOf = async ({ stateDir, name }: Config): Promise<string> =>
   (await readIdentity(stateDir).catch(() => undefined))?.id ?? name
 
-/** A damaged state may be that of a member. */
+/** Whether the stored state shows that this host is in a cluster. Assumes that it is if the state is unreadable. */
 async function isMember({ stateDir }: Config): Promise<boolean> {
   try {
     const identity = await readIdentity(stateDir)

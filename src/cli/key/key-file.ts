@@ -1,4 +1,4 @@
-/** Finds and rewrites this host's key file, and tells the agent about it. */
+/** Finds and rewrites this host's cluster key file, and makes the agent reload it. */
 
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { ApiError, talkTo } from '../../api/client.ts'
@@ -15,7 +15,7 @@ export interface KeyFile extends KeyHistory {
 
 const byHand = 'see "Change the key" in docs/guides/security.md'
 
-/** Throws a CommandError if the key is not in a file that the settings file names. */
+/** Locates and reads the cluster key file. Throws a CommandError unless the settings file sets `clusterKeyFile`. */
 export async function findKeyFile(options: Shared): Promise<KeyFile> {
   const settings = await findSettingsFile(options, 'clusterKey', byHand)
   settings.refuseOverridden(['clusterKey', 'clusterKeyFile'])
@@ -42,7 +42,7 @@ export async function findKeyFile(options: Shared): Promise<KeyFile> {
   return { path, key, changes, stateDir, isRunning: running !== undefined }
 }
 
-/** The last change counts only once the second file is written. */
+/** Writes the rotation history and then the key. The newest rotation takes effect only once the key file is written. */
 export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHistory): Promise<void> {
   await rewrite(changesFileOf(path), `${changeLines(changes).join('\n')}\n`, path)
   await rewrite(path, `${key}\n`)

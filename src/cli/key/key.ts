@@ -110,14 +110,14 @@ const idsOf = (nodes: readonly PeerMessage[]): NodeId[] => nodes.map(({ node }) 
 const lineOf = (change: KeyChange): string => `starling key switch ${printKeyChange(change)}`
 
 const lineJson = (line: string) => ({
-  /** The command for the other hosts, with the new key in it. Empty in a dry run. */
+  /** The command to run on the other hosts. It contains the new key. Empty in a dry run. */
   line,
 })
 
 const advice = ({ lockedOut }: KeyChange): string =>
   `Run this on each other host${lockedOut.length > 0 ? ' that stays' : ''}, in any order. Keep it secret, because it holds the new key:`
 
-/** The file, with what the agent makes of it. */
+/** The key file together with the agent's state. */
 interface KeyState extends KeyFile {
   readonly socket: string
   /** Undefined if no agent runs. */
@@ -130,7 +130,7 @@ function withKeyFile<T>(options: KeyOptions, use: (state: KeyState) => Promise<T
   const { socket, dryRun } = options
   const run = async (): Promise<T> => {
     const file = await findKeyFile(options)
-    // An earlier run may have ended between writing the key and telling the agent.
+    // Reload first, in case an earlier run was interrupted after writing the key but before notifying the agent.
     if (file.isRunning && !dryRun) await reloadKey(socket)
     const status = file.isRunning ? await talkTo(socket, statusOf) : undefined
     if (status instanceof ApiError) throw new CommandError(status.code, status.message)
@@ -139,7 +139,10 @@ function withKeyFile<T>(options: KeyOptions, use: (state: KeyState) => Promise<T
   return dryRun ? run() : whileLocked(socket, run)
 }
 
-/** An id outranks names, which nodes choose themselves. */
+/**
+ * Finds a node by id, name or address. Ids take precedence, because a node can choose any name, including another
+ * node's id.
+ */
 function nodeNamed(text: string, nodes: readonly PeerMessage[]): PeerMessage {
   const byId = nodes.filter(({ node }) => node === text)
   const byName = nodes.filter(({ name, nextHops }) => name === text || nextHops.includes(text))
@@ -175,7 +178,7 @@ function refuseUntimely(
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
   if (!problem) return
-  // A stolen host can fake that problem, and must not be able to prevent its own removal.
+  // Only warn if nodes are being locked out: a compromised host could fake `key-outdated` to block its own removal.
   if (leaving.length === 0) throw refuse(`${problem.message}: ${problem.mend}`)
   steps.print(
     'warning',

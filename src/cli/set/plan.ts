@@ -1,4 +1,4 @@
-/** Works out what `starling set` writes, and refuses what a start would refuse. */
+/** Computes the file that `starling set` writes, and rejects settings with which the agent would not start. */
 
 import { readFile } from 'node:fs/promises'
 import { type Edits, editSettings } from '../../config/edit.ts'
@@ -11,13 +11,13 @@ import { CommandError } from '../session.ts'
 import type { SettingsFile } from '../settings-file.ts'
 
 export interface SetPlan extends LoadedConfig {
-  /** The file as it is. */
+  /** The file's current contents. */
   readonly before: Buffer
   /** The new text. Undefined if the file already has these values. */
   readonly text: string | undefined
 }
 
-/** Throws a CommandError. */
+/** Parses the `key=value` and `--unset` arguments. Throws a CommandError if one is invalid. */
 export function parseEdits(
   schema: Schema,
   { assignments, unset }: Record<'assignments' | 'unset', readonly string[]>,
@@ -39,14 +39,14 @@ export function parseEdits(
       values.map(({ text }) => text),
     )
   }
-  // An unknown name may be the mistake in the file that keeps the agent from starting.
+  // Allow unsetting an unknown name: it may be a typo in the file that keeps the agent from starting.
   for (const name of unset) add(keyNamed(schema, name) ?? name, undefined)
   if (edits.size === 0)
     throw new CommandError('usage', 'name a setting, such as: starling set encrypt=required')
   return edits
 }
 
-/** Also accepts the spelling of a flag, such as `open-forward`. */
+/** Looks up a setting by its key or by its flag name, such as `open-forward`. */
 const keyNamed = ({ keys }: Schema, name: string): string | undefined =>
   keys.find((key) => key === name || flagOf(key) === `--${name}`)
 
@@ -55,7 +55,7 @@ function unknownSetting({ keys }: Schema, name: string): CommandError {
   return new CommandError('usage', `${JSON.stringify(name)} is not a setting: ${fix}`)
 }
 
-/** Throws a CommandError. */
+/** Applies the edits in memory and validates the result. Throws a CommandError if it is invalid. */
 export async function planEdits(file: SettingsFile, wished: Edits): Promise<SetPlan> {
   const { schema, path } = file
   const before = await readFile(path).catch((thrown) => {
@@ -76,7 +76,10 @@ export async function planEdits(file: SettingsFile, wished: Edits): Promise<SetP
   return { ...file.load(edited), before, text: edited }
 }
 
-/** A value that the file already had keeps its meaning, so a repeated command never weakens a setting. */
+/**
+ * Returns the new `staged` list: the settings that take effect only once all hosts are ready. Only changed values are
+ * staged, so repeating a command never weakens a setting that is already enforced.
+ */
 function stagedAfter(
   schema: Schema,
   edits: Edits,

@@ -39,7 +39,7 @@ export async function set(assignments: readonly string[], options: SetOptions): 
   if (options.json)
     printJson({
       steps: steps.all,
-      /** The agent is not systemd's service, so you must restart it yourself. */
+      /** True if systemd does not manage the agent, so you must restart it yourself. */
       needsRestart,
     })
   return code
@@ -105,7 +105,10 @@ function assignmentText(
   return schema.fieldOf(key).secret ? key : `${key}=${values.join()}`
 }
 
-/** An earlier run may have ended between writing the file and restarting the agent. */
+/**
+ * Whether the running agent already uses the edited values. The file alone does not prove it, because an earlier run
+ * may have been interrupted before the restart.
+ */
 function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Edits): boolean {
   return settings
     .filter(({ key }) => edits.has(key) || key === 'staged')
@@ -116,7 +119,10 @@ function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Edits
     )
 }
 
-/** A start accepts another pool, but cuts off the containers that have addresses of the old one. */
+/**
+ * Throws if the new pools exclude a subnet that is in use. The agent would start, but the containers in that subnet
+ * would lose connectivity.
+ */
 async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<void> {
   const status = await talkTo(socket, statusOf)
   if (status instanceof ApiError) return
@@ -130,7 +136,7 @@ async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<v
   }
 }
 
-/** Puts the old file back and restarts the agent with it. Returns the error that reports this. */
+/** Restores the old file and restarts the agent. Returns an error that describes the rollback. */
 async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<CommandError> {
   const cause = await lastLogError(performance.timeOrigin)
   await rewrite(path, before)

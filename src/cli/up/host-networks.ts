@@ -10,7 +10,10 @@ import { parseAddress } from '../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
 import { uplinkBy } from '../doctor/gather.ts'
 
-/** Returns its routes, addresses and name servers, and the ranges that its Docker is set to. */
+/**
+ * Returns the prefixes that this host uses: its routes, addresses and name servers, and Docker's configured address
+ * pools.
+ */
 export async function usedNetworks(): Promise<Prefix[]> {
   const [{ routes }, docker] = await Promise.all([readRoutes(), readDocker(new Map())])
   const own = Object.values(networkInterfaces()).flatMap((all = []) =>
@@ -36,6 +39,6 @@ export async function likelyNextHops(config: Config): Promise<string[]> {
   return (networkInterfaces()[uplink] ?? []).map(({ address }) => address)
 }
 
-/** Only `ip` knows alternative names. */
+/** Whether an interface exists. Falls back to `ip`, because Node does not list altnames. */
 export const hasLink = async (name: string): Promise<boolean> =>
   name in networkInterfaces() || (await ask('ip', 'link', 'show', 'dev', name)).isKnown

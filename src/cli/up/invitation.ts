@@ -18,7 +18,10 @@ import { type Plan, valuesOf } from './plan.ts'
 const seedsMax = 3
 const addressesMax = 64
 
-/** Returns an empty text if this host has no address to offer. `status` is undefined if no agent runs. */
+/**
+ * Builds the invitation, or returns an empty string if this host has no usable address. `status` is undefined if no
+ * agent is running.
+ */
 export function invitationOf(
   plan: Plan,
   nextHops: readonly string[],
@@ -36,7 +39,8 @@ export function invitationOf(
   )
   const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
   const { keyChanges, staged } = plan.config
-  // Changes that are complete do not concern a new host, and older versions would refuse them.
+  // Include only the staged settings and key rotations that are still in progress. A new host does not need the
+  // finished ones, and older versions would reject them.
   const pending = {
     staged: status?.staged ?? staged,
     [keyChangesKey]: changeLines(
@@ -51,8 +55,8 @@ export function invitationOf(
 }
 
 /**
- * Replaces each seed that leads to no node with another node. It adds no more than that, so that the invitation stays
- * the same while the cluster grows.
+ * Replaces each seed that does not point to a cluster node with the address of a live node. The list never gets longer,
+ * so the invitation stays the same as the cluster grows.
  */
 export async function livingSeeds(
   seeds: readonly string[],

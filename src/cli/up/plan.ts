@@ -1,4 +1,4 @@
-/** Decides which settings `starling up` writes. It adds to what a host has, and never replaces any of it. */
+/** Decides which settings `starling up` writes. Existing settings are never overwritten. */
 
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
@@ -31,12 +31,12 @@ import { usualSettings, variablesFile } from './service.ts'
 
 export interface Request {
   readonly schema: Schema
-  /** The flags and variables of this command. `others` are the flags that are no settings. */
+  /** The command's arguments and environment. `others` lists the command's own flags, which are not settings. */
   readonly args: readonly string[]
   readonly others: readonly string[]
   readonly env: Environment
   readonly invitation: Values | undefined
-  /** The variables that the service has already. */
+  /** The environment variables already configured for the systemd service. */
   readonly serviceEnv: Environment
   /** Networks that a new pool must avoid. */
   readonly used: readonly Prefix[]
@@ -49,7 +49,10 @@ export interface Plan extends LoadedConfig {
   readonly files: ReadonlyMap<string, string>
 }
 
-/** Throws a CommandError. */
+/**
+ * Combines the flags, the invitation and the host's existing settings. Throws a CommandError if they are invalid or
+ * conflict.
+ */
 export function planSettings(request: Request): Plan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
@@ -98,7 +101,7 @@ export function planSettings(request: Request): Plan {
   return newSettings(values, path, { ...request, serviceEnv: bare })
 }
 
-/** `--encrypt` alone means `required`, for example. */
+/** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
 const withBareValues = ({ schema, args }: Request): string[] =>
   args.map((word, at) => {
     const key = schema.keysWhere(({ bare }) => bare).find((each) => flagOf(each) === word)
@@ -137,7 +140,7 @@ function newSettings(
     )
   }
   const keyPath = join(dirname(path), 'cluster.key')
-  // A run that was interrupted may have left it.
+  // An interrupted run may have left a key file behind.
   const left = exists(keyPath)
     ? load(schema, new Map([['clusterKeyFile', [keyPath]]]), {})
     : undefined
@@ -153,8 +156,8 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // With the length in the file, a wider pool keeps it even after the host has left or lost its state. Small
-  // subnets may come from a typo in the pool.
+  // Write the subnet length to the file, so that widening the pool later does not change it, even if the host has left
+  // or lost its state. Do not pin very small subnets, which may come from a typo in the pool.
   const isSmall = wished.config.pools.some(hasSmallSubnets)
   if (values.has('pool') && !isGiven(wished, 'prefixLength') && !isSmall)
     values.set('prefixLength', valuesOf(load(schema, values, serviceEnv), 'prefixLength'))
@@ -185,7 +188,10 @@ function newSettings(
   return { ...loaded, warnings: [...loaded.warnings, ...warnings], path, files }
 }
 
-/** A file that this user may not see is not absent. */
+/**
+ * Like `existsSync`, but throws on errors such as EACCES, so that an inaccessible file is not mistaken for a missing
+ * file.
+ */
 function exists(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
@@ -234,7 +240,7 @@ function fixOf({ schema, settings }: LoadedConfig, wishes: Values, place: string
 
 const invitationPlace = 'the invitation'
 
-/** Returns what `valuesOf` would give if the setting were written like this. */
+/** Normalizes the `written` values of a setting, so that they can be compared with the result of `valuesOf`. */
 function effectOf(
   { schema, config }: LoadedConfig,
   key: string,
@@ -248,7 +254,10 @@ function effectOf(
   return [...texts, ...zipPools(rest, []).map(({ subnetLength }) => `${subnetLength}`)]
 }
 
-/** Returns a shell command that changes a setting where this host has it, and restarts the service. */
+/**
+ * Returns a shell command that changes a setting and restarts the service. It edits the settings file or the variables
+ * file, whichever applies on this host.
+ */
 export function commandToSet({ settings, path }: Plan, key: string, value: string): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
   if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
@@ -256,7 +265,7 @@ export function commandToSet({ settings, path }: Plan, key: string, value: strin
   return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${variablesFile} && systemctl restart starling`
 }
 
-/** Later sources win. */
+/** Merges the values of several sources. Later sources override earlier ones. */
 function valuesIn(sources: readonly Source[]): Values {
   const problems = sources.flatMap((source) => source.problems)
   if (problems.length > 0) throw errorOf(problems)

@@ -1,4 +1,4 @@
-/** Judges for `starling up` whether the agent runs as planned, and whether its network works. */
+/** Checks for `starling up` that the agent is running with the planned settings and that its network works. */
 
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -14,7 +14,10 @@ import { answerMs, CommandError, statusOf } from '../session.ts'
 import type { Steps } from '../steps.ts'
 import { type Plan, valuesOf } from './plan.ts'
 
-/** Returns false if no agent runs. Throws if one runs with other settings. */
+/**
+ * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
+ * settings differ.
+ */
 export async function runsAsPlanned({ schema, config, settings, files }: Plan): Promise<boolean> {
   const answer = await talkTo(config.socket, (agent) => agent.call('Settings', {}, answerMs))
   if (answer instanceof ApiError) {
@@ -44,7 +47,10 @@ export async function runsAsPlanned({ schema, config, settings, files }: Plan): 
   )
 }
 
-/** An older agent does not identify its key, so only the file's age can show a change. */
+/**
+ * Whether the running agent's cluster key differs from the configured key. Older agents report no key id, so for them
+ * this checks whether the key file changed after they started.
+ */
 export function hasOtherKey(plan: Plan, { keyIds, uptimeMs }: StatusResponse): boolean {
   const { clusterKey } = plan.config
   if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
@@ -53,7 +59,10 @@ export function hasOtherKey(plan: Plan, { keyIds, uptimeMs }: StatusResponse): b
   )
 }
 
-/** At the timeout, or if waiting cannot help, it returns the last status. Throws if no agent answers, or `hasFailed`. */
+/**
+ * Polls the status until the network is up, the timeout expires or waiting cannot help, and returns the last status.
+ * Throws if the agent is still unreachable at the timeout, or when `hasFailed` returns true.
+ */
 export async function statusOnceUp(
   socket: string,
   timeoutMs: number,
@@ -81,7 +90,7 @@ export async function nodesOf(socket: string): Promise<readonly PeerMessage[]> {
   return answer.peers
 }
 
-/** A host converges despite these, but its containers reach nobody. */
+/** Problems that do not prevent convergence, but leave the host's containers without connectivity. */
 const blocking: ReadonlySet<string> = new Set<ProblemCode>([
   'joined-alone',
   'forward-dropped',
@@ -93,13 +102,14 @@ const blocking: ReadonlySet<string> = new Set<ProblemCode>([
 
 export function isUp({ convergence, problems, nodes, paths, routes }: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
-  // A gateway may answer although another route takes the packets to its containers.
+  // A successful probe is not enough without an installed route: a peer's gateway may respond while another route
+  // captures the traffic to its containers.
   if (routes.installed === 0) return nodes === 1
-  // Agents of earlier versions answer no tests.
+  // Accept untested paths too, because older agents do not respond to probes.
   return paths.works > 0 || (paths.untested > 0 && problems.length === 0)
 }
 
-/** True if this host's setting `encrypt` fits that of no other host. */
+/** True if this host's `encrypt` setting is incompatible with every other host's. */
 export function isRefusedByAll({ problems, nodes }: StatusResponse): boolean {
   const code: ProblemCode = 'encryption-refused'
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1

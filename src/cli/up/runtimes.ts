@@ -40,7 +40,9 @@ export async function connectRuntimes(
   return code
 }
 
-/** Resolves with what the command printed, on one line, without details that need no action. */
+/**
+ * Runs a starling subcommand. Resolves with its output joined into one line, without the purely informational lines.
+ */
 function connect(
   command: readonly string[],
   { socket }: Config,

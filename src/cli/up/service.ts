@@ -13,27 +13,30 @@ export const variablesFile = '/etc/default/starling'
 export const usualSettings = '/etc/starling/starling.yaml'
 export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
-/** Returns the service's variables, or undefined if systemd does not run or lacks the unit and nobody `installs` it. */
+/**
+ * Returns the service's environment variables. Returns undefined if systemd is not running or the unit is missing. Set
+ * `installs` if the caller is about to install the unit.
+ */
 export async function readService({ installs = false } = {}): Promise<Environment | undefined> {
   if (!hasSystemd()) return undefined
   const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
   if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
   const text = await readText(variablesFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
-  // `systemctl edit` can add variables. The file overrides them.
+  // The unit may have variables of its own, added with `systemctl edit`. The variables file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
   return parseEnv([...ofUnit, text.value ?? ''].join('\n'))
 }
 
 const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 
-/** Undefined if there is none. */
+/** Returns the path of the service's unit file, or undefined if it is not installed. */
 export async function unitFile(): Promise<string | undefined> {
   const shown = await ask('systemctl', 'show', '--value', '--property=FragmentPath', 'starling')
   return (shown.isKnown && shown.value.trim()) || undefined
 }
 
-/** Restarts the agent only if it runs. */
+/** Reloads systemd's units, and restarts the agent if it is running. */
 export async function reloadService(): Promise<void> {
   if (!hasSystemd()) return
   await change(['systemctl', 'daemon-reload'], 'load')
@@ -46,7 +49,7 @@ export const restartCommand = ['systemctl', 'restart', 'starling'] as const
 
 export const restartService = (): Promise<void> => change(restartCommand, 'restart')
 
-/** True if the agent has ended since `restartService`, even if systemd keeps starting it again. */
+/** True if the agent has exited since `restartService`, even if systemd keeps restarting it. */
 export async function hasServiceFailed(): Promise<boolean> {
   const shown = await ask(
     'systemctl',
@@ -57,7 +60,7 @@ export async function hasServiceFailed(): Promise<boolean> {
   return shown.isKnown && /=(failed|inactive|auto-restart)|NRestarts=[1-9]/.test(shown.value)
 }
 
-/** Returns the agent's last error in the journal since that time, or an empty text. */
+/** Returns the last error that the agent logged to the journal after `sinceMs`, or an empty string. */
 export async function lastLogError(sinceMs: number): Promise<string> {
   const since = `--since=@${Math.floor(sinceMs / 1_000)}`
   const shown = await ask('journalctl', '--unit=starling', since, '--output=cat')
@@ -70,7 +73,7 @@ export const stopService = (): Promise<void> => change(['systemctl', 'stop', 'st
 export const disableService = (): Promise<void> =>
   change(['systemctl', 'disable', '--now', 'starling'], 'stop')
 
-/** True if it runs, or would start at the next boot. */
+/** True if the service is running or enabled. */
 export async function isServiceOn(): Promise<boolean> {
   const shown = await ask('systemctl', 'show', '--property=UnitFileState,ActiveState', 'starling')
   return !shown.isKnown || /=(enabled|activ|reloading)/.test(shown.value)

@@ -1,4 +1,6 @@
-/** Installs or upgrades the tarball that this command runs from, file by file as dpkg does with the package. */
+/**
+ * Installs or upgrades starling from the unpacked tarball that this command runs from. Like dpkg, it tracks each file.
+ */
 
 import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
@@ -17,8 +19,8 @@ const cache = '/var/cache/starling'
 /** The folder above dist/. */
 const ownHome = dirname(import.meta.dirname)
 /**
- * A tarball's folder `system` has the files for /etc, the list `files`, and `build`: its version and a digest. An
- * installation keeps a copy of that folder here, to know later which files are its own and unedited.
+ * A copy of the installed tarball's `system` folder, which holds the files for /etc, the manifest `files`, and `build`
+ * (version and digest). Later runs use the copy to tell which files are starling's and whether they were edited.
  */
 const record = join(installedHome, 'installed')
 
@@ -26,7 +28,10 @@ export const runsFromTarball = (): boolean => existsSync(join(ownHome, 'system/b
 
 export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'))
 
-/** The record gets `build` last, so the next run completes an interrupted one. */
+/**
+ * Installs this build unless it is already installed. The `build` marker is written last, so an interrupted
+ * installation is completed by the next run.
+ */
 export async function installTarball(steps: Steps, features: Features): Promise<void> {
   const build = await readFile(join(ownHome, 'system/build'), 'utf8')
   const former = await textAt(join(record, 'build'))
@@ -65,12 +70,16 @@ async function refuseOtherInstallation(files: readonly string[]): Promise<void> 
     throw refusal(`${taken} exists: move ${installedHome} away`)
 }
 
-/** Other files stay where they are, both beside the unpacked ones and in the installation. */
+/**
+ * Copies the manifest's files to the installation and removes obsolete ones. Files that no manifest lists are neither
+ * copied nor removed.
+ */
 async function placeProgram(files: readonly string[]): Promise<void> {
   const list = join(record, 'files')
   const obsolete = (await listAt(list)).filter((file) => !files.includes(file))
   await makeDirectory(dirname(installedHome))
-  // The unpacked files may have any owner and modes, also if they were unpacked right here.
+  // Reset owner and mode even on existing directories: the tarball may have been unpacked in place with any owner and
+  // mode.
   for (const directory of new Set([record, ...files.flatMap(directoriesOf)].sort())) {
     await mkdir(directory, { recursive: true })
     await chown(directory, 0, 0)
@@ -83,7 +92,8 @@ async function placeProgram(files: readonly string[]): Promise<void> {
   }
   for (const file of obsolete) await rm(join(installedHome, file), { force: true })
   await place(list, `${files.join('\n')}\n`)
-  // The new version compiles its code again. A running command may write there meanwhile, so a failure is fine.
+  // Clear the compile cache, which the new version rebuilds. Ignore failures, because a running command may be writing
+  // to it.
   const link = join(installedHome, 'dist/cache')
   for (const each of [link, cache])
     await rm(each, { recursive: true, force: true }).catch(() => undefined)
@@ -94,12 +104,15 @@ async function placeProgram(files: readonly string[]): Promise<void> {
 const directoriesOf = (file: string): string[] =>
   file.split('/').map((_, depth, names) => join(installedHome, ...names.slice(0, depth)))
 
-/** Keeps a file that the operator has edited, and returns a warning if that withholds a change. */
+/**
+ * Installs the files under /etc. A file that the operator has edited is kept, with a warning if the new version would
+ * have changed it.
+ */
 async function placeSystemFiles(files: readonly string[]): Promise<string[]> {
   const warnings: string[] = []
   for (const file of files.filter((each) => each.startsWith('system/etc/'))) {
     const path = file.slice('system'.length)
-    // A host without NetworkManager does not get its directory.
+    // Skip the files for software that is not installed, such as NetworkManager.
     if (!existsSync(dirname(dirname(path)))) continue
     const wanted = await readFile(join(ownHome, file), 'utf8')
     const [present, former] = [await textAt(path), await textAt(join(record, path))]
@@ -119,13 +132,15 @@ async function linkCommand(): Promise<string[]> {
   return isLinked ? [] : [`cannot create ${command} (${code}): call starling as ${target}`]
 }
 
-/** The next run removes a draft that a crash has left. */
+/** Writes a file atomically. The temporary file has a fixed name, so the next run cleans up after a crash. */
 async function place(path: string, contents: string | Buffer, mode = 0o644): Promise<void> {
   await makeDirectory(dirname(path))
   await replaceFile(path, contents, mode, `${path}.starling-draft`)
 }
 
-/** The umask must not make a new one unreadable for other users, such as systemd-networkd's. */
+/**
+ * Creates a directory with mode 0755 regardless of the umask, so that services such as systemd-networkd can read it.
+ */
 async function makeDirectory(path: string): Promise<void> {
   if (await mkdir(path, { recursive: true })) await chmod(path, 0o755)
 }

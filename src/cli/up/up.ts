@@ -48,7 +48,7 @@ export async function up(args: readonly string[], features: Features): Promise<n
       invitation,
       /** The command that starts the agent, if you must run it yourself. */
       agentCommand,
-      /** Lines that say how Docker gets the agent's resolver. Empty without Docker or `dns`. */
+      /** Instructions for making Docker use the agent's resolver. Empty without Docker or `dns`. */
       dockerDns,
     })
     return code
@@ -80,7 +80,8 @@ async function readOptions(args: readonly string[], features: Features): Promise
     throw new CommandError('usage', '--timeout needs a whole number of seconds')
   if (word.value !== undefined && file.value !== undefined)
     throw new CommandError('usage', 'give --join or --join-file, not both')
-  // Ignoring an invitation that lacks its flag would start a second cluster, and quoting it would show the key.
+  // Reject an invitation given without `--join`, because ignoring it would start a second cluster. Do not echo it: it
+  // contains the key.
   if (rest.some((arg) => /starling-invitation:|^eyJ/.test(arg)))
     throw new CommandError('usage', 'give the invitation once, after --join')
   const read = (path: string) =>
@@ -139,7 +140,7 @@ async function bringUp(
       agentCommand,
       code: exitCode.fine,
     }
-  // Runtimes come last: a host that has not reached its cluster may still get another subnet.
+  // Wait before connecting the runtimes, because the host's subnet may still change until it has reached its cluster.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
   const unlimited = await readUnlimited(ownTablesOf(options.features))
   if (unlimited.length > 0)
@@ -149,7 +150,7 @@ async function bringUp(
   const runtimes = await findRuntimes(plan.config, options.features)
   const connected = runtimes.filter((each) => 'command' in each)
   return {
-    // At another site, this host's private address would lead elsewhere.
+    // Behind NAT, list the seeds first: this host's private address is meaningless at other sites.
     invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
