@@ -128,7 +128,8 @@ async function receivers({ hosts }: Cluster, changes: number): Promise<number[]>
       await pause(Math.max(0, startedAt + (change + 1) * changeMs - now()))
     }
     return used().map((after, at) => {
-      const [idle = 0, start = 0] = [before[at], between[at]]
+      const idle = before[at] ?? 0
+      const start = between[at] ?? 0
       return (after - start - (start - idle)) / changes
     })
   } finally {
@@ -171,7 +172,8 @@ async function measure({ hosts, observer }: Cluster, rounds: number): Promise<Tr
           lastPlace,
         }
       }
-      const [one, other] = [await travel('Announce'), await travel('Withdraw')]
+      const one = await travel('Announce')
+      const other = await travel('Withdraw')
       announced.push(one)
       withdrawn.push(other)
     }

@@ -86,7 +86,8 @@ export function compare(
   { what, samples }: { readonly what: string; readonly samples: readonly number[] },
 ): Comparison {
   const ratioAt = (percent: number): number => {
-    const [our, their] = [percentile(ours, percent), percentile(samples, percent)]
+    const our = percentile(ours, percent)
+    const their = percentile(samples, percent)
     if (our === their) return 1
     return unit === '/s' ? our / their : their / our
   }

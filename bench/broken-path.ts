@@ -63,7 +63,8 @@ async function measure(
     containers.push(await host.addContainer(gateway.replace(/1$/, '9/24'), gateway))
     macs.push(JSON.parse(await host.ip('-j link show eth0'))[0].address)
   }
-  const [[near, far], [from, to]] = [hosts, containers]
+  const [near, far] = hosts
+  const [from, to] = containers
   if (!near || !far || !from || !to) throw new Error('the cluster has three hosts')
   const stop = await from.stream(to, 200)
   const isTested = async () => {

@@ -89,19 +89,22 @@ function merge(entry: Entry): void {
 
 async function play(keys: KeyPair, index: number): Promise<Transport> {
   const transport = libp2pTransport({
-    ...{
-      keys,
-      cluster,
-      clusterKeys: () => [],
-      listen: [playedAddress(index)],
-      port,
-      defaultPort: port,
-    },
-    ...{ seeds: [], dialNetworks: undefined, nodesMax: size, watchMs: 1_000 },
+    keys,
+    cluster,
+    clusterKeys: () => [],
+    listen: [playedAddress(index)],
+    port,
+    defaultPort: port,
+    seeds: [],
+    dialNetworks: undefined,
+    nodesMax: size,
+    watchMs: 1_000,
     knows: (node: NodeId) => records.get(node) !== undefined,
     hasMember: () => true,
     joins: () => false,
-    ...{ clock: systemClock, rng: Math.random, traffic: noTraffic() },
+    clock: systemClock,
+    rng: Math.random,
+    traffic: noTraffic(),
   })
   transport.digest(records.root)
   await transport.start((event) => {

@@ -112,7 +112,8 @@ async function running(
   const rss = () => total((pid) => memoryMb(pid).rss)
   const afterStart = rss()
   await pause(restMs)
-  const [before, startedAt] = [total(cpuMsExact), now()]
+  const before = total(cpuMsExact)
+  const startedAt = now()
   playing.send(`${startedAt + changeMs} ${changes} ${changeMs}`)
   await pause((changes + 1) * changeMs)
   const cpu = (100 * (total(cpuMsExact) - before)) / (now() - startedAt)

@@ -66,9 +66,12 @@ export async function reconcile({
     observer?.listen(() => {
       seen += 1
     })
-    const [ms, cpuMs]: [number[], number[]] = [[], []]
+    const ms: number[] = []
+    const cpuMs: number[] = []
     for (let round = 0; round < rounds; round += 1) {
-      const [startedAt, before, checked] = [now(), process.cpuUsage(), counted.lookups]
+      const startedAt = now()
+      const before = process.cpuUsage()
+      const checked = counted.lookups
       const answer = await operator.command({ type: 'resync' })
       ms.push(now() - startedAt)
       if (!answer.ok) throw new Error(answer.message)

@@ -66,7 +66,8 @@ async function joined(
   )
   const destination = subnets.find((subnet) => !taken.has(subnet)) ?? ''
   const routed = everywhere(observer, { type: 'added', destination, places: hosts.length })
-  const [startedAt, wallMs] = [now(), Date.now()]
+  const startedAt = now()
+  const wallMs = Date.now()
   await newcomer.startAgent(seedOptions(hosts), program)
   const routedMs = Math.max(...(await routed).values()) - startedAt
   await newcomer.note('claim-confirmed')

@@ -17,12 +17,14 @@ import { figure, type Report } from './benchmark.ts'
 import { type Cluster, program, seedOptions } from './cluster.ts'
 import { wellOff } from './crowd-stage.ts'
 
-const [ours, theirs] = ['10.0.1.200', '10.0.1.201']
+const ours = '10.0.1.200'
+const theirs = '10.0.1.201'
 const calmMs = 8_000
 
 /** The last host is the client. */
 export async function measureMoves({ hosts: all }: Cluster, rounds: number): Promise<Report> {
-  const [hosts, client] = [all.slice(0, -1), all.at(-1) as LabHost]
+  const hosts = all.slice(0, -1)
+  const client = all.at(-1) as LabHost
   const hasKeepalived = isThere('keepalived')
   for (const host of hosts) await host.startAgent(seedOptions(hosts), program)
   const stops = new Map<LabHost, () => Promise<unknown>>()
@@ -74,7 +76,8 @@ async function gapMs(
   address: string,
   fault: () => Promise<unknown>,
 ): Promise<number> {
-  let [lastAt, longestMs] = [0, 0]
+  let lastAt = 0
+  let longestMs = 0
   const pings = await LineProgram.startIn(
     client.namespace,
     [echoProgram(), 'ping', address, '5', '1000000'],
@@ -97,7 +100,8 @@ let count = 0
 /** Returns a function that ends it. */
 async function startContainer(host: LabHost): Promise<() => Promise<unknown>> {
   count += 1
-  const [runtime, namespace] = [new CniRuntime(host), `${host.namespace}-c${count}`]
+  const runtime = new CniRuntime(host)
+  const namespace = `${host.namespace}-c${count}`
   await runtime.install()
   await addNamespace(namespace)
   const args = `IgnoreUnknown=1;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web;starling.lan=${ours}:7/udp`

@@ -92,7 +92,8 @@ async function measureRates(host: LabHost, known: number, quick: boolean) {
   const container = await host.addContainer(`${at(9)}/24`, gateway)
   await host.ip(`address add ${at(2)}/24 dev starling0`)
   const all = Array.from({ length: known }, (_, index) => containersOf(index)).flat()
-  const [hostsFile, file] = [join(host.directory, 'hosts'), join(host.directory, 'queries')]
+  const hostsFile = join(host.directory, 'hosts')
+  const file = join(host.directory, 'queries')
   const lines = all.map(({ address, name }) => `${address} ${name}.starling.internal\n`)
   await writeFile(hostsFile, lines.join(''))
   await using _ = await startDnsmasq(host, at(2), [
@@ -108,7 +109,8 @@ async function measureRates(host: LabHost, known: number, quick: boolean) {
       if (found.answered < 0.99 * found.sent) throw new Error(`${server} does not know the names`)
       return found.perSecond
     }
-    const [ours, theirs]: [number[], number[]] = [[], []]
+    const ours: number[] = []
+    const theirs: number[] = []
     for (let round = 0; round < (quick ? 1 : 3); round += 1) {
       ours.push(await rate(gateway))
       theirs.push(await rate(at(2)))

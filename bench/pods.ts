@@ -16,7 +16,9 @@ import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, withCluster } from './cluster.ts'
 import { measureRates, namespace, podOf, runPod, selecting } from './policy.ts'
 
-const [networks, ports, sharing] = [5_000, 20, 30]
+const networks = 5_000
+const ports = 20
+const sharing = 30
 const knockMs = 10
 
 export const pods: Benchmark = async ({ quick, print }) => {
@@ -56,7 +58,8 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   for (const host of hosts) await host.note('bridge-configured')
   for (const host of hosts)
     await until('it converges', async () => (await host.ask('Status')).convergence.converged)
-  const [here, there] = [new CniRuntime(near), new CniRuntime(far)]
+  const here = new CniRuntime(near)
+  const there = new CniRuntime(far)
   for (const runtime of [here, there]) await runtime.install()
   /** `prepare` runs in the Pod's namespace before its ADD. */
   const start = async <T>(
@@ -75,7 +78,9 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   const server = await start(here, 'server0', (place) => Caller.start(place, [80]))
   for (let at = 1; at < (quick ? 2 : sharing); at += 1) await start(here, `server${at}`)
 
-  const [adds, connections, loads]: [number[], number[], number[]] = [[], [], []]
+  const adds: number[] = []
+  const connections: number[] = []
+  const loads: number[] = []
   for (let at = 0; at < (quick ? 1 : 30); at += 1) {
     const { prepared: caller, addMs } = await start(there, `client${at}`, (place) =>
       Caller.start(place, []),

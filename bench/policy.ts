@@ -113,14 +113,17 @@ async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Prom
     await addNamespace(`${host.namespace}-${name}`)
     return runPod(runtime, name)
   }
-  const [first, last, server] = [await run('first'), await run('last'), await run('server0')]
+  const first = await run('first')
+  const last = await run('last')
+  const server = await run('server0')
   for (let at = 1; at < policies / policiesPerPod; at += 1) await run(`server${at}`)
   const idle = async (isolate: string) => {
     await start(isolate)
     await pause(quick ? 2_000 : 45_000)
     return idleCost(host, quick ? 1_000 : 30_000)
   }
-  const [off, on] = [await idle('off'), await idle('policies')]
+  const off = await idle('off')
+  const on = await idle('policies')
   const changes = await measureChanges(api, { host, remote, server }, quick ? 2 : 40)
   const rates = await measureRates(host, { first, last }, server, quick)
   return [

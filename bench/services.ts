@@ -58,7 +58,8 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
   const client = await host.addContainer(prefix.replace('.0/', '.9/'), gateway)
   const connects = compiled(new URL('./connects.c', import.meta.url))
   const server = await LineProgram.startIn(stage.namespace, [connects, 'serve', '81'])
-  const [direct, through]: [number[], number[]] = [[], []]
+  const direct: number[] = []
+  const through: number[] = []
   for (let round = 0; round < (quick ? 1 : 15); round += 1) {
     const address = serviceAddressOf((round * 331) % count)
     const { translation } = await host.ask('Explain', { address })

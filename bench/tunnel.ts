@@ -82,7 +82,8 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
   try {
     await lab.up()
     for (const lan of [1, 2]) await lab.addLan(lan)
-    const [ends, bare] = [await addEnds(lab), await addEnds(lab)]
+    const ends = await addEnds(lab)
+    const bare = await addEnds(lab)
     for (const { namespace } of lab.hosts)
       if (kind.firewall) await runIn(namespace, 'nft', kind.firewall)
     const pairs = { ours: await withAgents(ends, kind), hand: await byHand(bare, kind) }

@@ -39,7 +39,8 @@ export async function makeImageArchive(wanted: {
 
 /** Creates the base and the context that the Dockerfile expects with PREPARED. */
 async function prepare(directory: string, project: string, platform: Platform): Promise<void> {
-  const [base, context] = [join(directory, 'base'), join(directory, 'context')]
+  const base = join(directory, 'base')
+  const context = join(directory, 'context')
   const { name, architecture } = platform
   await addProgram(context, { project, platform: name, node: await nodeFor(project, name) })
   for (const each of ['Dockerfile', 'LICENSE', 'package-lock.json', 'deploy'])

@@ -54,7 +54,8 @@ export async function runInLanes(
 
 async function measureIdleCores(): Promise<number> {
   const idleMs = (): number => cpus().reduce((sum, { times }) => sum + times.idle, 0)
-  const [idleBeforeMs, fromMs] = [idleMs(), performance.now()]
+  const idleBeforeMs = idleMs()
+  const fromMs = performance.now()
   await sleep(windowMs)
   return (idleMs() - idleBeforeMs) / (performance.now() - fromMs)
 }

@@ -39,7 +39,8 @@ export class LeaseBook {
   async check(atMs: number): Promise<void> {
     // Waits until no request is in progress.
     await this.#turn
-    const [held, ended] = [new Map(this.#held), new Set(this.#ended)]
+    const held = new Map(this.#held)
+    const ended = new Set(this.#ended)
     const { leases } = await this.#host.ask('Leases', {}, callMs)
     const wrong = (what: string) => {
       this.#report({ type: 'lease', host: this.#host.number, atMs, what })

@@ -56,7 +56,9 @@ async function main(): Promise<number | 'stay'> {
 
 async function gather(): Promise<[LabHost, LabHost, LabHost]> {
   screen.title('Three hosts on one switch. Each agent is told one seed, and nothing else.')
-  const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+  const h1 = await lab.addHost()
+  const h2 = await lab.addHost()
+  const h3 = await lab.addHost()
   const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.8.0/22']
   for (const [index, host] of [h1, h2, h3].entries()) {
     await start(host, h1)

@@ -118,7 +118,8 @@ async function hostsDie(stage: Stage): Promise<void> {
 async function partitionAndHeal(stage: Stage): Promise<void> {
   const { seed, hosts } = stage
   const half = Math.ceil(hosts.length / 2)
-  const [here, there] = [hosts.slice(0, half), hosts.slice(half)]
+  const here = hosts.slice(0, half)
+  const there = hosts.slice(half)
   await ip(`-n ${seed.switch} link add br1 type bridge`)
   await ip(`-n ${seed.switch} link set br1 up`)
   for (const host of there) await host.reconnect('br1')

@@ -38,7 +38,8 @@ export class Agenda {
     let hole = 0
     for (;;) {
       const left = 2 * hole + 1
-      const [a, b] = [heap[left], heap[left + 1]]
+      const a = heap[left]
+      const b = heap[left + 1]
       if (!a) break
       const [child, below] = b && isBefore(b, a) ? [b, left + 1] : [a, left]
       if (isBefore(last, child)) break

@@ -84,7 +84,8 @@ const subnetsOf = (swarm: Swarm): string =>
 
 /** Remembers the present state for a later comparison. */
 function remembered(swarm: Swarm) {
-  const [writes, subnets] = [writesOf(swarm), subnetsOf(swarm)]
+  const writes = writesOf(swarm)
+  const subnets = subnetsOf(swarm)
   return {
     expectSubnets: () =>
       swarm.expect(subnetsOf(swarm) === subnets, `${subnets} are kept, not ${subnetsOf(swarm)}`),

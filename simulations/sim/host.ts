@@ -282,7 +282,8 @@ export class Host {
 
   /** Opens a connection without waiting for its next dial. */
   connectNow(other: Host): void {
-    const [from, to] = [this.#process?.station, other.#process?.station]
+    const from = this.#process?.station
+    const to = other.#process?.station
     if (from?.isOnline && to?.isOnline) from.connect(to, other.addresses[0] ?? '')
   }
 

@@ -51,7 +51,8 @@ export class Random {
     const drawn: T[] = []
     while (rest.length > 0 && drawn.length < count) {
       const at = this.below(rest.length)
-      const [item, last] = [rest[at], rest.pop()] as [T, T]
+      const item = rest[at] as T
+      const last = rest.pop()
       drawn.push(item)
       if (at < rest.length) rest[at] = last
     }

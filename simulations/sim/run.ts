@@ -145,7 +145,8 @@ function parse(args: string[]): Parsed | string | undefined {
   if (!isNatural(nodes, scenario)) {
     return `--nodes of ${scenario.name} is a number from ${scenario.nodesMin} to ${nodesMax}`
   }
-  const [seed, count] = [Number(values.seed), Number(values.seeds)]
+  const seed = Number(values.seed)
+  const count = Number(values.seeds)
   if (!Number.isSafeInteger(seed) || seed < 0) return '--seed is a natural number'
   if (!Number.isSafeInteger(count) || count < 1) return '--seeds is a number above 0'
   const swarm = Number(values.swarm)

@@ -52,7 +52,9 @@ export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Mill
 
   const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()
   const takenMs: Millis[] = []
-  for (let [started, nextAt] = [0, world.now]; takenMs.length < samples; world.runFor(stepMs)) {
+  let started = 0
+  let nextAt = world.now
+  while (takenMs.length < samples) {
     if (world.now >= nextAt) {
       const host = swarm.host(world.random.below(options.nodes))
       // Later containers keep the load up until the slowest sample has arrived.
@@ -62,6 +64,7 @@ export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Mill
     }
     for (const [isKnown, { at, isSample }] of waiting)
       if (isKnown() && waiting.delete(isKnown) && isSample) takenMs.push(Math.round(world.now - at))
+    world.runFor(stepMs)
   }
   return takenMs
 }

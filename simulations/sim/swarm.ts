@@ -88,7 +88,11 @@ export class Swarm {
     const operator = this.#operator
     this.referee = new Referee(this, operator)
     const around = {
-      ...{ timing: {}, ...options, network: this.network, watcher: this.referee, operator },
+      timing: {},
+      ...options,
+      network: this.network,
+      watcher: this.referee,
+      operator,
       hostAt: this.hostAt,
       allHosts: () => this.hosts,
     }

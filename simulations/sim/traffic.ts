@@ -82,7 +82,8 @@ export function delivers(from: Socket, to: Socket, size?: number): boolean {
     return from.wireguard?.carry({ from: from.address, to: to.address }, 'look') === to.kernel
   if (isCovered(from.kernel, to.address) || isCovered(to.kernel, from.address)) return false
   if (target?.type !== 'via' && target?.type !== 'tunnel') return false
-  const [here, there] = [from.kernel.conditions, to.kernel.conditions]
+  const here = from.kernel.conditions
+  const there = to.kernel.conditions
   // The kernel fragments what exceeds the route's MTU.
   const routeMtu = target.mtu ?? (target.type === 'via' ? linkMtu : 1_450)
   if (Math.min(size ?? routeMtu, routeMtu) > pathMtu(target, [here, there])) return false

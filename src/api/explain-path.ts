@@ -46,7 +46,8 @@ export async function explainPath(
 
 async function follow(view: AgentView, ends: Flow, ask: AskHost): Promise<ExplainPathResponse> {
   const { from, to } = ends
-  const [near, far] = [ownerOf(view, from), ownerOf(view, to)]
+  const near = ownerOf(view, from)
+  const far = ownerOf(view, to)
   if (!near && !far) {
     const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`
     throw new Refused('unknown-address', message)
@@ -99,7 +100,10 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const answered = all.find(({ code, verdict }) => code === 'reply' && verdict === 'ok')
   const counts = (step: StepMessage) => step.code !== 'reply' || !answered || step === answered
   return hosts.map(({ name, node, unanswered, [direction]: steps }) => ({
-    ...{ direction, name, node, unanswered },
+    direction,
+    name,
+    node,
+    unanswered,
     steps: steps.filter(counts).map(verdictOf),
   }))
 }

@@ -99,7 +99,8 @@ export function answerForwarded(
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
 export function endsOf(request: api.ExplainPathRequest): Flow {
-  const [from, to] = [addressOf(request.from), addressOf(request.to)]
+  const from = addressOf(request.from)
+  const to = addressOf(request.to)
   const protocol = protocols.find((each) => each === (request.protocol || 'tcp'))
   if (request.port && (!protocol || request.port > 65_535))
     throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')

@@ -145,7 +145,8 @@ const credentialsMax = 64
 const explaining = { burst: 8, perSecond: 4, waiting: 8 } as const
 
 function explainHandlers({ operator, remote, inspection, clock }: HandlerParts) {
-  const [askLease, askHost] = [askLeaseBy(remote), askHostBy(remote)]
+  const askLease = askLeaseBy(remote)
+  const askHost = askHostBy(remote)
   const turn = rateLimit(explaining, clock)
   const ask: AskHost = (node, ends) => {
     const view = operator.view()

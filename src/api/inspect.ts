@@ -62,7 +62,8 @@ async function inspectDirection(
   inspection: Inspection,
   { from, to, isReply }: Ends & { readonly isReply: boolean },
 ): Promise<Step[]> {
-  const [sender, owner] = [ownerOf(view, from), ownerOf(view, to)]
+  const sender = ownerOf(view, from)
+  const owner = ownerOf(view, to)
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
   // A packet from another host arrives through the tunnel or on the interface that faces that host, regardless of the
   // route back to its source. So look up the sender's next hop to find the input interface.
@@ -76,9 +77,15 @@ async function inspectDirection(
     inspection.lookUp(to),
     routingOf(view, to),
   ])
-  const [iif, oif] = [back.interface, ahead.interface]
+  const iif = back.interface
+  const oif = ahead.interface
   const known = {
-    ...{ from, to, ends, back, ahead, routing },
+    from,
+    to,
+    ends,
+    back,
+    ahead,
+    routing,
     subnet: view.ipam.subnets.find(({ prefix }) => holds(prefix, to))?.prefix.text ?? '',
     isRouted: owner !== undefined && !owner.nextHops.some(({ text }) => text === to.text),
     lease: leaseText(view, to),

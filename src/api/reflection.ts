@@ -73,7 +73,8 @@ export function joinedFile(parts: readonly ProtoFile[]): Buffer {
   for (const part of parts) {
     const reader = protobuf.Reader.create(Buffer.from(part.bytes, 'base64'))
     while (reader.pos < reader.len) {
-      const [tag, bytes] = [reader.uint32(), reader.bytes()]
+      const tag = reader.uint32()
+      const bytes = reader.bytes()
       const isNamed = namedFields.includes(tag >>> 3)
       // The name is the first field of a message or service descriptor.
       const key = `${tag} ${isNamed ? protobuf.Reader.create(bytes).skip(1).string() : bytes}`

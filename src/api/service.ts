@@ -63,7 +63,8 @@ export function loadService(descriptor: unknown, name: string, servedAs = name):
   }
   return Object.fromEntries(
     Object.entries(methodsOf(descriptor, name)).map(([called, method]) => {
-      const [request, response] = [type(method.requestType), type(method.responseType)]
+      const request = type(method.requestType)
+      const response = type(method.responseType)
       const definition = {
         path: `/${servedAs}/${called}`,
         requestStream: method.requestStream === true,

@@ -96,7 +96,10 @@ function encryptionMessage(
   const { isRequired, publicKey, port, isUserspace, relays } = wireguard
   const others = nodes.flatMap(({ self, record }) => (self ? [] : record))
   return {
-    ...{ mode: isRequired ? 'required' : 'on', publicKey, port, userspace: isUserspace },
+    mode: isRequired ? 'required' : 'on',
+    publicKey,
+    port,
+    userspace: isUserspace,
     unencrypted: others.flatMap((other) => (other.wireguard ? [] : other.name)).sort(),
     relays: relays.map((relay) => others.find((other) => other.origin === relay)?.name ?? relay),
     relayFor: others.filter((other) => other.wireguard?.relays.includes(origin)).length,

@@ -135,12 +135,17 @@ export const time = (
 
 export const onOff = (spec: Spec): Ungrouped<boolean> =>
   one(trueOrFalse, {
-    ...{ value: 'true|false', default: ['false'], bounds: 'true or false', isSwitch: true },
+    value: 'true|false',
+    default: ['false'],
+    bounds: 'true or false',
+    isSwitch: true,
     ...spec,
   })
 
 export const webListener = (spec: Pick<Spec, 'about' | 'trade'>): Ungrouped<Endpoint | undefined> =>
   maybe(endpoint, {
-    ...{ value: 'address:port', isWeb: true, ...spec },
+    value: 'address:port',
+    isWeb: true,
+    ...spec,
     bounds: 'a loopback address, unless you set webCertFile or insecure',
   })

@@ -110,7 +110,8 @@ function tokenize(
 /** Joins a switch with a following value: `--discover off`. */
 function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
   const valueAfter = (index: number): string | undefined => {
-    const [token, next] = [tokens[index], tokens[index + 1]]
+    const token = tokens[index]
+    const next = tokens[index + 1]
     if (token?.kind !== 'option' || token.value !== undefined || next?.kind !== 'positional') return
     const field = flags.get(token.rawName)
     return field?.isSwitch && 'value' in field.parse([next.value]) ? next.value : undefined

@@ -205,14 +205,21 @@ class Daemon {
     const offers: Offers = {}
     const { describe, apis, ownTables } = features
     const shared = {
-      ...{ config, clock: systemClock, operator: this.#operator, remote: this.#transport },
+      config,
+      clock: systemClock,
+      operator: this.#operator,
+      remote: this.#transport,
       inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
-      ...{ recent: this.#history.last, describe, offers },
+      recent: this.#history.last,
+      describe,
+      offers,
     }
     // Must come first, because it finds out whether another agent is running.
     const api = await serveApi({
       ...shared,
-      ...{ socket: config.socket, group: config.socketGroup, readGroup: config.socketReadGroup },
+      socket: config.socket,
+      group: config.socketGroup,
+      readGroup: config.socketReadGroup,
       services: features.hooks.flatMap((hooks) => hooks.service?.(shared) ?? []),
       inspection: {
         ...this.#inspection,
@@ -227,10 +234,17 @@ class Daemon {
       settings: settings.map(writtenSetting),
     })
     const context: DaemonContext = {
-      ...{ ...shared, log, bootId, settings, explain: api.explain },
+      ...shared,
+      log,
+      bootId,
+      settings,
+      explain: api.explain,
       metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
-      ...{ deliver: this.#deliver, reportProblem: this.#reportProblem, kernel: this.#kernel },
-      ...{ traffic: this.#traffic, applied: this.#applied },
+      deliver: this.#deliver,
+      reportProblem: this.#reportProblem,
+      kernel: this.#kernel,
+      traffic: this.#traffic,
+      applied: this.#applied,
       wallMs: () => systemClock.now() + wallOffsetMs,
       kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
     }

@@ -91,7 +91,12 @@ export function coreConfig(parts: CoreParts): AgentConfig {
   return {
     ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
     ...config,
-    ...{ admission, bootId, wallOffsetMs, self: keys.id, software: version, seal: sealer(keys) },
+    admission,
+    bootId,
+    wallOffsetMs,
+    self: keys.id,
+    software: version,
+    seal: sealer(keys),
     hash: hashText,
     health: healthCodec(keys, features.describe),
     ...(keyring && { keyring }),

@@ -5,7 +5,8 @@ import { createServer } from 'node:net'
 /**
  * The kernel gives ports from 32768 on to outgoing connections, so another test could take one of them at any moment.
  */
-const [lowest, highest] = [12_000, 32_767]
+const lowest = 12_000
+const highest = 32_767
 
 export async function freePort(): Promise<number> {
   for (;;) {

@@ -13,7 +13,8 @@ import type { Operator } from '../../src/ports/operator.ts'
 import type { Remote } from '../../src/ports/remote.ts'
 import { addressOf, fakeInspection, healthyView, nodeB } from '../cli/fake-agent.ts'
 
-const [from, to] = [addressOf('172.16.4.7'), addressOf('172.16.0.9')] as const
+const from = addressOf('172.16.4.7')
+const to = addressOf('172.16.0.9')
 
 /** A second agent on the host of `healthyView`, and the questions that wait there. */
 function otherAgent() {

@@ -64,7 +64,9 @@ export interface FakeAgent {
 }
 
 const closed = {
-  ...{ isolated: true, reason: 'it belongs to the project shop', droppedPackets: 3 },
+  isolated: true,
+  reason: 'it belongs to the project shop',
+  droppedPackets: 3,
   allowed: [{ peers: 'ops', ports: '5432/tcp', by: 'its label starling.allow' }],
 }
 const policy = {
@@ -162,15 +164,15 @@ export function record(origin: NodeId, name: string, index: number): NodeRecord 
 }
 
 export const pathTo = (endpoint: Address): PathView => ({
-  ...{
-    family: 4,
-    kind: 'direct',
-    endpoint,
-    wrapped: undefined,
-    state: 'works',
-    untested: undefined,
-  },
-  ...{ mtu: 1_500, rttMs: 0.4, answeredAtMs },
+  family: 4,
+  kind: 'direct',
+  endpoint,
+  wrapped: undefined,
+  state: 'works',
+  untested: undefined,
+  mtu: 1_500,
+  rttMs: 0.4,
+  answeredAtMs,
 })
 
 const answeredAtMs = Date.now() - 2_000
@@ -220,12 +222,20 @@ export const fakeInspection: Inspection = {
     const found = { isOwned: true, isDown: false, error: '' }
     return holds(prefixOf('172.16.0.0/22'), to)
       ? {
-          ...{ ...found, type: 'link', route: '172.16.0.0/22 dev starling0', ifindex: 2 },
-          ...{ interface: 'starling0', nextHop: undefined },
+          ...found,
+          type: 'link',
+          route: '172.16.0.0/22 dev starling0',
+          ifindex: 2,
+          interface: 'starling0',
+          nextHop: undefined,
         }
       : {
-          ...{ ...found, type: 'gateway', route: `${to.text} via 10.0.1.71 dev eth0`, ifindex: 1 },
-          ...{ interface: 'eth0', nextHop: addressOf('10.0.1.71') },
+          ...found,
+          type: 'gateway',
+          route: `${to.text} via 10.0.1.71 dev eth0`,
+          ifindex: 1,
+          interface: 'eth0',
+          nextHop: addressOf('10.0.1.71'),
         }
   },
   comeIn: async () => '',

@@ -42,7 +42,9 @@ describe('the status of', () => {
     const [self, b] = view.nodes
     assert.ok(self && b)
     const other = (name: string, digestEqual: boolean | undefined) => ({
-      ...{ ...b, connected: true, digestEqual },
+      ...b,
+      connected: true,
+      digestEqual,
       record: { ...b.record, name },
     })
     const nodes = [self, other('x', false), other('y', undefined), other('z', false)]

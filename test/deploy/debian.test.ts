@@ -159,7 +159,8 @@ describe('the Debian package', () => {
       assert.equal(await done(group, machine), 'adm\n')
       assert.deepEqual(await gateways(), [seed.address])
       await until('the firewall is as it was asked for', async () => {
-        const [rules, table] = [['iptables-nft-save'], ['nft', 'list', 'table', 'inet', 'starling']]
+        const rules = ['iptables-nft-save']
+        const table = ['nft', 'list', 'table', 'inet', 'starling']
         const shown = [await machine.run(...rules), await machine.run(...table)]
         return /-A FORWARD .*-j STARLING/.test(shown[0]?.stdout ?? '') && shown[1]?.exitCode === 0
       })

@@ -102,7 +102,8 @@ describe('the tarball', () => {
     const key = (await sh('cat /etc/starling/cluster.key')).trim()
     await other.startAgent(['--seed', host.address, '--cluster-key', key, '--pool', '10.48.0.0/12'])
     await until('packets pass', async () => (await statusOf(other))?.paths.works === 1)
-    const [before, monitor] = [await pid(), await RouteMonitor.start(host.namespace)]
+    const before = await pid()
+    const monitor = await RouteMonitor.start(host.namespace)
     const output = await sh(`
       echo '# mine' >> ${sysctls}
       echo mine > /opt/starling/notes

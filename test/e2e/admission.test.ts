@@ -239,7 +239,8 @@ test('three hosts join by one script with tokens, and a used token admits nobody
 
 test('a cluster changes its key in three steps during a ping, and loses no route', () =>
   withLab('rotation', async (lab) => {
-    const [before, after] = ['11'.repeat(32), '22'.repeat(32)]
+    const before = '11'.repeat(32)
+    const after = '22'.repeat(32)
     const hosts = await startHosts(lab, 3, ['--cluster-key', before])
     const [h1, h2] = hosts
     assert.ok(h1 && h2)

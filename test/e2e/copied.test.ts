@@ -109,8 +109,10 @@ test('a host that restarts on another interface does not take itself for a clone
 test('a host whose public address is its seed does not take itself for a clone', () =>
   withLab('hairpin', async (lab) => {
     await lab.addLan(1)
-    const [host, nat] = [await lab.addHost(), await lab.addHost()]
-    const [inner, outer] = [await lab.move(host, 1), await lab.move(nat, 1)]
+    const host = await lab.addHost()
+    const nat = await lab.addHost()
+    const inner = await lab.move(host, 1)
+    const outer = await lab.move(nat, 1)
     await shell(
       nat,
       `sysctl -qw net.ipv4.ip_forward=1; nft 'table ip nat {

@@ -255,7 +255,8 @@ test('without an agent, each line describes the real host, whatever is wrong wit
 
 test('with agents: peers, clocks and the way to other gateways, and a bundle without secrets', () =>
   withLab('doctored', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     const keys = ['--cluster-key', key, '--cluster-key-accept', key.replaceAll('5', 'a')]
     const seeds = ['--seed', `${h1.address},nobody.invalid`, '--join-timeout-ms', '2000']
     // This path leads through a file, so the network for CNI cannot be written.

@@ -293,7 +293,8 @@ describe('encryption', { concurrency: 2 }, () => {
         const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
         await using captured = await capture(lab)
         await using _talk = await converse(near, far)
-        const [bin, program] = [join(lab.directory, 'bin'), join(lab.directory, 'agent')]
+        const bin = join(lab.directory, 'bin')
+        const program = join(lab.directory, 'agent')
         await mkdir(bin)
         await writeFile(
           program,

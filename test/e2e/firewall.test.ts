@@ -51,7 +51,8 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     await shell(h1, 'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"')
     for (const host of [h1, h2]) await host.note('claim-confirmed')
     await converged(h1, h2)
-    const [here, there] = [await containerOn(h1), await containerOn(h2)]
+    const here = await containerOn(h1)
+    const there = await containerOn(h2)
     await until('the table stands', stands(h1))
 
     const fromOutside = await countSources(outsider.host)
@@ -159,7 +160,8 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     for (const host of hosts) await host.startAgent(['--seed', h1.address])
     for (const host of hosts) await host.note('bridge-configured')
     await converged(h1, h2)
-    const [here, there] = [await containerOn(h1), await containerOn(h2)]
+    const here = await containerOn(h1)
+    const there = await containerOn(h2)
     assert.equal((await there.ping(here)).received, 0, 'it drops')
     assert.equal(await shell(h1, 'iptables -S'), before, 'nothing is touched unasked')
 
@@ -187,7 +189,8 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
     await converged(h1, h2)
-    const [here, there] = [await containerOn(h1), await containerOn(h2)]
+    const here = await containerOn(h1)
+    const there = await containerOn(h2)
     await shell(h1, `nft '${firewalldTable()}'`)
     const before = await shell(h1, 'nft list ruleset')
     const explained = async () => (await h2.cli('explain', there.address, here.address)).stdout

@@ -57,7 +57,8 @@ async function twoFamilies(lab: Lab): Promise<void> {
 
 /** As rented servers have it: single addresses behind a gateway. The second has no public one. */
 async function privateNetwork(lab: Lab): Promise<void> {
-  const [server, other] = [await addServer(lab, 1), await lab.addHost()]
+  const server = await addServer(lab, 1)
+  const other = await lab.addHost()
   await ip(
     `-n ${server.switch} link add p-private type veth peer name eth1 netns ${server.namespace}`,
   )

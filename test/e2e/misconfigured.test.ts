@@ -23,7 +23,8 @@ test('local networks inside the pool, a default route and a broad route', () =>
   withLab(
     'overlap',
     async (lab) => {
-      const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+      const h1 = await lab.addHost()
+      const h2 = await lab.addHost()
       // This is the network that dockerd creates, and a router with routes to the pool and the internet.
       await ip(`-n ${h1.namespace} link add docker0 type bridge`)
       await ip(`-n ${h1.namespace} addr add 172.17.0.1/16 dev docker0`)
@@ -45,7 +46,9 @@ test('local networks inside the pool, a default route and a broad route', () =>
 
 test('a next hop off the link, an announced default route and different pools', () =>
   withLab('wrong-policy', async (lab) => {
-    const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const h3 = await lab.addHost()
     await h1.startAgent(['--seed', h1.address])
     await h1.note('claim-confirmed')
     await h2.startAgent(['--seed', h1.address, '--next-hop', '192.0.2.9'])
@@ -110,7 +113,9 @@ test('in a full pool, the third of three is told so, and takes the first free su
 
 test('a seed that does not resolve, a wrong cluster key, a second agent, no capability', () =>
   withLab('refused', async (lab) => {
-    const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const h3 = await lab.addHost()
     const key = ['--cluster-key', '11'.repeat(32), '--discover', 'off']
     await h1.startAgent(['--seed', h1.address, ...key])
     await h1.note('claim-confirmed')

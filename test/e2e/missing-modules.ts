@@ -26,7 +26,8 @@ const giveBack = (...modules: readonly string[]) => move(modules, '.away', '')
 
 /** The lab's switch would load the module `bridge`, so each host has a cable to the router. */
 async function addHost(number: number): Promise<LabHost> {
-  const [name, address] = [`h${number}`, `10.${number}.0.2`]
+  const name = `h${number}`
+  const address = `10.${number}.0.2`
   await addNamespace(name)
   await ip(`-n router link add ${name} up type veth peer name eth0 netns ${name}`)
   await ip(`-n router addr add 10.${number}.0.1/24 dev ${name}`)
@@ -76,12 +77,11 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
 
   await addNamespace('router')
   await runIn('router', 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
-  const [h1, h2] = [await addHost(1), await addHost(2)]
+  const h1 = await addHost(1)
+  const h2 = await addHost(2)
   t.after(() => Promise.all([h1.end(), h2.end()]))
-  const [options, encrypt] = [
-    ['--masquerade', '--isolate', 'projects'],
-    ['--encrypt', 'on'],
-  ]
+  const options = ['--masquerade', '--isolate', 'projects']
+  const encrypt = ['--encrypt', 'on']
 
   const { lines } = JSON.parse(
     (await h1.cliInside('doctor', '--json', '--name', h1.name, ...options, ...encrypt)).stdout,

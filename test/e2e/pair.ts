@@ -33,7 +33,8 @@ export async function startPair(
     await host.startAgent(['--seed', seed, ...pools, ...options])
   }
   await ready(hosts)
-  const [near, far] = [await sideOf(hosts[0]), await sideOf(hosts[1])]
+  const near = await sideOf(hosts[0])
+  const far = await sideOf(hosts[1])
   for (const family of [4, 6] as const)
     await until('packets pass', () => reaches(near, far, family))
   return [near, far]

@@ -15,7 +15,8 @@ const pools = [
 
 test('IPv4 and IPv6 beside each other, on a LAN that has only IPv4 addresses', () =>
   withLab('dual', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     // The namespace inherits IPv4 forwarding from the host, so the test switches it off to see the agent switch it on.
     await ip(`netns exec ${h2.namespace} sysctl -qw net.ipv4.ip_forward=0`)
     for (const host of [h1, h2]) {
@@ -115,12 +116,10 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
 
 test('a corrected pool keeps the subnet length of the typo only for containers or peers, and says so', () =>
   withLab('typo', async (lab) => {
-    const [h1, h2, h3, h4] = [
-      await lab.addHost(),
-      await lab.addHost(),
-      await lab.addHost(),
-      await lab.addHost(),
-    ]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const h3 = await lab.addHost()
+    const h4 = await lab.addHost()
     const start = async (host: LabHost, pool: string, ...options: string[]) => {
       await host.startAgent(['--pool', pool, ...options])
       await host.note('claim-confirmed')

@@ -362,7 +362,8 @@ async function script(host: LabHost, name: string, lines: readonly string[]): Pr
 
 async function byId(...hosts: readonly [LabHost, LabHost]): Promise<readonly [LabHost, LabHost]> {
   const [a, b] = hosts
-  const [first, second] = [(await a.ask('Status')).node, (await b.ask('Status')).node]
+  const first = (await a.ask('Status')).node
+  const second = (await b.ask('Status')).node
   return first < second ? [a, b] : [b, a]
 }
 

@@ -112,7 +112,8 @@ for (const [commit, device, settings] of [
         await host.startAgent(options, released)
       }
       const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
-      const [near, far] = [await attach(first), await attach(second)]
+      const near = await attach(first)
+      const far = await attach(second)
       await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
       const stop = await near.stream(far)
       for (const program of [executable, released, executable]) {
@@ -135,7 +136,8 @@ test('the latest release and this version answer for the same names, and replace
   withLab('same-names', async (lab) => {
     const released = await builtOnce(latest)
     if (!released) return t.skip('the released version is not in the history of this clone')
-    const [first, second] = [await lab.addHost(), await lab.addHost()]
+    const first = await lab.addHost()
+    const second = await lab.addHost()
     const options = ['--seed', first.address]
     await Promise.all([startDnsAgent(first, options, released), startDnsAgent(second, options)])
     const expected = new Map<string, readonly string[]>()
@@ -194,7 +196,9 @@ for (const commit of releases.slice(releases.indexOf(beforeEncryption))) {
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)
       if (!released) return t.skip('the released version is not in the history of this clone')
-      const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+      const seed = await lab.addHost()
+      const first = await lab.addHost()
+      const second = await lab.addHost()
       const options = ['--seed', seed.address]
       await seed.startAgent(options, released)
       await startDnsAgent(first, options)

@@ -21,7 +21,9 @@ for (const { family, here, there, router, foreign } of underlays) {
   test(`sources that a guard would drop are translated, over IPv${family}`, (t) =>
     withLab(`nat${family}`, async (lab) => {
       const [near, far] = await startPair(lab, { underlay: family })
-      const [own, gateway, target] = [near.at(family, 9), near.at(family, 1), far.at(family, 9)]
+      const own = near.at(family, 9)
+      const gateway = near.at(family, 1)
+      const target = far.at(family, 9)
       const explained = async (...ends: string[]) =>
         (await near.host.cli('explain', ...ends)).stdout
       const filter = (mode: number) =>

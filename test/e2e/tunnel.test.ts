@@ -233,7 +233,8 @@ for (const fault of ['makeReadOnly', 'freeze'] as const) {
       const disk = await Disk.mount(join(lab.directory, 'h1', 'state'))
       try {
         const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
-        const [near, far] = [await containerOn(first), await containerOn(second)]
+        const near = await containerOn(first)
+        const far = await containerOn(second)
         await until('packets pass', () => reaches(near.container, far.container.address))
         const stop = await near.container.stream(far.container)
         await disk[fault]()
@@ -254,8 +255,10 @@ for (const fault of ['makeReadOnly', 'freeze'] as const) {
 test('an nft that hangs costs no packet, and is not taken for a missing one', () =>
   withLab('hung-nft', async (lab) => {
     const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
-    const [near, far] = [await containerOn(first), await containerOn(second)]
-    const [nft, program] = [join(lab.directory, 'nft'), join(lab.directory, 'agent')]
+    const near = await containerOn(first)
+    const far = await containerOn(second)
+    const nft = join(lab.directory, 'nft')
+    const program = join(lab.directory, 'agent')
     await writeFile(nft, '#!/bin/sh\nexec sleep 60\n', { mode: 0o755 })
     await writeFile(program, `#!/bin/sh\nPATH=${lab.directory}:$PATH exec ${executable} "$@"\n`, {
       mode: 0o755,

@@ -16,7 +16,8 @@ const PATH = `${dirname(process.execPath)}:${process.env.PATH}`
 
 test('an agent whose log nobody reads routes, answers and ends like any other', () =>
   withLab('unread', async (lab) => {
-    const [host, other] = [await lab.addHost(), await lab.addHost()]
+    const host = await lab.addHost()
+    const other = await lab.addHost()
     await mkdir(host.directory, { recursive: true })
     const { pipe } = await fullPipe(join(host.directory, 'log'))
     const words = ['--name', host.name, '--state-dir', join(host.directory, 'state')]

@@ -73,7 +73,8 @@ test('nothing on the host is changed before there is a claim', () =>
 
 test("with --bridge and the LAN's own bridge, the host stays reachable, and another bridge works later", () =>
   withLab('brlan', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     await shell(h1, 'ip link add br0 type bridge; ip link set br0 up; ip link set eth0 master br0')
     await shell(h1, `ip addr del ${h1.address}/16 dev eth0; ip addr add ${h1.address}/16 dev br0`)
     // An operator's own address, inside the pool.
@@ -109,7 +110,9 @@ test("with --bridge and the LAN's own bridge, the host stays reachable, and anot
 
 test("link-local next hops are looked up on their node's LAN", () =>
   withLab('lans', async (lab) => {
-    const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const h3 = await lab.addHost()
     // h1 is on two LANs, h2 on the first, h3 on the second.
     await ip(`-n ${h1.switch} link add br1 type bridge`)
     await ip(`-n ${h1.switch} link set br1 up`)
@@ -140,7 +143,8 @@ test("link-local next hops are looked up on their node's LAN", () =>
 
 test('--table N considers the networks of every table that the rules lead to', () =>
   withLab('table', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     // Docker's network is in the main table, and a VPN's in another one.
     await shell(h1, 'ip link add docker0 type bridge; ip link set docker0 up')
     await shell(h1, 'ip addr add 172.16.0.1/14 dev docker0')

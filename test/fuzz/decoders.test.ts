@@ -48,13 +48,11 @@ const bodies: readonly Body[] = [
     nat: { outside: addressOf('203.0.113.7'), site: 7 },
     wireguard: {
       ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
-      ...{
-        port: 7873,
-        isRequired: true,
-        isRelay: true,
-        isUserspace: false,
-        relays: [nodeOf(2).id],
-      },
+      port: 7873,
+      isRequired: true,
+      isRelay: true,
+      isUserspace: false,
+      relays: [nodeOf(2).id],
     },
   }),
   tombstoneOf(recordOf(author, { claims: [claimOf('172.16.4.0/22')] })),
@@ -82,7 +80,12 @@ const messages = [
     outside: addressOf('203.0.113.7'),
   }),
   encodeMessage({
-    ...{ type: 'path', step: 'check', family: 4, candidate: 'wireguard', test: 1, mtu: 1_420 },
+    type: 'path',
+    step: 'check',
+    family: 4,
+    candidate: 'wireguard',
+    test: 1,
+    mtu: 1_420,
     relayed: { from: author.id, to: nodeOf(2).id },
   }),
   encodeMessage({ type: 'trust', digest: root, asks: true }),
@@ -97,9 +100,20 @@ const own = {
   credentials: [revocationOf(author)],
 }
 const row = {
-  ...{ address: '172.16.4.2', subnet: '172.16.4.0/22', door: 'cni', network: 'n', id: 'c1' },
-  ...{ ifname: 'eth0', name: 'x', since_ms: 1_000, boot_id: 'b', netns_path: '/run/netns/c1' },
-  ...{ netns_inode: '4:1', seen_by: '', mac: '', released_ms: null },
+  address: '172.16.4.2',
+  subnet: '172.16.4.0/22',
+  door: 'cni',
+  network: 'n',
+  id: 'c1',
+  ifname: 'eth0',
+  name: 'x',
+  since_ms: 1_000,
+  boot_id: 'b',
+  netns_path: '/run/netns/c1',
+  netns_inode: '4:1',
+  seen_by: '',
+  mac: '',
+  released_ms: null,
 }
 
 const reader: BodyReader = {

@@ -101,7 +101,8 @@ function changeText(text: string, chance: Chance): string {
 
 function changeBytes(bytes: Uint8Array, chance: Chance): Uint8Array<ArrayBuffer> {
   const at = chance.below(bytes.length + 1)
-  const [head, tail] = [bytes.subarray(0, at), bytes.subarray(at)]
+  const head = bytes.subarray(0, at)
+  const tail = bytes.subarray(at)
   switch (chance.below(5)) {
     case 0:
       return new Uint8Array(head)

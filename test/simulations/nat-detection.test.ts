@@ -90,10 +90,8 @@ story('an address that a host has does not hide it', { nodes: 3, open: 3 }, (swa
 story('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm) => {
   const laptop = swarm.host(3)
   const { location, place } = laptop
-  const [open, away] = [
-    Array(4).fill(undefined),
-    [undefined, '198.51.100.1', '198.51.100.1', '203.0.113.77'],
-  ]
+  const open = Array(4).fill(undefined)
+  const away = [undefined, '198.51.100.1', '198.51.100.1', '203.0.113.77']
   assert.deepEqual(outsides(swarm), open)
   swarm.relocate(laptop, home)
   swarm.referee.rest(120_000)
@@ -158,7 +156,9 @@ for (const [what, sharesAddress] of [
   ['also has one IPv4 address twice', true],
 ] as const) {
   story(`a site that ${what} comes to rest after a split`, { nodes: 11, open: 1 }, (swarm) => {
-    const [first, second, guest] = [swarm.host(1), swarm.host(4), swarm.host(10)]
+    const first = swarm.host(1)
+    const second = swarm.host(4)
+    const guest = swarm.host(10)
     const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
     const numbers = new Set<number | undefined>()
     const exceeds = (seqnoMax: number, withinMs: number) =>
@@ -198,7 +198,9 @@ story(
   "a visitor leaves the site's number as it is, so that a dead host there stays down",
   { nodes: 11, open: 1 },
   (swarm) => {
-    const [dead, neighbour, laptop] = [swarm.host(1), swarm.host(4), swarm.host(2)]
+    const dead = swarm.host(1)
+    const neighbour = swarm.host(4)
+    const laptop = swarm.host(2)
     const site = natOf(neighbour)?.site
     for (let round = 0; round < 6; round += 1) {
       swarm.relocate(laptop, home)
@@ -218,7 +220,9 @@ story(
   'a site that has changed its number still reports its dead',
   { nodes: 14, open: 1 },
   (swarm) => {
-    const [office, dead, guest] = [swarm.host(1), swarm.host(4), swarm.host(10)]
+    const office = swarm.host(1)
+    const dead = swarm.host(4)
+    const guest = swarm.host(10)
     const site = natOf(office)?.site
     swarm.powerOff(dead)
     swarm.relocate(guest, guests, guest.place)

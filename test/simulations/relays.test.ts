@@ -65,7 +65,8 @@ story(
   'traffic does not move to a relay that cannot reach the host either',
   { nodes: 3, open: 2 },
   (swarm) => {
-    const [server, hidden] = [swarm.host(1), swarm.host(2)]
+    const server = swarm.host(1)
+    const hidden = swarm.host(2)
     siteFaults['blocked-port'](swarm, [server])
     swarm.onNote = ({ code }) => swarm.expect(code !== 'path-changed', code)
     swarm.referee.rest(120_000)
@@ -94,7 +95,9 @@ story(
   'two networks behind one address report their silence if no host relays',
   { nodes: 5, open: 1 },
   (swarm) => {
-    const [server, host, guest] = [swarm.host(0), swarm.host(1), swarm.host(4)]
+    const server = swarm.host(0)
+    const host = swarm.host(1)
+    const guest = swarm.host(4)
     restart(swarm, server, () =>
       encrypt(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
     )

@@ -34,7 +34,8 @@ for (const gapMs of [200, 5_000]) {
   test(`hosts keep their routes to each other if their agents start ${gapMs} ms apart, but not to one that stays down`, () => {
     const swarm = cluster(20)
     const { world } = swarm
-    const [dead, returning] = [swarm.host(1), swarm.hosts.slice(2, 8)]
+    const dead = swarm.host(1)
+    const returning = swarm.hosts.slice(2, 8)
     const subnets = returning.map((host) => swarm.subnetOf(host))
     for (const host of [dead, ...returning]) swarm.powerOff(host)
     swarm.settle('outage')
@@ -144,7 +145,8 @@ test('an agent in a large cluster measures the MTU of a tunnel that it had no ti
   for (const other of strangers.slice(-3)) {
     const route = kernel.routes.find(({ prefix }) => prefix.text === swarm.subnetOf(other))
     assert.ok(route?.target.type === 'tunnel')
-    const [key, target] = [route, { ...route.target, mtu: 1_450 }]
+    const key = route
+    const target = { ...route.target, mtu: 1_450 }
     restart(swarm, host, () =>
       kernel.apply([
         { type: 'remove', key },

@@ -13,7 +13,9 @@ story(
   "a member that copies another's key gets no peer, and the owner loses nothing",
   { nodes: 3, open: 3 },
   (swarm) => {
-    const [viewer, owner, thief] = [swarm.host(0), swarm.host(1), swarm.host(2)]
+    const viewer = swarm.host(0)
+    const owner = swarm.host(1)
+    const thief = swarm.host(2)
     swarm.checkKernel = () =>
       reach(swarm, viewer, owner) ? [] : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
     restart(swarm, thief, () => {
@@ -57,7 +59,8 @@ for (const [fault, harm] of [
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
     { nodes: 14, open: 2 },
     (swarm) => {
-      const [a, b] = [swarm.host(2), swarm.host(3)]
+      const a = swarm.host(2)
+      const b = swarm.host(3)
       const first = nodeOf(a, b)?.paths[0]?.relay
       const fix = harm(
         swarm,
@@ -75,7 +78,8 @@ for (const [fault, harm] of [
 }
 
 story('only a neighbour tells that a hidden host is down', { nodes: 5, open: 1 }, (swarm) => {
-  const [withNeighbour, alone] = [swarm.host(1), swarm.host(2)]
+  const withNeighbour = swarm.host(1)
+  const alone = swarm.host(2)
   for (const host of [withNeighbour, alone]) swarm.powerOff(host)
   swarm.referee.rest(30_000)
   for (const viewer of swarm.running)
@@ -89,7 +93,8 @@ story(
   'the advised eviction ends the former node of a reinstalled hidden host',
   { nodes: 4, open: 1 },
   (swarm) => {
-    const [open, former] = [swarm.host(0), swarm.host(1)]
+    const open = swarm.host(0)
+    const former = swarm.host(1)
     const anew = swarm.setUpAnew(former)
     swarm.referee.rest(30_000)
     const down = open.agent?.view().problems.find(({ code }) => code === 'node-down')
@@ -113,7 +118,8 @@ story(
   'a host that was offline during an eviction at another site applies it afterwards',
   { nodes: 5, open: 2 },
   (swarm) => {
-    const [gone, offline] = [swarm.host(2), swarm.host(3)]
+    const gone = swarm.host(2)
+    const offline = swarm.host(3)
     swarm.partition([swarm.hosts.filter((host) => host !== offline), [offline]])
     swarm.powerOff(gone)
     swarm.referee.rest(30_000)
@@ -144,12 +150,10 @@ story(
   'a host that leaves its NAT stops being hidden, and one that changes sites follows',
   { nodes: 6, open: 1 },
   (swarm) => {
-    const [leaver, former, traveller, neighbour] = [
-      swarm.host(3),
-      swarm.host(1),
-      swarm.host(4),
-      swarm.host(2),
-    ]
+    const leaver = swarm.host(3)
+    const former = swarm.host(1)
+    const traveller = swarm.host(4)
+    const neighbour = swarm.host(2)
     restart(swarm, leaver, () => {
       leaver.location = internet
       swarm.readdress(leaver)

@@ -38,7 +38,8 @@ import { bodyBy, message, node } from './arbitraries.ts'
 import { signed } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
-const [author, stranger] = [nodeOf(1), nodeOf(2)]
+const author = nodeOf(1)
+const stranger = nodeOf(2)
 
 const codeOf = (packed: Uint8Array) => {
   const decoded = decodeEntry(packed)
@@ -107,7 +108,10 @@ describe('an entry', () => {
       },
       wireguard: {
         ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
-        ...{ port: 65_535, isRequired: true, isRelay: true, isUserspace: true },
+        port: 65_535,
+        isRequired: true,
+        isRelay: true,
+        isUserspace: true,
         relays: ids.slice(0, recordLimits.relays),
       },
     })

@@ -5,7 +5,8 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
 
 const bytes = (fill: number) => new Uint8Array(32).fill(fill)
-const [owner, thief] = [keyPairFromSeed(bytes(1)), keyPairFromSeed(bytes(2))]
+const owner = keyPairFromSeed(bytes(1))
+const thief = keyPairFromSeed(bytes(2))
 const { proven } = wireguardKeyOf(bytes(3), owner.id)
 
 describe('a WireGuard key', () => {

@@ -64,7 +64,8 @@ export const swizzle: Play = async ({ site, fault, hosts }) => {
 /** Uses a program between the host's port and the switch. */
 export const delay: Play = async ({ site, fault, host }) => {
   const port = await portOf(site, host)
-  const [near, far] = [`near${fault.id}`, `far${fault.id}`]
+  const near = `near${fault.id}`
+  const far = `far${fault.id}`
   const inside = (command: string) => ip(`-n ${site.daemonNamespace} ${command}`)
   await inside(`link add ${near} type veth peer name ${far}`)
   await inside(`link set ${near} up`)

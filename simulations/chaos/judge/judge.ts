@@ -80,7 +80,8 @@ export function playedOf(lines: readonly Line[], schedule: Schedule): Played[] {
     const fault = line.type === 'begun' ? faults.get(line.fault) : undefined
     if (line.type !== 'begun' || !fault) return []
     const mended = fixes.get(fault.id)
-    const [mendingAtMs, mendedAtMs] = [mended?.sinceMs, mended?.atMs]
+    const mendingAtMs = mended?.sinceMs
+    const mendedAtMs = mended?.atMs
     const { atMs: begunAtMs, bittenAtMs } = line
     return [{ fault, begunAtMs, bittenAtMs, mendingAtMs, mendedAtMs }]
   })
@@ -159,7 +160,8 @@ function unwitnessed(lines: readonly Line[], { rounds }: Schedule): Violation[] 
 }
 
 function totals(lines: readonly Line[]) {
-  let [sent, good] = [0, 0]
+  let sent = 0
+  let good = 0
   for (const line of lines) {
     if (line.type !== 'echoes' || line.isProbe) continue
     sent += line.sent

@@ -51,7 +51,8 @@ export function reportPage(lines: readonly Line[], verdict: Verdict, again: stri
 
 /** Returns the time from the first to the last line. */
 function timeOf(lines: readonly Line[]): Span {
-  let [fromMs, toMs] = [Number.POSITIVE_INFINITY, 0]
+  let fromMs = Number.POSITIVE_INFINITY
+  let toMs = 0
   for (const line of lines) {
     if (!('atMs' in line)) continue
     fromMs = Math.min(fromMs, line.atMs)

@@ -116,7 +116,8 @@ function drawRound(
   const { random, hosts, scenario } = around
   const forMs = Math.round(random.between(...roundMs))
   const count = 1 + random.below(scenario.faultsMax)
-  const [taken, touched] = [new Set<number>(), new Set<number>()]
+  const taken = new Set<number>()
+  const touched = new Set<number>()
   const drawn: Omit<Fault, 'id'>[] = []
   for (let index = 0; index < count; index += 1) {
     const [name] = random.sample(scenario.faults, 1)

@@ -82,7 +82,8 @@ export function packetsIn(
   { family, first, last }: Prefix,
   { bridge, uplink }: ForwardingPath,
 ): (Packet & { readonly direction: 'from' | 'to' })[] {
-  const [here, there] = [address(family, first + 9n), address(family, last - 9n)]
+  const here = address(family, first + 9n)
+  const there = address(family, last - 9n)
   const isReply = false
   return [
     { direction: 'from', family, from: here, to: there, iif: bridge, oif: uplink, isReply },

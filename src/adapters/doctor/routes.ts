@@ -69,7 +69,9 @@ function destinationOf(text: string, family: 4 | 6): Prefix | undefined {
   return single ? hostPrefix(single) : parsePrefix(text)
 }
 
-const [up, viaGateway, refuses] = [0x1, 0x2, 0x200]
+const up = 0x1
+const viaGateway = 0x2
+const refuses = 0x200
 
 async function ofProc4(): Promise<HostRoute[]> {
   return (await rows('/proc/net/route')).slice(1).flatMap((fields) => {

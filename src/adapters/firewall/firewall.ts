@@ -56,7 +56,9 @@ export function programFirewall({
   }
   const rules = new HostRules(clock, ownTables, () => changed())
   const keptTables = new KeptTables({
-    ...{ clock, write, catchUp },
+    clock,
+    write,
+    catchUp,
     changed: () => changed(),
     missed() {
       rules.markDirty()

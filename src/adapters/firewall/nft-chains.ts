@@ -112,7 +112,9 @@ function objectsIn(listed: string): readonly Listed[] {
 function baseOf(chain: Fields, shown: IptablesTables): NftBase | undefined {
   const hook = hooks.find((each) => each === chain.hook)
   if (chain.type === 'nat' || !hook) return undefined
-  const [family, table, name] = [`${chain.family}`, `${chain.table}`, `${chain.name}`]
+  const family = `${chain.family}`
+  const table = `${chain.table}`
+  const name = `${chain.name}`
   const base = { family, table, name, hook, priority: Number(chain.prio) }
   return shown.has(`${family} ${table}`) && isOfIptables(base) ? undefined : base
 }

@@ -71,10 +71,8 @@ export function blockageOf(
     const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
     return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
   }
-  const [out, back] = [
-    { iif: bridge, oif: link },
-    { iif: link, oif: bridge },
-  ]
+  const out = { iif: bridge, oif: link }
+  const back = { iif: link, oif: bridge }
   for (const whole of chains.filter(isForwarding)) {
     // The runtimes' rules are no operator's list. Docker accepts the packets to each published port, and CNI's plugin
     // `firewall` those from each container of this host.

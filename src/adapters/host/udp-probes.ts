@@ -87,7 +87,9 @@ export class UdpProbes implements ProbePort {
 
   /** Node cannot ask whether the kernel dropped datagrams. Reading half a buffer without a pause is the sign of it. */
   #watchBacklog(socket: Socket): void {
-    let [bufferBytes, bytes, inTurn] = [Number.POSITIVE_INFINITY, 0, 0]
+    let bufferBytes = Number.POSITIVE_INFINITY
+    let bytes = 0
+    let inTurn = 0
     const turnEnded = () => {
       if (inTurn < turnMax) bytes = 0
       inTurn = 0

@@ -17,10 +17,8 @@ const attribute = {
   statusMask: 26,
 } as const
 const tuple = { addresses: 1, protocol: 2 } as const
-const [source, destination] = [
-  { 4: 1, 6: 3 },
-  { 4: 2, 6: 4 },
-] as const
+const source = { 4: 1, 6: 3 }
+const destination = { 4: 2, 6: 4 }
 const protocolNumber = 1
 const filterOriginal = 1
 const filterBySource = 1
@@ -98,10 +96,8 @@ function writeQuestion(
 }
 
 function readEntry({ view, data, start, end }: Message, family: Family): Connection & { key: Key } {
-  const [original, reply] = [
-    { from: -1n, to: -1n },
-    { from: -1n, to: -1n },
-  ]
+  const original = { from: -1n, to: -1n }
+  const reply = { from: -1n, to: -1n }
   const entry = { original, reply, protocol: 0, isAnswered: false, key: [] as Key }
   const readTuple = (ends: typeof original, place: Record<'from' | 'end', number>): void =>
     walkAttributes(view, place, (part, from, partEnd) =>

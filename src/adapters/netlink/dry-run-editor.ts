@@ -84,8 +84,17 @@ export class DryRunEditor implements LinkEditor {
     const ifindex = firstIndex - this.#links.size
     const isBridge = kind === 'bridge'
     this.#links.set(ifindex, {
-      ...{ ifindex, name, kind, udpPort, up: false, carrier: !isBridge, mtu: isBridge ? 1_500 : 0 },
-      ...{ removed: false, master: 0, mac: new Uint8Array(), alternativeNames: [] },
+      ifindex,
+      name,
+      kind,
+      udpPort,
+      up: false,
+      carrier: !isBridge,
+      mtu: isBridge ? 1_500 : 0,
+      removed: false,
+      master: 0,
+      mac: new Uint8Array(),
+      alternativeNames: [],
     })
     this.#record(
       `ip link add ${name} type ${kind}${udpPort ? ` dstport ${udpPort} external gpe` : ''}`,

@@ -21,7 +21,8 @@ export class Interner {
   readonly #addresses = new Map<string, Address>()
 
   route(facts: RouteFacts, filter: ScopeFilter): KernelRoute {
-    const [owned, otherTable] = [filter.isOwned(facts), filter.otherTable(facts)]
+    const owned = filter.isOwned(facts)
+    const otherTable = filter.otherTable(facts)
     const route = {
       prefix: this.#prefix(facts),
       metric: facts.metric,

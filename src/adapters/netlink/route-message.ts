@@ -244,7 +244,8 @@ function writeTarget(writer: MessageWriter, target: RouteTarget): void {
 }
 
 export function writeBroadcastRemoval(writer: MessageWriter, { value }: Address): void {
-  const [localTable, kernelProtocol] = [255, 2]
+  const localTable = 255
+  const kernelProtocol = 2
   writer.begin(rt.messageType.delRoute)
   writer.u8(rt.familyNumber[4], 32, 0, 0, localTable, kernelProtocol)
   writer.u8(rt.routeScope.nowhere, rt.routeType.broadcast)

@@ -259,7 +259,8 @@ const texts = [
 export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefined {
   if (texts.some((column) => typeof row[column] !== 'string')) return undefined
   const text = (column: (typeof texts)[number]) => row[column] as string
-  const [address, subnet] = [parseAddress(text('address')), parsePrefix(text('subnet'))]
+  const address = parseAddress(text('address'))
+  const subnet = parsePrefix(text('subnet'))
   if (!(address && subnet && grantors.includes(text('door')))) return undefined
   if (!Number.isSafeInteger(row.since_ms)) return undefined
   return {

@@ -58,7 +58,8 @@ function completed(lease: Lease, stored: Workload | undefined): Workload | undef
 function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
   const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)
   const readings = parts.slice(1).map((_, at) => {
-    const [job, group] = [parts.slice(0, at + 1).join('/'), parts.slice(at + 1).join('/')]
+    const job = parts.slice(0, at + 1).join('/')
+    const group = parts.slice(at + 1).join('/')
     return nomadWorkload({ namespace, job, group })
   })
   return readings.findLast((each) => isEqual(jobNaming(each), naming))

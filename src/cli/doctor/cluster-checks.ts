@@ -199,7 +199,8 @@ function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
   if (!reachability) return unknown(`reachability: ${unprobed}`, 'starling status')
   const of = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
     reachability.probed.filter(({ outcome }) => outcomes.includes(outcome))
-  const [there, refused] = [of('answered', 'refused'), of('unreachable')]
+  const there = of('answered', 'refused')
+  const refused = of('unreachable')
   const offLink = agent.routes.filter(
     ({ state, wrapped, path }) =>
       state === 'not-on-link' || (wrapped === 'encrypted' && path?.state === 'silent'),

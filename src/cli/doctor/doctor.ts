@@ -16,7 +16,8 @@ import { reportText } from './report.ts'
  */
 export async function doctor(args: readonly string[], features: Features): Promise<number> {
   const { value: bundle, rest } = takeOption(args, '--bundle')
-  const [all, anonymize] = [rest.includes('--all'), rest.includes('--anonymize')]
+  const all = rest.includes('--all')
+  const anonymize = rest.includes('--anonymize')
   const wanted = outputOf(rest)
   if (bundle === '')
     return fail(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')

@@ -142,7 +142,8 @@ const wholeForwarding = (family: 4 | 6): string =>
 function judgeForwarding(facts: Facts, settings: readonly string[]): Findings {
   const names = (value: string | undefined): string[] =>
     settings.filter((setting) => facts.sysctls.get(setting) === value).map(nameOf)
-  const [off, unread] = [names('0'), names(undefined)]
+  const off = names('0')
+  const unread = names(undefined)
   const fix = off.map((name) => `sysctl -w ${name}=1`).join('; ')
   if (off.length > 0 && !facts.agent && facts.canWriteSysctls) {
     return ok(`off, and switched on when the agent starts: ${listed(off)}`)
@@ -263,7 +264,8 @@ function judgeUplink({ agent, setup, uplink, links, routes }: Facts): Findings {
 
 function judgeMtu(facts: Facts): Findings {
   const { links, uplink, setup } = facts
-  const [outer, inner] = [links.get(uplink), links.get(setup.bridge)]
+  const outer = links.get(uplink)
+  const inner = links.get(setup.bridge)
   if (outer === undefined) {
     return unknown('MTU: which interface leads to other hosts is not known', 'name it: --interface')
   }

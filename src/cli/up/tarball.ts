@@ -115,7 +115,8 @@ async function placeSystemFiles(files: readonly string[]): Promise<string[]> {
     // Skip the files for software that is not installed, such as NetworkManager.
     if (!existsSync(dirname(dirname(path)))) continue
     const wanted = await readFile(join(ownHome, file), 'utf8')
-    const [present, former] = [await textAt(path), await textAt(join(record, path))]
+    const present = await textAt(path)
+    const former = await textAt(join(record, path))
     if (present === undefined || (present === former && present !== wanted))
       await place(path, wanted)
     else if (wanted !== present && wanted !== former)

@@ -151,7 +151,8 @@ export class FreeAddresses {
     const prefix = this.subnet
     const gateway = gatewayOf(prefix)
     const size = this.#size
-    const [used, resting] = [this.#used, this.#resting.size]
+    const used = this.#used
+    const resting = this.#resting.size
     const withheld = [...this.#withheld.values()]
     const open = withheld.filter((each) => !this.isReserved(each)).length
     const free = size - BigInt(used - this.#usedReserved + resting + open) - this.#reserved()
@@ -191,7 +192,8 @@ export class FreeAddresses {
 
   /** Counts the reserved addresses that containers can have. Overlapping reserves count once. */
   #reserved(): bigint {
-    const [low, high] = [this.subnet.first + 2n, this.subnet.first + 1n + this.#size]
+    const low = this.subnet.first + 2n
+    const high = this.subnet.first + 1n + this.#size
     const ranges = this.#reserve
       .filter(
         ({ type, ...rest }) =>
@@ -202,7 +204,8 @@ export class FreeAddresses {
         return { first: max(low, base + first), last: min(high, base + last) }
       })
       .sort((a, b) => (a.first < b.first ? -1 : a.first > b.first ? 1 : 0))
-    let [count, counted] = [0n, low - 1n]
+    let count = 0n
+    let counted = low - 1n
     for (const { first, last } of ranges) {
       const from = max(first, counted + 1n)
       if (from > last) continue

@@ -95,7 +95,8 @@ export class KeptAddresses {
     const { ipam, kernel } = this.#world
     const isDue = this.#isDue
     if (!isDue && this.#revision === ipam.revision) return
-    const [kept, awarded] = [this.#kept, this.#awarded]
+    const kept = this.#kept
+    const awarded = this.#awarded
     this.#isDue = false
     this.#revision = ipam.revision
     this.#keep(isDue)

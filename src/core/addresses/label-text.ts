@@ -36,7 +36,8 @@ export function splitPort(entry: string): readonly [host: string, port: string |
 export function parsePort(text: string): PortRange | string {
   const [, from, to = from, protocol = 'tcp'] =
     /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []
-  const [first, last] = [Number(from), Number(to)]
+  const first = Number(from)
+  const last = Number(to)
   if (from === undefined) return 'write a port such as 5432, 53/udp or 8000-8100'
   if (first < 1 || last > 65_535) return 'ports go from 1 to 65535'
   if (first > last) return 'write the lower port first'

@@ -141,7 +141,10 @@ export const isFound = ({ attachment: { door, id } }: Pick<Lease, 'attachment'>)
 
 /** Returns an attachment for a container of which only the address is known. */
 export const foundAt = ({ text }: Address): Attachment => ({
-  ...{ door: 'manual', network: '', id: `${foundPrefix}${text}`, ifname: '' },
+  door: 'manual',
+  network: '',
+  id: `${foundPrefix}${text}`,
+  ifname: '',
 })
 
 const foundPrefix = 'found-'

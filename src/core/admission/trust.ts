@@ -235,7 +235,8 @@ export class Trust {
   /** Returns the certificate that was signed later, of the installed and the configured one. */
   #newer(a: Uint8Array | undefined, b: Uint8Array | undefined): Uint8Array | undefined {
     if (!a || !b) return a ?? b
-    const [first, second] = [this.#read(a), this.#read(b)]
+    const first = this.#read(a)
+    const second = this.#read(b)
     if (typeof first === 'string') return b
     return typeof second === 'string' || first.serial >= second.serial ? a : b
   }
@@ -263,7 +264,8 @@ const isNewer = (a: Credential, b: Credential): boolean =>
  * somewhere. The order only has to be the same everywhere.
  */
 function precedes(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
-  const [first, second] = [rank(a), rank(b)]
+  const first = rank(a)
+  const second = rank(b)
   return first !== second ? first < second : a.hash < b.hash
 }
 

@@ -94,7 +94,8 @@ export class Cluster implements ExtraWorld {
   changed({ node, before, after, fences }: RecordChange): void {
     this.judge(fences)
     if (before === after) return
-    const [was, is] = [recordIn(before), recordIn(after)]
+    const was = recordIn(before)
+    const is = recordIn(after)
     const { config, now } = this.#context
     if (this.#context.isSigned) this.judge(this.#trust.shows(node, certificateIn(after)))
     if (!is) this.tenure.forget(node)

@@ -30,7 +30,8 @@ export class MemberReport {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    const [was, is] = [recordIn(before), recordIn(after)]
+    const was = recordIn(before)
+    const is = recordIn(after)
     if (is) this.#noteChanges(is, was)
     else if (was && after?.body.kind === 'tombstone') this.#gone(was, after.body)
     this.#report(node)
@@ -70,7 +71,8 @@ export class MemberReport {
     if (!record) return this.#context.report(`node/${node}`)
     const { name, nextHops, exclusions, copies = [] } = record
     const { pools } = this.#context.config
-    const [theirs, ours] = [poolsText(record.pools), poolsText(pools)]
+    const theirs = poolsText(record.pools)
+    const ours = poolsText(pools)
     const denied =
       exclusions.length > 0 && pools.find((pool) => excludedShare(exclusions, pool) >= 1)
     const via = this.#peers.addressOf(node)

@@ -276,7 +276,8 @@ function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
   if (a.claim.state !== b.claim.state)
     return { step: 'confirmed', order: a.claim.state === 'confirmed' ? -1 : 1 }
   if (a.claim.used !== b.claim.used) return { step: 'used', order: a.claim.used ? -1 : 1 }
-  const [aSince, bSince] = [sinceOf(a.claim), sinceOf(b.claim)]
+  const aSince = sinceOf(a.claim)
+  const bSince = sinceOf(b.claim)
   if (aSince !== bSince) return { step: 'earlier', order: aSince - bSince }
   if (a.origin !== b.origin) return { step: 'node-id', order: a.origin < b.origin ? -1 : 1 }
   const order = comparePrefixes(a.claim.prefix, b.claim.prefix)

@@ -67,7 +67,8 @@ export const error = (message: string, fix: string): Description => ({
 /** Values shared by the examples. */
 export const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
 export const other = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
-export const [name, otherName] = ['h3', 'h9'] as const
+export const name = 'h3'
+export const otherName = 'h9'
 export const prefix = '172.16.8.0/22'
 export const pool = '172.16.0.0/12 divided into /22'
 /** Addresses of a host and of a connection. */

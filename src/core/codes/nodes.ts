@@ -166,12 +166,20 @@ export const nodeCodes = {
     meaning: 'The agent of a node is down, its host is silent, or another node has its address.',
     examples: [
       ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
-        ...{ node, name, state, by: ['h1', 'h2'] },
+        node,
+        name,
+        state,
+        by: ['h1', 'h2'],
       })),
       { node, name, state: 'agent-down', by: ['h1'], isHidden: true },
       ...[name, 'h4'].map((successorName) => ({
-        ...{ node, name, state: 'displaced' as const, by: ['h1'] },
-        ...{ successor: node, successorName, at: '10.0.1.73' },
+        node,
+        name,
+        state: 'displaced' as const,
+        by: ['h1'],
+        successor: node,
+        successorName,
+        at: '10.0.1.73',
       })),
     ],
     describe: (note) =>

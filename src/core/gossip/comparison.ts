@@ -132,7 +132,8 @@ export class Comparison {
     const { records, peers } = this.#world
     const { root } = records
     const { now, rng } = this.#context
-    const [before, hasNews] = [this.#sentRoot, this.#hasNews]
+    const before = this.#sentRoot
+    const hasNews = this.#hasNews
     this.#hasNews = false
     if (root === before) return
     if (hasNews) this.#agreedAt.clear()

@@ -112,7 +112,10 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
       wireguardDevice
     if (links.length + outer.length + inbound.length === 0) return undefined
     return {
-      ...{ bridge, links, outer, pools: pools.map(({ prefix }) => prefix) },
+      bridge,
+      links,
+      outer,
+      pools: pools.map(({ prefix }) => prefix),
       ...(relay && { relay }),
       ...(inbound.length > 0 && { inbound }),
     }

@@ -88,13 +88,20 @@ export function guardResource(
   return tableResource(context, guardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
-    const [sources, announced, untracked] = [subnets(), extras(), survey.untracked(tunnel.port)]
+    const sources = subnets()
+    const announced = extras()
+    const untracked = survey.untracked(tunnel.port)
     // Without a bridge, a container's spoofed source cannot be told apart from a foreign one.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuard => {
       const { senders } = paths
       return {
-        ...{ port: tunnel.port, device: tunnel.device, senders, gateways, bridge, probePort },
+        port: tunnel.port,
+        device: tunnel.device,
+        senders,
+        gateways,
+        bridge,
+        probePort,
         hosts: paths.wrappedHosts,
         sources: outermost(sources),
         inside: outermost([...sources, ...announced, ...router.reachable]),

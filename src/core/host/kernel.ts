@@ -90,7 +90,11 @@ export class HostKernel {
     this.#forwarding = new ForwardingSwitch(context)
     this.survey = new FirewallSurvey(context, router, recheck)
     const own = {
-      ...{ ...world, router, recheck, survey: this.survey, records: world.cluster.records },
+      ...world,
+      router,
+      recheck,
+      survey: this.survey,
+      records: world.cluster.records,
       subnets: () => this.subnets,
       served: () => this.#subnets,
       extras: () => world.own.extras,

@@ -37,7 +37,8 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
     const sources = outermost([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
-    const [announced, locals] = [extras(), router.locals.all]
+    const announced = extras()
+    const locals = router.locals.all
     const aliens = outermost(
       pools
         .flatMap((pool) => router.locals.inside(pool))
@@ -79,8 +80,17 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
         .flatMap(endpointsOf)
         .filter((address) => !router.host.has(address))
       return {
-        ...{ covered, pools, aliens, deliveries, untrackedPort },
-        ...{ hosts, sources, gateways, device, bridge, probePort },
+        covered,
+        pools,
+        aliens,
+        deliveries,
+        untrackedPort,
+        hosts,
+        sources,
+        gateways,
+        device,
+        bridge,
+        probePort,
         own: outermost([...sources, ...announced]),
         spared: outermost([...locals, ...announced].filter(isInside)),
         inside: outermost([...sources, ...announced, ...router.reachable]),

@@ -64,7 +64,11 @@ export class OwnRoutes {
     const pool = poolOf(prefix)
     const links = locals.linksOf(prefix)
     const note = (by: string, isInPool: boolean): Problem => ({
-      ...{ code: 'route-shadowed', prefix: prefix.text, by, part: 'all', isInPool },
+      code: 'route-shadowed',
+      prefix: prefix.text,
+      by,
+      part: 'all',
+      isInPool,
       ...(pool && { pool }),
     })
     if (use.type === 'none' && links.some(({ carrier }) => carrier))

@@ -30,7 +30,8 @@ export function readinessOf(
   const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
   if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)
-  const [wanted, owned] = [wantedAt(key), kernel.fib.owned(key)]
+  const wanted = wantedAt(key)
+  const owned = kernel.fib.owned(key)
   const isRouted =
     wanted && owned && sameTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
   if (!isRouted || !host.has(path.probeAddressIn(own))) return 'unready'

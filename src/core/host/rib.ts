@@ -339,7 +339,8 @@ export class WantedFib {
   /** Explains a next hop behind a router to which no working tunnel leads. */
   offLink = (prefix: Prefix): OffLink | undefined => {
     const { rib, paths } = this.#sources
-    const [outcome, path] = [rib.get(prefix)?.outcome, paths.of(prefix)]
+    const outcome = rib.get(prefix)?.outcome
+    const path = paths.of(prefix)
     if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
       return undefined
     const nextHop = outcome.hop.address.text

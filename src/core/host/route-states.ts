@@ -148,7 +148,11 @@ export class RouteStates {
         const by = this.#refusedFor(selected)
         const via = this.#world.peers.get(origin)?.address
         return {
-          ...{ code: 'route-refused', ...route, name, kind, why: outcome.refusal },
+          code: 'route-refused',
+          ...route,
+          name,
+          kind,
+          why: outcome.refusal,
           ...(by !== undefined && { by }),
           ...(via !== undefined && { via }),
         }

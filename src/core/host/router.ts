@@ -84,8 +84,15 @@ export class Router {
     const changed = (prefix: Prefix) => this.states.changed(prefix)
     this.writer = new RouteWriter(this.kernel, this.wanted, changed)
     this.checks = new UsageChecks(context, {
-      ...{ host, staleness, ownPrefixes, changed, locals: this.locals, paths: this.paths },
-      ...{ rib: this.rib, wanted: this.wanted, kernel: this.kernel },
+      host,
+      staleness,
+      ownPrefixes,
+      changed,
+      locals: this.locals,
+      paths: this.paths,
+      rib: this.rib,
+      wanted: this.wanted,
+      kernel: this.kernel,
     })
     this.states = new RouteStates(context, this, world)
   }

@@ -77,7 +77,8 @@ export function wireguardResource(
       finder.offerChanged()
     },
     problem: ({ error, isProgramMissing }) => ({
-      ...{ code: 'encryption-failed', error },
+      code: 'encryption-failed',
+      error,
       ...(isProgramMissing && { isProgramMissing }),
     }),
   }

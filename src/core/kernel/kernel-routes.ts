@@ -68,7 +68,8 @@ export class KernelRoutes {
 
   /** Returns the keys to compare again: those that differ from what was known, and those that could not be written. */
   dumped(routes: readonly KernelRoute[]): { keys: RouteKey[]; hasOtherAliens: boolean } {
-    const [before, after] = [this.#fib, FibView.of(routes)]
+    const before = this.#fib
+    const after = FibView.of(routes)
     const keys = [...this.#failures.values(), ...this.#blockedTries.values()].map(({ key }) => key)
     for (const route of before.allOwned()) if (!after.owned(route)) keys.push(route)
     for (const route of after.allOwned()) {

@@ -44,7 +44,8 @@ export class Doubts {
   }
 
   changed({ before, after }: RecordChange): void {
-    const [old, record] = [recordIn(before), recordIn(after)]
+    const old = recordIn(before)
+    const record = recordIn(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
     // What gossip adds to the version before it was found just now.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return

@@ -383,7 +383,11 @@ export class LivenessJudge {
       const successor = is === 'displaced' ? records.successorOf(record) : undefined
       const name = successor ? record.name : records.nameOf(node)
       return this.#context.report(key, {
-        ...{ code: 'node-down', node, name, state: is, by },
+        code: 'node-down',
+        node,
+        name,
+        state: is,
+        by,
         ...(record.nat && { isHidden: true }),
         ...(successor && {
           successor: successor.record.origin,

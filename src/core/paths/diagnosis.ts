@@ -94,7 +94,8 @@ export function natOf(
   // A private address may be that of another interface, which only its own host knows.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
-    const [host, seenAt] = [hosts[nat], seen[nat]?.text]
+    const host = hosts[nat]
+    const seenAt = seen[nat]?.text
     if (host && seenAt && !endpointsOf(host).some(({ text }) => text === seenAt))
       return { nat, seenAt }
   }
@@ -112,7 +113,12 @@ export function pathView(
   if (!current || !endpoint) return undefined
   const untested = path.lacksHandshake ? undefined : whyUntested(path, liveness, config)
   return {
-    ...{ family, kind: current.kind, endpoint, mtu, rttMs, untested },
+    family,
+    kind: current.kind,
+    endpoint,
+    mtu,
+    rttMs,
+    untested,
     wrapped: wrappedOf(path),
     ...(current.kind === 'relay' && { relay: relayOf(path, records) }),
     state: untested ? 'untested' : path.isSilent ? 'silent' : 'works',

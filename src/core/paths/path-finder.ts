@@ -63,7 +63,9 @@ export class PathFinder {
     const paths = new Paths(
       context,
       {
-        ...{ host, peers, nextHops: this.nextHops },
+        host,
+        peers,
+        nextHops: this.nextHops,
         installed: (prefix) => routes().installed(prefix),
         rerouted: (prefix) => routes().rerouted(prefix),
         endpointChanged: (far) => routes().reselect(routes().announced.covering(far)),
@@ -78,11 +80,18 @@ export class PathFinder {
     this.handshakes = new Handshakes(context, paths)
     this.relays = new Relays(context, { ...world, paths, changed: offerChanged })
     this.nat = new NatDetection(context, {
-      ...{ ...world, isOwnAddress, moved: offerChanged },
+      ...world,
+      isOwnAddress,
+      moved: offerChanged,
       isOnNetwork: (address) => routes().locals.isOnNetwork(address),
     })
     this.prober = new Prober(context, {
-      ...{ paths, peers, records, isOwnAddress, sites: liveness.sites, isBusy: world.isBusy },
+      paths,
+      peers,
+      records,
+      isOwnAddress,
+      sites: liveness.sites,
+      isBusy: world.isBusy,
       readiness: (path, candidate) =>
         isDown(liveness.of(path.node)) ? 'unable' : world.readiness(path, candidate),
       hasGateway: (subnet) => host.has(gatewayOf(subnet)),

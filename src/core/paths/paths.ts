@@ -109,7 +109,8 @@ export class Paths {
   /** Called before each test. Only the tunnel's and WireGuard's devices have the trial addresses. */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around
-    const [own, theirs] = [this.subnetOf(path.family), path.subnet]
+    const own = this.subnetOf(path.family)
+    const theirs = path.subnet
     const isKeptThere = placeOf(path.node)?.kept.some(({ prefix }) => prefix.first === own?.first)
     const isShared = isKeptThere || (theirs !== undefined && host.has(gatewayOf(theirs)))
     const sharesGateway = isShared && path.candidates.some(({ kind }) => kind !== 'direct')
@@ -266,7 +267,12 @@ export class Paths {
     const { near, far } = candidate
     if (!config.tunnel || !device?.up) return undefined
     return {
-      ...{ type: 'tunnel', id: config.tunnel.id, near, far, ifindex: device.ifindex, source },
+      type: 'tunnel',
+      id: config.tunnel.id,
+      near,
+      far,
+      ifindex: device.ifindex,
+      source,
       // Without a locked MTU the kernel would learn to fragment probes, which then pass where other packets do not.
       ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
     }

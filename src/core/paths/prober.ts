@@ -33,7 +33,8 @@ export class Prober {
   constructor(context: Context, world: TesterWorld) {
     this.#context = context
     this.#world = world
-    const [outbox, overload] = [new Outbox(context, world), this.#overload]
+    const outbox = new Outbox(context, world)
+    const overload = this.#overload
     const schedule = new TestSchedule(context, world.peers, world.paths)
     this.#schedule = schedule
     this.tester = new Tester(context, world, schedule, outbox)

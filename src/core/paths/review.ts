@@ -43,7 +43,8 @@ export function review(path: Path, facts: PathFacts): void {
   const { current, candidates, trial } = path
   // A candidate keeps its id when the other host moves.
   path.trial = trial && candidates.find(({ id }) => id === trial.id)
-  const [own, other] = [facts.here?.nat, path.record.nat]
+  const own = facts.here?.nat
+  const other = path.record.nat
   path.crossesSites = !!own && !!other && own.site !== other.site
   const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
   const isFound = isNew && current && mayStay(path, config) && isTargetOf(current, installed)

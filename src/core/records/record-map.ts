@@ -377,7 +377,8 @@ export class Members {
 
 /** Returns the position of `id` in the sorted list, or where it would be inserted. */
 export function placeOf(id: NodeId, ids: readonly NodeId[]): number {
-  let [low, high] = [0, ids.length]
+  let low = 0
+  let high = ids.length
   while (low < high) {
     const middle = (low + high) >> 1
     const other = ids[middle]

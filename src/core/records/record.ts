@@ -235,7 +235,8 @@ export function hasMoved({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
-  const [was, is] = [recordIn(before), recordIn(after)]
+  const was = recordIn(before)
+  const is = recordIn(after)
   return !was || !is || !isSamePlace(was, is)
 }
 
@@ -261,7 +262,8 @@ export function isListChange({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
-  const [was, is] = [recordIn(before), recordIn(after)]
+  const was = recordIn(before)
+  const is = recordIn(after)
   if (!was || !is) return false
   if (isEqual(was.lists, is.lists) && isEqual(was.extensions, is.extensions)) return false
   const rest = (record: NodeRecord) => ({

@@ -167,7 +167,8 @@ export class CallHandler {
 
   /** `former`: existing leases, whose addresses are used again. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
-    const [{ id }, isolates] = [request.attachment, this.#host.startGate !== undefined]
+    const { id } = request.attachment
+    const isolates = this.#host.startGate !== undefined
     const described = request.isPodman ? await withPodmanLabels(request, { id, isolates }) : request
     if (described instanceof Failure) return failed(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described

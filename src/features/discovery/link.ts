@@ -25,7 +25,8 @@ export function multicastLinkOn(
 ): MulticastLink | undefined {
   const held = interfaces[link] ?? []
   const ofFamily = (family: string) => held.filter((each) => each.family === family)
-  const [v4, v6] = [ofFamily('IPv4'), ofFamily('IPv6')]
+  const v4 = ofFamily('IPv4')
+  const v6 = ofFamily('IPv6')
   const isNextHop = ({ address }: NetworkInterfaceInfo) =>
     nextHops.some(({ text }) => text === address)
   // Other hosts accept only senders in one of their networks. The next hop is in one.

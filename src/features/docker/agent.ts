@@ -17,7 +17,9 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     dockerSocket === undefined
       ? undefined
       : new DockerWatch({
-          ...{ ...context, stateDir, silent },
+          ...context,
+          stateDir,
+          silent,
           engine: engineAt(`unix://${dockerSocket}`),
           instance: dockerdInstance,
           driver: basename(dockerPlugin, '.sock'),
@@ -25,7 +27,9 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   if (watch) context.offers.docker = watch
   // The agent runs even if this socket is unavailable.
   const listener = await listenForDocker({
-    ...{ ...context, silent, startGate: context.offers.startGate },
+    ...context,
+    silent,
+    startGate: context.offers.startGate,
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })
   // Docker repeats a failed request without its content.

@@ -80,7 +80,8 @@ function checkPolicies(
     server,
     { plural: 'NetworkPolicies', path, factsOf: () => true },
     {
-      ...{ clock, rng: Math.random },
+      clock,
+      rng: Math.random,
       // An earlier manifest does not allow the request, and routing does not need it.
       reportProblem: () => undefined,
       changed: () => report(listed([...policies.objects.keys()].sort())),

@@ -71,8 +71,21 @@ function scraper(
     const now = clock.now()
     if (convergence.converged !== changed.to) changed = { to: convergence.converged, at: now }
     return {
-      ...{ claims, convergence, ipam, kept, nodes, own, problems, root, routes },
-      ...{ notes, traffic, applied, linesLost: linesLost(), software, describe },
+      claims,
+      convergence,
+      ipam,
+      kept,
+      nodes,
+      own,
+      problems,
+      root,
+      routes,
+      notes,
+      traffic,
+      applied,
+      linesLost: linesLost(),
+      software,
+      describe,
       isReady: isReady(),
       convergedMs: now - changed.at,
     }

@@ -12,7 +12,11 @@ export async function listen(context: DaemonContext<Own>): Promise<Running | und
   if (!at) return undefined
   const page = await openPage({
     ...(await followSnapshots(context)),
-    ...{ clock, recent, watch: operator.watch, explainAddress: explain, wallMs: Date.now },
+    clock,
+    recent,
+    watch: operator.watch,
+    explainAddress: explain,
+    wallMs: Date.now,
     health: () => clusterHealth(operator),
     endpoint: { host: at.host.text, port: at.port, ...web },
     failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),

@@ -38,7 +38,9 @@ export function followKubernetes({
     changeOf: (key: string, after: Facts | undefined) => ObjectChange,
   ): Reflector<T, Facts> => {
     const reflector: Reflector<T, Facts> = new Reflector(server, kind, {
-      ...{ clock, reportProblem, rng: Math.random },
+      clock,
+      reportProblem,
+      rng: Math.random,
       // Rules from only some kinds would be wrong. Until all are listed, the copies alone follow the changes.
       each(key, after) {
         if (unlisted.size === 0) changes.push(changeOf(key, after))

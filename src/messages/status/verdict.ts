@@ -80,7 +80,8 @@ function disagreement({ differing, differingPeers }: State): string {
   if (differing.length === 0) return 'some connected peers may not have the same records yet'
   const named = (word: string) =>
     differing.filter(({ digest }) => digest === word).map(({ name }) => name)
-  const [other, open] = [named('different'), named('unknown')]
+  const other = named('different')
+  const open = named('unknown')
   const more = differingPeers - differing.length
   return [
     other.length > 0 ? `the records of ${other.join(', ')} differ` : '',

@@ -122,8 +122,15 @@ function guard(): void {
   const letting = (...senders: readonly (readonly [string, string])[]): HostFirewall => ({
     ...nothing,
     guard: {
-      ...{ port: 4790, probePort: 7871, device: 'starling-x', bridge: 'starling0' },
-      ...{ hosts: [], sources: [], inside: [], gateways: [], isTracked: false },
+      port: 4790,
+      probePort: 7871,
+      device: 'starling-x',
+      bridge: 'starling0',
+      hosts: [],
+      sources: [],
+      inside: [],
+      gateways: [],
+      isTracked: false,
       senders: senders.map(([address, prefix]) => ({
         address: addressOf(address),
         prefix: prefixOf(prefix),

@@ -18,10 +18,14 @@ import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
 const table: Table<TableContents> = {
-  ...{ name: 'test', suffix: '-test', part: 'test', frames: 'bridge' },
+  name: 'test',
+  suffix: '-test',
+  part: 'test',
+  frames: 'bridge',
   contents: (contents) => contents,
 }
-const [inet, bridge] = ['inet starling-test', 'bridge starling-test']
+const inet = 'inet starling-test'
+const bridge = 'bridge starling-test'
 
 /** Admits UDP to port 9 at 127.0.0.1 and at `more`, and counts what it drops for 127.0.0.2. */
 const contentsWith = (more: readonly string[] = []): TableContents => ({
@@ -139,7 +143,8 @@ function listening(program: string): void {
       () => `delete table ${bridge}`,
       () => 'flush ruleset',
     ]) {
-      const [command, { reports }] = [harm(), seen]
+      const command = harm()
+      const { reports } = seen
       nft(command)
       await until(command, () => seen.reports > reports)
       assert.equal(await keep(), 'restored', command)
@@ -269,7 +274,8 @@ function writing(program: string): void {
   })
 
   test('that two agents want is repaired once a second, and at once after a calm period', async () => {
-    const [one, other] = [keeper(program), keeper(program)]
+    const one = keeper(program)
+    const other = keeper(program)
     for (let round = 0; round < 6; round += 1) for (const { keep } of [one, other]) await keep()
     assert.deepEqual(one.seen.waitsMs, [1_000, 1_000])
     one.seen.now += 10_000

@@ -102,7 +102,8 @@ function suite(): void {
     })
 
     it('misses it if its name now belongs to another', async () => {
-      const [child, other] = [await process(), await process()]
+      const child = await process()
+      const other = await process()
       const question = questionOf(nameFor(child))
       removeName(question.path)
       nameFor(other)
@@ -183,7 +184,8 @@ function suite(): void {
     })
 
     it('is not deceived by a process with the same pid in another namespace', async () => {
-      const [child, other] = [await process(), await process()]
+      const child = await process()
+      const other = await process()
       const { inode } = questionOf(pathOf(child))
       const question = { ...questionOf(pathOf(other)), inode }
       assert.equal((await inspect(question)).life, 'elsewhere')

@@ -99,7 +99,8 @@ test('a seed that stops and returns on its port is redialled by the higher node 
 
 test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
   const [own, seedKeys, otherKeys] = ascendingKeys(3)
-  const [port, other] = [await freePort(), await node(t, otherKeys!)]
+  const port = await freePort()
+  const other = await node(t, otherKeys!)
   const a = await node(t, own!, {
     seeds: [`127.0.0.1:${port}`],
     hasMember: () => true,

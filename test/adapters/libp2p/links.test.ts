@@ -148,7 +148,8 @@ test('a watched peer that does not answer is overdue within seconds, and reporte
 
 test('an overdue peer makes the others be asked, but not right after a false alarm', async () => {
   const { clock, seen, links, connect } = world()
-  const [watched, other] = [connect(), connect('other' as NodeId)]
+  const watched = connect()
+  const other = connect('other' as NodeId)
   const overdue = () => seen.filter((type) => type === 'peer-overdue').length
   const receiveBoth = async () => {
     const received = () => seen.filter((type) => type === 'digest-received').length

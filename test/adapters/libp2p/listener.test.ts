@@ -7,7 +7,8 @@ import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { nodeOf, recordOf } from '../../core/specimens.ts'
 
-const [self, other] = [nodeOf(1), nodeOf(2)]
+const self = nodeOf(1)
+const other = nodeOf(2)
 const own = self.seal(recordOf(self))
 const root = '0123456789abcdef'
 

@@ -139,7 +139,8 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('with another seed beside its own address, a node does not think that it is alone', async (t) => {
     const [low, high] = ascendingKeys(2)
-    const [port, other] = [await freePort(), await freePort()]
+    const port = await freePort()
+    const other = await freePort()
     const a = await node(t, low!, { port, seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`] })
     await a.event('problem-reported')
     assert.deepEqual(a.of('seeds-are-self'), [])

@@ -213,7 +213,9 @@ test('the removal of a replaced route does not hide its replacement', () => {
 })
 
 test('a link has lost its carrier once its routes are dead, not as soon as its driver says so', () => {
-  const [up, running, lowerUp] = [0x1, 0x40, 0x1_0000]
+  const up = 0x1
+  const running = 0x40
+  const lowerUp = 0x1_0000
   const carriers = [up | running | lowerUp, up | running, up | lowerUp, up].map((flags) => {
     const found: (boolean | undefined)[] = []
     walkMessages(linkWith(flags), (message) => found.push(readLink(message)?.carrier))

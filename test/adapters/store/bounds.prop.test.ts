@@ -124,7 +124,8 @@ test("a record set can always be stored and sent within its readers' limits", ()
 })
 
 test('a list of known nodes at its limit is read whole, and a longer one as far as it fits, so that the agent starts', () => {
-  const [one, another] = [self.seal(recordOf(self)), nodeOf(2).seal(recordOf(nodeOf(2)))]
+  const one = self.seal(recordOf(self))
+  const another = nodeOf(2).seal(recordOf(nodeOf(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
   const full = Array.from({ length: knownMax }, () => item)
   const beyond = [...full, { ...item, entry: another }]

@@ -46,7 +46,8 @@ test('the state directory of the released version can be read whole', () =>
   }))
 
 test('credentials are stored under the keys that released versions read', () => {
-  const [certificate, revocation] = [new Uint8Array([1]), new Uint8Array([2])]
+  const certificate = new Uint8Array([1])
+  const revocation = new Uint8Array([2])
   const bare = { entry: undefined, incarnation: 1, announced: [], gateways: [] }
   const own = { ...bare, certificate, credentials: [revocation] }
   const packed = packOwn(own)

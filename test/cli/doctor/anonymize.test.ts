@@ -46,11 +46,10 @@ describe('anonymized', () => {
         fc.property(text(family), text(family), fc.nat(bitsOf(family)), (one, random, bits) => {
           // Random addresses would hardly share any bits, so the second one is derived from the first.
           const other = address(family, numberOf(one) ^ (numberOf(random) >> BigInt(bits))).text
-          const [a, b] = [numberOf(replace(one)), numberOf(replace(other))]
-          const [before, after] = [
-            shared(numberOf(one), numberOf(other), family),
-            shared(a, b, family),
-          ]
+          const a = numberOf(replace(one))
+          const b = numberOf(replace(other))
+          const before = shared(numberOf(one), numberOf(other), family)
+          const after = shared(a, b, family)
           fc.pre(replace(one) !== one && replace(other) !== other)
           assert.equal(before, after)
         }),
@@ -63,7 +62,8 @@ describe('anonymized', () => {
     const found = replace('10.64.0.0/12, 10.64.8.0/22, 10.64.8.9/32, fd00:1:2::/48, fd00:1:2::9')
     const [pool = '', subnet = '', held = '', pool6 = '', held6 = ''] = found.split(', ')
     const within = (outer: string, inner: string): boolean => {
-      const [a, b] = [parsePrefix(outer), parsePrefix(inner)]
+      const a = parsePrefix(outer)
+      const b = parsePrefix(inner)
       return a !== undefined && b !== undefined && contains(a, b)
     }
     assert.ok(within(pool, subnet) && within(subnet, held), found)

@@ -21,8 +21,17 @@ const agentWith = (status: Partial<AgentFacts['status']>, rest: Partial<AgentFac
   return { agent: { ...agent, ...rest, status: { ...agent.status, ...status } } }
 }
 const offLink: AgentFacts['routes'][number] = {
-  ...{ prefix: '172.16.4.0/22', name: 'b', node: '', kind: 'claim', state: 'not-on-link' },
-  ...{ reason: '', mend: '', wanted: null, kernel: null, wrapped: '', path: null },
+  prefix: '172.16.4.0/22',
+  name: 'b',
+  node: '',
+  kind: 'claim',
+  state: 'not-on-link',
+  reason: '',
+  mend: '',
+  wanted: null,
+  kernel: null,
+  wrapped: '',
+  path: null,
 }
 const routes = (...further: ReturnType<typeof route>[]) => ({
   routes: { isWhole: true, routes: [...soundFacts().routes.routes, ...further] },

@@ -13,7 +13,8 @@ import { agentFacts, route } from './facts.ts'
 
 describe('a thousand gateways', () => {
   const { status, claims, peers } = agentFacts()
-  const [claim, peer] = [claims[1], peers[1]]
+  const claim = claims[1]
+  const peer = peers[1]
   assert.ok(claim && peer && status.claims[0])
   const thousand = {
     // All of 127.0.0.0/8 is this host.
@@ -35,7 +36,8 @@ describe('a thousand gateways', () => {
     const server = createServer((connection) => connection.on('error', () => {}).resume())
     await once(server.listen(0, '127.9.0.1'), 'listening')
     const { port } = server.address() as AddressInfo
-    const [some, all] = [await ask(port, false), await ask(port, true)]
+    const some = await ask(port, false)
+    const all = await ask(port, true)
     server.close()
     assert.deepEqual([some.probed.length, some.left], [64, 936])
     assert.deepEqual([all.probed.length, all.left], [1_000, 0])

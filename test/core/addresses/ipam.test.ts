@@ -91,7 +91,8 @@ describe('ipam', () => {
 
   it('answers two requests with one key with one lease, before and after it is durable', () => {
     const desk = new Desk([small])
-    const [first, second] = [desk.ask('a'), desk.ask('a')]
+    const first = desk.ask('a')
+    const second = desk.ask('a')
     assert.equal(textOf(desk.answer(first)), 'no answer yet')
     desk.writeAll()
     assert.equal(textOf(desk.answer(first)), '172.16.8.2')

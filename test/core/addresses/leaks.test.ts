@@ -265,7 +265,8 @@ describe('leaks', () => {
   })
 
   it("frees Docker's leases if nobody answers for them twice", () => {
-    const [lives, gone] = ['172.16.8.201', '172.16.8.202'] as const
+    const lives = '172.16.8.201'
+    const gone = '172.16.8.202'
     for (const address of [lives, gone]) grant(scene, 'docker', address)
     scene.answering.add(lives)
     scene.pass(2 * leakMs)

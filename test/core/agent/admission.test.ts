@@ -390,10 +390,8 @@ describe('a pin that a later certificate removes', () => {
     const subnet = prefixOf('172.16.0.0/22')
     const table = new Table()
     const pinned = certificateFor(b, { pinned: [subnet] })
-    const [first, second] = [
-      table.running(a, signedMode(certificateFor(a))),
-      table.running(b, signedMode(pinned)),
-    ]
+    const first = table.running(a, signedMode(certificateFor(a)))
+    const second = table.running(b, signedMode(pinned))
     table.pass(5_000)
     asked(table, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
     table.pass(5_000)
@@ -411,7 +409,8 @@ describe('a revocation', () => {
   it("makes way for another node's prefix inside the revoked node's one", () => {
     const { table, hosts } = cluster([a])
     const [host] = hosts as [Host]
-    const [wide, narrow] = [prefixOf('10.1.0.0/16'), prefixOf('10.1.2.0/24')]
+    const wide = prefixOf('10.1.0.0/16')
+    const narrow = prefixOf('10.1.2.0/24')
     for (const [node, extra] of [
       [b, wide],
       [c, narrow],

@@ -47,7 +47,8 @@ function factsOf({ kernel, agent }: Host): unknown {
 it('next hops, tunnels and evictions equal those built afresh', () => {
   fc.assert(
     fc.property(fc.array(change, { maxLength: 16 }), (changes) => {
-      const [grown, afresh] = [started(), started()]
+      const grown = started()
+      const afresh = started()
       const latest = new Map<number, readonly Entry[]>()
       for (const [
         seqno,

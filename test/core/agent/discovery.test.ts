@@ -4,7 +4,8 @@ import type { Neighbour } from '../../../src/core/event.ts'
 import { nodeOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 
-const [a, b] = [nodeOf(1), nodeOf(2)]
+const a = nodeOf(1)
+const b = nodeOf(2)
 const neighbour: Neighbour = { address: '10.0.1.9', port: 7871 }
 
 const receive = (host: Host, ...neighbours: readonly Neighbour[]) =>

@@ -498,7 +498,8 @@ it('nodes with the same name are distinguished by address, which commands accept
     Specimen,
   ]
   const table = new Table()
-  const [host, lost] = [table.running(first), table.running(second, { seeded: true })]
+  const host = table.running(first)
+  const lost = table.running(second, { seeded: true })
   table.connectAll()
   table.pass(5_000)
   table.cut(host, lost)
@@ -541,7 +542,8 @@ it('half of a cluster reclaims nothing and says so, until an eviction makes it t
   assert.deepEqual(first.problems('reclaim-held'), [])
   table.pass(200_000)
   const held = [c, d].sort((one, other) => (one.name < other.name ? -1 : 1))
-  const [names, nodes] = [held.map(({ name }) => name), held.map(({ id }) => id)]
+  const names = held.map(({ name }) => name)
+  const nodes = held.map(({ id }) => id)
   assert.deepEqual(first.problems('reclaim-held'), [
     { code: 'reclaim-held', names, nodes, living: 2, known: 4 },
   ])

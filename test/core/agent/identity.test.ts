@@ -5,12 +5,16 @@ import { describe, it } from 'node:test'
 import { addressOf, nodeOf } from '../specimens.ts'
 import { type Host, Table } from './harness.ts'
 
-const [a, b, c] = [nodeOf(1), nodeOf(2), nodeOf(3)]
-const [home, away] = [a.nextHop, addressOf('10.0.9.9')]
+const a = nodeOf(1)
+const b = nodeOf(2)
+const c = nodeOf(3)
+const home = a.nextHop
+const away = addressOf('10.0.9.9')
 
 /** Two nodes that know each other. Each of two agents with one identity is connected to one of them. */
 function witnesses(table: Table): [Host, Host] {
-  const [one, other] = [table.running(b), table.running(c)]
+  const one = table.running(b)
+  const other = table.running(c)
   table.connect(one, other)
   table.pass(3_000)
   return [one, other]
@@ -178,7 +182,8 @@ describe('two agents with one identity that meet while they run', () => {
       const [witness, farther] = witnesses(table)
       const start = (place: typeof home, clockMs: number) =>
         table.running(a, { place, wallOffsetMs: 1_700_000_000_000 + clockMs })
-      const [one, other] = [start(home, 0), start(away, first === 'one' ? 60_000 : -60_000)]
+      const one = start(home, 0)
+      const other = start(away, first === 'one' ? 60_000 : -60_000)
       table.connect(witness, one)
       table.pass(5_000)
       table.connect(farther, other)

@@ -74,7 +74,8 @@ describe('a new node with an inventory', () => {
 
   it("waits for the list although a peer dials it, and leaves other hosts' subnets to them", () => {
     const table = new Table()
-    const [first, second] = [start(table, 1), start(table, 2)]
+    const first = start(table, 1)
+    const second = start(table, 2)
     table.connectAll()
     table.pass(2_000)
     const hosts = [

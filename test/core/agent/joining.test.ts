@@ -303,7 +303,8 @@ describe('an agent that was killed and restarted', () => {
 
   it('keeps its subnet, its gateway and its routes without a single write', () => {
     const { table, host, peer } = cluster()
-    const [before, beforeThere] = [host.writes.length, peer.writes.length]
+    const before = host.writes.length
+    const beforeThere = peer.writes.length
     host.restart()
     table.pass(500)
     assert.equal(host.agent.view().phase, 'joining')

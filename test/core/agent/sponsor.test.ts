@@ -55,7 +55,8 @@ describe('a newcomer', () => {
 
   it('waits if a living node has a rival that the sponsor lacks', () => {
     const { table, seed, members, join } = cluster(3)
-    const [first, second] = [join(), join()]
+    const first = join()
+    const second = join()
     table.connect(first, seed)
     table.connect(second, members[1] as Host)
     table.pass(3_000)
@@ -93,7 +94,9 @@ describe('a newcomer', () => {
 
   it('dials and is dialled once the news have ended, or at once without its sponsor', () => {
     const { table, seed, members, join } = cluster(5)
-    const [early, late, member] = [join(), join(), members[1] as Host]
+    const early = join()
+    const late = join()
+    const member = members[1] as Host
     for (const host of [early, late]) table.connect(host, seed)
     table.pass(500)
     assert.deepEqual([early, late].map(wanted), [[seed.node.id], [seed.node.id]])

@@ -33,7 +33,8 @@ it('writes the known nodes again until that works, even without a change', () =>
 for (const state of ['hung', 'full'] as const) {
   it(`routes, announces and refutes with a disk that is ${state}, and grants nothing`, () => {
     const table = new Table()
-    const [host, other] = [table.running(a), table.running(b)]
+    const host = table.running(a)
+    const other = table.running(b)
     table.connectAll()
     table.pass(10_000)
     host.disk = state
@@ -67,7 +68,8 @@ for (const state of ['hung', 'full'] as const) {
 for (const state of ['hung', 'full'] as const) {
   it(`answers commands after a start on a disk that is ${state}, and publishes nothing until that is over`, () => {
     const table = new Table()
-    const [host, other] = [table.running(a), table.running(b)]
+    const host = table.running(a)
+    const other = table.running(b)
     table.connectAll()
     table.pass(10_000)
     host.disk = state

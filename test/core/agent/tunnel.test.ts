@@ -76,7 +76,10 @@ describe('a host behind a router', () => {
       sources,
       inside: outermost([...sources, prefixOf('172.16.20.0/22')]),
       gateways: sources.map(gatewayOf),
-      ...{ device: 'starling-x', bridge: 'starling0', probePort: 7946, isTracked: true },
+      device: 'starling-x',
+      bridge: 'starling0',
+      probePort: 7946,
+      isTracked: true,
     })
     const created = host
       .of('reconcile')

@@ -123,7 +123,8 @@ describe('the order of precedence', () => {
     )
   })
 
-  const [low, high] = [nodes[0], nodes[7]] as [NodeId, NodeId]
+  const low = nodes[0] as NodeId
+  const high = nodes[7] as NodeId
   const pairs: readonly [string, Partial<Claim>, Partial<Claim>, Step][] = [
     [
       'confirmed before tentative',

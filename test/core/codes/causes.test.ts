@@ -12,7 +12,11 @@ const causes = (...problems: Problem[]) => causesOf(problems, addressesOf)
 
 const uplink: Problem = { code: 'uplink-missing', lack: { type: 'none' } }
 const down = (node: NodeId, name: string): Problem => ({
-  ...{ code: 'node-down', node, name, state: 'host-down', by: ['h3'] },
+  code: 'node-down',
+  node,
+  name,
+  state: 'host-down',
+  by: ['h3'],
 })
 const seed = (subject: string): Problem => ({ code: 'seed-unreachable', subject, reason: '' })
 const alone: Problem = { code: 'joined-alone', waitedMs: 30_000 }

@@ -96,7 +96,8 @@ describe('a comparison', () => {
   it('makes two sets equal, whichever side begins', () => {
     fc.assert(
       fc.property(entries, entries, (left, right) => {
-        const [a, b] = [setOf(left), setOf(right)]
+        const a = setOf(left)
+        const b = setOf(right)
         compare(a, b)
         assert.equal(a.root, b.root)
         assert.equal(a.root, setOf([...left, ...right]).root)
@@ -107,7 +108,9 @@ describe('a comparison', () => {
   it('between three nodes makes all of them equal', () => {
     fc.assert(
       fc.property(entries, entries, entries, (first, second, third) => {
-        const [a, b, c] = [setOf(first), setOf(second), setOf(third)]
+        const a = setOf(first)
+        const b = setOf(second)
+        const c = setOf(third)
         compare(a, b)
         compare(b, c)
         compare(c, a)
@@ -133,7 +136,8 @@ describe('a comparison', () => {
   it('sends nothing that the other side has, except fences', () => {
     fc.assert(
       fc.property(entries, entries, (left, right) => {
-        const [a, b] = [setOf(left), setOf(right)]
+        const a = setOf(left)
+        const b = setOf(right)
         const common = new Set(
           a
             .allCarried(0)
@@ -176,7 +180,8 @@ describe('a comparison in a cluster of 4096 nodes', () => {
   }
 
   it('fills an empty set in messages of limited length', () => {
-    const [a, b] = [setOf([]), setOf(everybody)]
+    const a = setOf([])
+    const b = setOf(everybody)
     const exchange = compare(a, b)
     assert.equal(a.root, b.root)
     assertBounded(exchange)
@@ -184,14 +189,16 @@ describe('a comparison in a cluster of 4096 nodes', () => {
   })
 
   it('fills the other side as well', () => {
-    const [a, b] = [setOf(everybody), setOf([])]
+    const a = setOf(everybody)
+    const b = setOf([])
     const exchange = compare(a, b)
     assert.equal(a.root, b.root)
     assertBounded(exchange)
   })
 
   it('joins two halves that never met', () => {
-    const [a, b] = [setOf(everybody.slice(0, 2_048)), setOf(everybody.slice(2_048))]
+    const a = setOf(everybody.slice(0, 2_048))
+    const b = setOf(everybody.slice(2_048))
     const exchange = compare(a, b)
     assert.equal(a.root, b.root)
     assert.equal(a.size, 4_096)
@@ -200,14 +207,16 @@ describe('a comparison in a cluster of 4096 nodes', () => {
 
   it('never puts too many entries and requests into one message', () => {
     // These nearly fill one message, which then has no room for 590 ids.
-    const [a, b] = [setOf(everybody.slice(0, 590)), setOf(everybody.slice(590, 590 + 130))]
+    const a = setOf(everybody.slice(0, 590))
+    const b = setOf(everybody.slice(590, 590 + 130))
     const exchange = compare(a, b)
     assert.equal(a.root, b.root)
     assertBounded(exchange)
   })
 
   it('sends one changed record, and a summary of its bucket alone', () => {
-    const [a, b] = [setOf(everybody), setOf(everybody)]
+    const a = setOf(everybody)
+    const b = setOf(everybody)
     const node = nodeOf(7)
     const changed = node.seal(recordOf(node, { version: { incarnation: 1, seqno: 2 } }))
     a.merge(carried(changed), 0)

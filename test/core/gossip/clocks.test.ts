@@ -63,7 +63,8 @@ describe('clocks', () => {
   })
 
   it('of two that heard each other late are compared once more, and both are content', () => {
-    const [one, other] = [new Clocks(), new Clocks()]
+    const one = new Clocks()
+    const other = new Clocks()
     const { id } = nodeOf(0)
     assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
     assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
@@ -78,7 +79,8 @@ describe('clocks', () => {
 })
 
 it('a host asks again for a clock that seems behind, because two messages may have been late', () => {
-  const [a, b] = [nodeOf(0), nodeOf(1)]
+  const a = nodeOf(0)
+  const b = nodeOf(1)
   const table = new Table()
   const host = table.running(a)
   const receiveClock = (lateMs: number) => {

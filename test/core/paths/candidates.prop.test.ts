@@ -60,8 +60,13 @@ const hidden = (n: number): fc.Arbitrary<Underlay> =>
       nextHops: [addressOf(`192.168.1.${last}`)],
       nat: { outside: addressOf(`203.0.113.${site}`), site },
       wireguard: {
-        ...{ port: 7873, publicKey: '', proof: '', relays },
-        ...{ isRequired: true, isRelay: true, isUserspace: false },
+        port: 7873,
+        publicKey: '',
+        proof: '',
+        relays,
+        isRequired: true,
+        isRelay: true,
+        isUserspace: false,
       },
     }))
 

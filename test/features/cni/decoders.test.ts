@@ -7,7 +7,10 @@ import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 import { bodyOf } from './wire/calls.ts'
 
 const netconf = {
-  ...{ cniVersion: '1.1.0', name: 'net', type: 'bridge', ipam: { type: 'starling-ipam' } },
+  cniVersion: '1.1.0',
+  name: 'net',
+  type: 'bridge',
+  ipam: { type: 'starling-ipam' },
   prevResult: { cniVersion: '1.1.0', ips: [{ address: '172.16.4.2/22', gateway: '172.16.4.1' }] },
   args: { cni: { ips: ['172.16.4.2'] } },
   'cni.dev/valid-attachments': [{ containerID: 'c1', ifname: 'eth0' }],

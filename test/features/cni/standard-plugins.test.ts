@@ -28,7 +28,8 @@ before(requireNative)
 function node(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'starling-plugins-'))
   t.after(() => rmSync(directory, { recursive: true }))
-  const [source, binDir] = [join(directory, 'image'), join(directory, 'bin')]
+  const source = join(directory, 'image')
+  const binDir = join(directory, 'bin')
   for (const each of [source, binDir]) mkdirSync(each)
   for (const name of [...all, 'ld.so']) writeFileSync(join(source, name), `the image's ${name}`)
   return {

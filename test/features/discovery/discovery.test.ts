@@ -12,7 +12,8 @@ import { addressOf } from '../../core/specimens.ts'
 import { Lan, placeWith } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }
-const [key, otherKey] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
+const key = new Uint8Array(32).fill(1)
+const otherKey = new Uint8Array(32).fill(2)
 const names = clusterNames('c', [key])
 const beacon = (port: number, forMs = 120_000) =>
   answer(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
@@ -173,7 +174,8 @@ describe('what others send on the LAN', () => {
   })
 
   it('allocates nothing for the quarter of a million records that a header claims', (t) => {
-    const [honest, vast] = [beacon(7003), Buffer.from(beacon(7003)).fill(255, 4, 12)]
+    const honest = beacon(7003)
+    const vast = Buffer.from(beacon(7003)).fill(255, 4, 12)
     // The decoder calls `new Array(count)` for each section.
     const arrays = t.mock.method(globalThis, 'Array').mock
     assert.equal(read(vast, names), undefined)

@@ -54,7 +54,8 @@ function withDocker(names: string) {
 
 it("answers from the asker's own networks first, at any of its addresses", async () => {
   const { ask, containerOf, inDocker, index } = withDocker('172.20.0.2 web db.shop cache')
-  const [web, db] = ['web.starling.internal', 'db.starling.internal']
+  const web = 'web.starling.internal'
+  const db = 'db.starling.internal'
   const leased = containerOf('shop', 'docker')
   const neighbour = containerOf('shop', 'cni')
   assert.deepEqual(await ask(web, 'A', { from: leased }), ['172.20.0.2'])

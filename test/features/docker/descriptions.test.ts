@@ -42,14 +42,12 @@ async function workloadFrom(
   engine.answers.set('/images/i/json', answers.image)
   const clock = new FakeClock()
   const watch = new DockerWatch({
-    ...{
-      operator,
-      clock,
-      reportProblem: () => undefined,
-      engine: engineAt(engine.host),
-      driver: 'starling',
-      stateDir: '/nonexistent',
-    },
+    operator,
+    clock,
+    reportProblem: () => undefined,
+    engine: engineAt(engine.host),
+    driver: 'starling',
+    stateDir: '/nonexistent',
     instance: async () => 'running',
     silent: async () => [],
   })

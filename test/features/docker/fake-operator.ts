@@ -79,7 +79,14 @@ export class FakeOperator implements Operator {
     if (!subnet || !free) return { ok: false, code: 'exhausted', message: 'no address is free' }
     const { attachment, name, witness, mac } = request
     const lease: Lease = {
-      ...{ attachment, address: free, subnet, name, sinceMs: 0, witness, seenBy: '', mac },
+      attachment,
+      address: free,
+      subnet,
+      name,
+      sinceMs: 0,
+      witness,
+      seenBy: '',
+      mac,
     }
     this.leases.set(free.text, lease)
     return { ok: true, message: 'granted', leases: [lease] }

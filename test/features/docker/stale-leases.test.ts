@@ -18,7 +18,8 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
     return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
   }
   const listed = [await grant('listed')]
-  const [starting, answering] = [await grant('starting'), await grant('answering')]
+  const starting = await grant('starting')
+  const answering = await grant('answering')
   await grant('removed')
   await grant('reserved', 'docker', '')
   await grant('of CNI', 'cni')

@@ -13,7 +13,10 @@ import { requestOf } from '../../core/addresses/desk.ts'
 import { prefixOf } from '../../core/specimens.ts'
 import { FakeOperator } from './fake-operator.ts'
 
-const [sighup, sigquit, sigkill, sigterm] = [1, 3, 9, 15]
+const sighup = 1
+const sigquit = 3
+const sigkill = 9
+const sigterm = 15
 
 async function running(t: TestContext, config: object = {}, State: object = {}) {
   const fake = await startFakeEngine()

@@ -69,10 +69,8 @@ for (const [one, other, dnsName] of strangers) {
 
 test('all launches of a job are its project, and labels call them by the job', () => {
   const [table, near, far] = startedPair()
-  const [server, db] = [
-    run([table, near], 'x', job('backup/periodic-1798500000')),
-    run([table, near], 'db', allowing('web.backup')),
-  ]
+  const server = run([table, near], 'x', job('backup/periodic-1798500000'))
+  const db = run([table, near], 'db', allowing('web.backup'))
   const launches = [
     'periodic-1798500060',
     'dispatch-1798500000-0badcafe',
@@ -167,7 +165,8 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   ]
   const db = run([table, host], 'db', compose('shop', 'db', { imageLabels }))
   const alone = run([table, host], 'alone', container({ name: 'alone', imageLabels }))
-  const [ops, blog] = [run([table, host], 'web.ops'), run([table, host], 'web.blog')]
+  const ops = run([table, host], 'web.ops')
+  const blog = run([table, host], 'web.blog')
   table.pass(100)
   assert.deepEqual([admits(host, db, ops), admits(host, alone, blog)], [false, false])
   assert.deepEqual(

@@ -17,7 +17,8 @@ test("a service's name gives its address, in its project even before the asker's
   const { ask, containerOf, table, host } = serve('172.20.0.2 api api.shop', docker, [createPart])
   const own = run(table, host, 'api.shop')
   const address = addressIn(host, 'api.shop') ?? ''
-  const [shop, blog] = [{ from: containerOf('shop') }, { from: containerOf('blog') }]
+  const shop = { from: containerOf('shop') }
+  const blog = { from: containerOf('blog') }
   for (const name of ['api', full('api'), full('API.shop')])
     assert.deepEqual(await ask(name, 'A', shop), [address])
   assert.deepEqual(await ask(full('api.shop'), 'A', blog), [address])

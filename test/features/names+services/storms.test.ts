@@ -125,13 +125,12 @@ test('under storms, no two services keep one address, and only a conflict change
     await t.test(`storm ${seed}`, () => {
       const scenario = storm(seed)
       const options: SwarmOptions = {
-        ...{
-          world: new World(seed),
-          nodes,
-          pool: scenario.pool(nodes),
-          seeds: scenario.seeds(nodes),
-        },
-        ...{ timing: scenario.timing ?? {}, isSigned: scenario.isSigned ?? false },
+        world: new World(seed),
+        nodes,
+        pool: scenario.pool(nodes),
+        seeds: scenario.seeds(nodes),
+        timing: scenario.timing ?? {},
+        isSigned: scenario.isSigned ?? false,
         faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
         parts: [createPart, createNames],
       }

@@ -27,10 +27,12 @@ const faults: Readonly<Record<string, (id: number) => Packet>> = {
 type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
 
 async function withResolvers(t: TestContext, manners: Manner[], options: ResolverOptions = {}) {
-  const [clock, port] = [new FakeClock(), await freePort()]
+  const clock = new FakeClock()
+  const port = await freePort()
   const forwarder = new Forwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
-  const [asked, ids]: [number[], number[]] = [[], []]
+  const asked: number[] = []
+  const ids: number[] = []
   for (const [at, address] of addresses.entries()) {
     const socket = createSocket('udp4')
     socket.on('message', (bytes, from) => {

@@ -9,7 +9,8 @@ import { framed, unframed } from '../../../src/features/names/message.ts'
 import { freePort } from '../../adapters/free-port.ts'
 
 it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {
-  const [host, port] = ['127.0.53.100', await freePort()]
+  const host = '127.0.53.100'
+  const port = await freePort()
   const slow = Promise.withResolvers<Buffer>()
   const listener = await listen(parseAddress(host) ?? assert.fail(), port, {
     admits: () => true,

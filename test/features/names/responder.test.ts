@@ -45,7 +45,8 @@ for (const [name, type, expected] of [
 
 it('gives each project its own answer, and no answer outlasts a change', async () => {
   const { ask, hear, containerOf } = serve('172.20.0.2 db.shop\n172.20.0.3 db.blog')
-  const [shop, blog] = [{ from: containerOf('shop') }, { from: containerOf('blog') }]
+  const shop = { from: containerOf('shop') }
+  const blog = { from: containerOf('blog') }
   assert.deepEqual(await ask('db', 'A', shop), ['172.20.0.2'])
   assert.deepEqual(await ask('db', 'A', blog), ['172.20.0.3'])
   hear('172.20.0.4 db.shop')
@@ -131,7 +132,8 @@ it('changes the order of several answers, and says if they do not fit', async ()
   assert.equal(await ask(name), '29 in 503 bytes, and more')
   assert.equal(await ask(name, 'A', { more: edns }), '73 in 1218 bytes, and more')
   const overTcp = () => ask(name, 'A', { transport: 'tcp' })
-  const [first, second] = [await overTcp(), await overTcp()]
+  const first = await overTcp()
+  const second = await overTcp()
   assert.equal(new Set(first as string[]).size, 80)
   assert.notDeepEqual(first, second)
 })

@@ -54,7 +54,8 @@ export function serve(list: string, docker = noContainers, more: readonly Create
     table.settle()
     return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
   }
-  const [clock, view] = [new FakeClock(), host.agent.view()]
+  const clock = new FakeClock()
+  const view = host.agent.view()
   const { services } = view
   const state = {
     self: view.self,

@@ -153,7 +153,10 @@ describe('the map', () => {
     const two = clusterView({ nodes: 2 })
     const left = changed(pageOf(three), parsed(changes(textOf(three), textOf(two))))
     assert.deepEqual(cellsIn(left)[2], {
-      ...{ state: 'left', claims: [], excluded: undefined, former: 'node-2' },
+      state: 'left',
+      claims: [],
+      excluded: undefined,
+      former: 'node-2',
     })
     const back = changed(left, parsed(changes(textOf(two), textOf(three))))
     assert.equal(cellsIn(back)[2]?.state, 'confirmed')

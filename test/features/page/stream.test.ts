@@ -174,7 +174,8 @@ test('is refused if there are too many', () => {
 
 describe('a slow viewer', () => {
   test('is dropped once too much waits for it, without affecting others', () => {
-    const [slow, quick] = [join(), join()]
+    const slow = join()
+    const quick = join()
     slow.isStuck = true
     for (let index = 0; !slow.destroyed; index += 1) {
       assert.ok(slow.writableLength <= waitingBytesMax + 200_000, `${slow.writableLength}`)

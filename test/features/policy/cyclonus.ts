@@ -60,7 +60,8 @@ async function check(
   ask: typeof probesOf,
   wrongIn: (scene: Scene, probes: ReturnType<typeof probesOf>) => Promise<readonly Probe[]>,
 ): Promise<void> {
-  let [agreeing, verdicts] = [0, 0]
+  let agreeing = 0
+  let verdicts = 0
   for (const [at, line] of lines.entries()) {
     const probes = ask(line)
     const wrong = await wrongIn(sceneOf(line), probes)

@@ -4,7 +4,11 @@ import type { FeatureEvent } from '../../../src/core/event.ts'
 import type { Links } from '../../../src/features/policy/core/ports.ts'
 
 export const linksOf = (changed: Partial<Links> = {}): Links => ({
-  ...{ bridge: 'filtered', hasNetfilter: true, hasIpvs: false, ports: [], answers: [] },
+  bridge: 'filtered',
+  hasNetfilter: true,
+  hasIpvs: false,
+  ports: [],
+  answers: [],
   ...changed,
 })
 

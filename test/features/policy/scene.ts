@@ -97,9 +97,18 @@ export class CompilingNode {
       side: { addresses: [], ports: [] },
     }))
     return {
-      ...{ mode: 'policies', bridge: 'pods', uplink: 'eth0', pools, subnets: pools, containers },
-      ...{ groups: [...this.source.groups.all()], gateways: [], trusted: [], remote: [] },
-      ...{ reserved: [], hostAddresses: [] },
+      mode: 'policies',
+      bridge: 'pods',
+      uplink: 'eth0',
+      pools,
+      subnets: pools,
+      containers,
+      groups: [...this.source.groups.all()],
+      gateways: [],
+      trusted: [],
+      remote: [],
+      reserved: [],
+      hostAddresses: [],
     }
   }
 
@@ -142,6 +151,10 @@ const leasesOf = ({ name, addresses }: ScenePod): Attached =>
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
     address: addressOf(text),
     subnet: prefixOf(text.includes(':') ? '::/0' : '0.0.0.0/0'),
-    ...{ name, sinceMs: 0, seenBy: '', mac: '', workload: { podUid: name } },
+    name,
+    sinceMs: 0,
+    seenBy: '',
+    mac: '',
+    workload: { podUid: name },
     witness: { bootId: '', path: '', inode: '' },
   })) as unknown as Attached

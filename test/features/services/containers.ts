@@ -33,7 +33,8 @@ export async function start(
 ): Promise<Started> {
   const cni = await runtimeOn(host)
   count += 1
-  const [id, namespace] = [`c${count}`, `${host.namespace}-cni${count}`]
+  const id = `c${count}`
+  const namespace = `${host.namespace}-cni${count}`
   const [group, job] = service.split('.')
   await addNamespace(namespace)
   await runIn(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')

@@ -106,7 +106,10 @@ function serve(
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: noInabilities,
-    ...{ settings: [], features: [], offers: {}, describe: describeBase },
+    settings: [],
+    features: [],
+    offers: {},
+    describe: describeBase,
     recent: () => [],
     clock: realClock,
   })

@@ -13,8 +13,10 @@ import { LineProgram } from '../../../simulations/lab/line-program.ts'
 import { now } from '../../../simulations/lab/observer.ts'
 import { until } from '../../../simulations/lab/poll.ts'
 
-const [here, there] = ['starling-programs-a', 'starling-programs-b'] as const
-const [own, peer] = ['10.9.0.1', '10.9.0.2'] as const
+const here = 'starling-programs-a'
+const there = 'starling-programs-b'
+const own = '10.9.0.1'
+const peer = '10.9.0.2'
 /** Unanswered messages are reported as lost after a second. */
 const reportedMs = 1_500
 const cutMs = 1_500
@@ -92,7 +94,8 @@ describe('between two containers', () => {
   it('a ping counts its answers in both families, and none of a container that has stopped', async (t) => {
     await ip(`-n ${here} address add fd00:9::1/64 dev eth0 nodad`)
     await ip(`-n ${there} address add fd00:9::2/64 dev eth0 nodad`)
-    const [from, to] = [new Container('a', here, own), new Container('b', there, peer)]
+    const from = new Container('a', here, own)
+    const to = new Container('b', there, peer)
     await to.start()
     t.after(() => to.stop())
     for (const address of [peer, 'fd00:9::2']) {
@@ -103,7 +106,8 @@ describe('between two containers', () => {
   })
 
   it('errors, wrong responders and changed sources are told apart', async (t) => {
-    const [refusing, translated] = ['10.9.0.3', '10.9.0.4']
+    const refusing = '10.9.0.3'
+    const translated = '10.9.0.4'
     await ip(`-n ${there} address add ${refusing}/24 dev eth0`)
     await ip(`-n ${here} address add ${translated}/24 dev eth0`)
     await addCounters(there, { table: 'ip t', hook: 'input priority 0' }, [

@@ -39,8 +39,16 @@ const became = (changed: Partial<NodeLine>): Line[] => {
 }
 
 const sample = (atMs: number, counts: { leaked?: number; plaintext?: number } = {}): Line => ({
-  ...{ type: 'sample', atMs, complete: 4, digests: 1, agentsCpuMs: 0, runnerCpuMs: 0 },
-  ...{ leaked: 0, reported: 0, plaintext: 0, ...counts },
+  type: 'sample',
+  atMs,
+  complete: 4,
+  digests: 1,
+  agentsCpuMs: 0,
+  runnerCpuMs: 0,
+  leaked: 0,
+  reported: 0,
+  plaintext: 0,
+  ...counts,
 })
 
 describe('an agent', () => {

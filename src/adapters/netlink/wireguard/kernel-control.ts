@@ -162,7 +162,8 @@ function endpointFrom(bytes: Buffer | undefined): PeerEndpoint | undefined {
 const peerFrom = (peer: Attributes): DevicePeer => ({
   publicKey: peer.get(ofPeer.publicKey)?.toString('base64') ?? '',
   allowed: listIn(peer.get(ofPeer.allowed)).flatMap((allowed) => {
-    const [bytes, length] = [allowed.get(ofAllowed.address), allowed.get(ofAllowed.length)]
+    const bytes = allowed.get(ofAllowed.address)
+    const length = allowed.get(ofAllowed.length)
     const family = bytes?.length === 4 ? 4 : 6
     return bytes && length ? prefix(family, valueAt(bytes, family, 0), length.readUInt8()) : []
   }),

@@ -65,7 +65,8 @@ export class DialBacks {
   }
 
   answered({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
-    const [dials, from] = [this.#dials.get(peer), this.#world.peers.ipOf(peer)]
+    const dials = this.#dials.get(peer)
+    const from = this.#world.peers.ipOf(peer)
     if (!dials || !from) return
     const isReached = answer.type === 'connected'
     dials.misses = isReached ? 0 : dials.misses + 1

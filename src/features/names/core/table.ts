@@ -89,7 +89,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
       all.find(({ family }) => family === v),
     )
-    const [to, dnat] = [`${ip[v]} daddr`, `dnat ${ip[v]} to`]
+    const to = `${ip[v]} daddr`
+    const dnat = `dnat ${ip[v]} to`
     return [
       fallback && `ct original zone ${zone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
       gateway && `${to} ${nameserver[v].text} ${dnat} ${gateway.text}`,

@@ -42,7 +42,8 @@ export function admittingRules(containers: readonly (readonly Rule[])[], scope: 
   }
   const chains = containers.map((): string[] => [])
   for (const common of Map.groupBy(usersByLine, ([, users]) => users.join()).values()) {
-    const [lines, users] = [common.map(([line]) => line), common[0]?.[1] ?? []]
+    const lines = common.map(([line]) => line)
+    const users = common[0]?.[1] ?? []
     const isShared = lines.length > 1 && users.length > 1
     const own = isShared ? [`jump ${scope.shared.chain('shared', lines)}`] : lines
     for (const user of users) chains[user]?.push(...own)
@@ -109,7 +110,9 @@ function networksOf(blocks: readonly Block[], v: Family): Networks {
   )
   const singles = blocks.filter((block) => block.prefix.family === v && isSingle(block))
   const networks = {
-    ...{ v, intervals, singles: new Set(singles.map(({ prefix }) => prefix.first)) },
+    v,
+    intervals,
+    singles: new Set(singles.map(({ prefix }) => prefix.first)),
     contents: setContents(`type ipv${v}_addr; flags interval`, elements),
   }
   knownNetworks[v].set(blocks, networks)
@@ -133,7 +136,8 @@ function judgeGateways(networks: Networks, gateways: readonly NodeGateway[]): Ju
 }
 
 function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolean {
-  let [low, high] = [0, intervals.length]
+  let low = 0
+  let high = intervals.length
   while (low < high) {
     const middle = (low + high) >> 1
     if ((intervals[middle]?.last ?? 0n) < value) low = middle + 1

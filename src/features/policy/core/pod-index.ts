@@ -37,7 +37,8 @@ export class PodIndex {
   /** Returns true if the Pod shows, or has shown, an address of this node's leases. */
   podChanged(key: string, after: Pod | undefined): boolean {
     const before = this.#pods.get(key)
-    const [had, has] = [addressesOf(before), addressesOf(after)]
+    const had = addressesOf(before)
+    const has = addressesOf(after)
     const published = this.#publishedFor.get(key) ?? []
     this.#changing([...had, ...has, ...published], () => {
       if (after) this.#pods.set(key, after)

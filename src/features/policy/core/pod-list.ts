@@ -135,7 +135,8 @@ export class PodList {
 
   /** The lines that are still needed come first, in case not all fit. */
   #publish(urgency: Urgency): void {
-    const [needed, lingering]: [string[], string[]] = [[], []]
+    const needed: string[] = []
+    const lingering: string[] = []
     let endsAt: Millis | undefined
     for (const [address, { text, agreedAt }] of this.#own) {
       if (agreedAt === undefined) needed.push(text)

@@ -236,7 +236,8 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #desired(): PolicyState | undefined | 'undecided' {
-    const [links, source] = [this.#links, this.source]
+    const links = this.#links
+    const source = this.source
     this.#reuse.noticeSync()
     if (!this.#context.isMet('uplink')) return 'undecided'
     if (this.#isPurged || this.#isLanBridge || this.isStaged) return undefined
@@ -270,7 +271,12 @@ export class Policy implements FeaturePart, PolicyView {
     ]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const contents = contentsOf({
-      ...{ bridge, uplink, subnets, containers, hostAddresses, groups: [...source.groups.all()] },
+      bridge,
+      uplink,
+      subnets,
+      containers,
+      hostAddresses,
+      groups: [...source.groups.all()],
       mode: source.mode,
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),

@@ -264,10 +264,8 @@ export class OwnListings {
       const pinned = labels.pinned.find(({ family }) => family === pool.family)
       if (present && (pinned ?? present).text === present.text) return []
       const subnet = pinned && base.cluster.subnetOf(pinned)
-      const [holder, owner] = [
-        subnet && ranges.holderOf(subnet),
-        pinned && directory.ownerOf(pinned),
-      ]
+      const holder = subnet && ranges.holderOf(subnet)
+      const owner = pinned && directory.ownerOf(pinned)
       const cause = !pinned
         ? `${pool.text} has no subnet left that no host uses`
         : holder !== undefined

@@ -85,8 +85,11 @@ type Rules = Record<
 
 function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
   const isHere = ({ address }: { address: Address }) => address.family === v
-  const [spreads, lan] = [layout.spreads.filter(isHere), layout.lan.filter(isHere)]
-  const [type, to, from] = [`ipv${v}_addr`, `${ip[v]} daddr`, `${ip[v]} saddr`]
+  const spreads = layout.spreads.filter(isHere)
+  const lan = layout.lan.filter(isHere)
+  const type = `ipv${v}_addr`
+  const to = `${ip[v]} daddr`
+  const from = `${ip[v]} saddr`
   const backends = layout.backends.filter(({ family }) => family === v)
   const sides = new Map(
     layout.sides.flatMap(([side, own]) => (side.family === v ? [[side.text, own.text]] : [])),

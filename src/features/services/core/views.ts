@@ -53,7 +53,10 @@ export class Views {
       name: titleOf(service.name),
       addresses: service.claims.map(({ address }) => address.text),
       containers: backends.containersOf(service).map(({ name, node, backends: all }) => ({
-        ...{ name, node, nodeName: cluster.records.nameOf(node), reason: reasonOf(all) },
+        name,
+        node,
+        nodeName: cluster.records.nameOf(node),
+        reason: reasonOf(all),
         addresses: all.map(({ address }) => address.text),
         ready: all.some(({ unready }) => !unready),
       })),

@@ -6,8 +6,11 @@ import type { DevicePeer } from '../../../../src/core/paths/encryption/wireguard
 import { PeerChanges } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 
 const at = (text: string) => ({ address: addressOf(text), port: 7873 })
-const [first, second, learned] = [at('10.0.0.1'), at('10.0.0.2'), at('203.0.113.7')]
-const [subnet, extra] = [prefixOf('172.16.4.0/22'), prefixOf('10.9.0.0/16')]
+const first = at('10.0.0.1')
+const second = at('10.0.0.2')
+const learned = at('203.0.113.7')
+const subnet = prefixOf('172.16.4.0/22')
+const extra = prefixOf('10.9.0.0/16')
 const common = { publicKey: 'a', allowed: [subnet], keepaliveSeconds: 0 }
 const wanted: WireguardPeer = { ...common, endpoints: [first, second], failures: 0 }
 const found: DevicePeer = { ...common, endpoint: learned, receivedBytes: 100 }

@@ -54,7 +54,8 @@ test('projects', (t) =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
     const { claims } = JSON.parse(await h2.sh('starling status --json'))
     const block = unusedBlock(claims[0].prefix, '')
-    const [db, podmanDb] = [`${block}.200`, `${block}.201`]
+    const db = `${block}.200`
+    const podmanDb = `${block}.201`
 
     const compose = async (machine: Machine, project: string, service: string, more: string) => {
       const file = `networks:\n  starling: { external: true }\nservices:\n  ${service}:\n    image: ${webImage}\n    cap_add: [NET_RAW]\n${more.replace(/^/gm, '    ')}\n`

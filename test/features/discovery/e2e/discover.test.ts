@@ -100,10 +100,12 @@ async function moves(lab: Lab, [h1, h2]: readonly [LabHost, LabHost]): Promise<v
 
 /** A dry run beside a cluster changes nothing, is seen by nobody, and predicts what the start then does. */
 async function rehearses(lab: Lab, member: LabHost): Promise<void> {
-  const [host, copy] = [await lab.addHost(), await lab.addHost()]
+  const host = await lab.addHost()
+  const copy = await lab.addHost()
   await shell(host, 'sysctl -qw net.ipv4.ip_forward=0')
   await until('its addresses stand', async () => !(await stateOf(host)).includes('tentative'))
-  const [state, peers] = [await stateOf(host), await peerNames(member)]
+  const state = await stateOf(host)
+  const peers = await peerNames(member)
   const plan = await rehearse(host)
   assert.equal(plan.heard, 'peers')
   assert.equal(await stateOf(host), state)

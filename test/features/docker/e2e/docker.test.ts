@@ -96,7 +96,8 @@ async function makeNetwork(host: LabHost, dockerd: LabDockerd, name = 'pods'): P
 }
 
 function isIn(subnet: string, text: string): boolean {
-  const [prefix, address] = [parsePrefix(subnet), parseAddress(text)]
+  const prefix = parsePrefix(subnet)
+  const address = parseAddress(text)
   return prefix !== undefined && address !== undefined && holds(prefix, address)
 }
 
@@ -343,7 +344,8 @@ test("after a running agent's state is restored, Docker gets no address of a run
   withDockerds('docker-restored', 1, ['--prefix-length', '28'], async ([host], [dockerd]) => {
     assert.ok(host && dockerd)
     const flags = [...flagsFor(dockerd), '--prefix-length', '28']
-    const [state, copy] = [join(host.directory, 'state'), join(host.directory, 'copy')]
+    const state = join(host.directory, 'state')
+    const copy = join(host.directory, 'copy')
     const run = async (name: string) => (await dockerd.run(name, ...onPods, ...sleeps)).address
     await makeNetwork(host, dockerd)
     // The copy has as many leases as the bridge will have ports, so counting them would not do.

@@ -7,8 +7,10 @@ import { podAddresses } from './kubernetes-checks.ts'
 import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
 
 const policy = (name: string, spec: object) => ({
-  ...{ apiVersion: 'networking.k8s.io/v1', kind: 'NetworkPolicy' },
-  ...{ metadata: { name, labels: { check: 'policy' } }, spec },
+  apiVersion: 'networking.k8s.io/v1',
+  kind: 'NetworkPolicy',
+  metadata: { name, labels: { check: 'policy' } },
+  spec,
 })
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
 
@@ -43,12 +45,16 @@ export async function assertPoliciesHold(
     { name: nodeName }: Worker,
     calls: readonly string[],
   ) => ({
-    ...{ apiVersion: 'v1', kind: 'Pod', metadata: { name, labels: { app, check: 'policy' } } },
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name, labels: { app, check: 'policy' } },
     spec: {
-      ...{ nodeName, terminationGracePeriodSeconds: 0 },
+      nodeName,
+      terminationGracePeriodSeconds: 0,
       containers: [
         {
-          ...{ name, image: webImage },
+          name,
+          image: webImage,
           args: ['sh', '-c', `${calls.join('\n')}\necho ended; sleep inf`],
           // kubelet reports the Pod's address only after this hook.
           ...(app === 'friend' && {

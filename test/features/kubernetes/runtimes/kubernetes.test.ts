@@ -78,7 +78,8 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   })
 
   it("explains a packet through kube-proxy's rules", async () => {
-    const [[from], [to]] = [await podAddresses(cluster, n1), await podAddresses(cluster, n3)]
+    const [from] = await podAddresses(cluster, n1)
+    const [to] = await podAddresses(cluster, n3)
     assert.doesNotMatch(await n1.machine.sh(`starling explain ${from} ${to}`), /unknown/i)
   })
 

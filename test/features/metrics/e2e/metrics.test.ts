@@ -84,7 +84,8 @@ if (await inNamespace(import.meta.url, '--pid')) {
 
       await t.test('each alert fires for its cause', async () => {
         await start(h5)
-        const [second, third] = [await subnetOf(h2), await subnetOf(h3)]
+        const second = await subnetOf(h2)
+        const third = await subnetOf(h3)
         await ip(`-n ${h4.namespace} route replace ${second} via ${h3.address} proto static`)
         await Promise.all([fight(h1, third), exhaust(h2), leak(h1)])
         await firing('StarlingPoolExhausted', { instance: targetOf(h5) })

@@ -60,7 +60,9 @@ test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
     const released = await buildEarlier(join(lab.directory, 'released'), beforeTransit)
     if (!released) return t.skip('the released version is not in the history of this clone')
-    const [crowded, link, far] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const crowded = await lab.addHost()
+    const link = await lab.addHost()
+    const far = await lab.addHost()
     const options = [
       ...pools,
       ...`--seed ${link.address} --dns --dns-resolver none --isolate projects`.split(' '),

@@ -23,7 +23,8 @@ const everyTable = [
 
 test('versions of nft', (t) =>
   withLab('nft-versions', async (lab) => {
-    const [old, recent] = [await lab.addHost(), await lab.addHost()]
+    const old = await lab.addHost()
+    const recent = await lab.addHost()
     const nft = await nftOf('trixie')
     await old.startAgent(everyTable)
     await recent.startAgent(
@@ -33,9 +34,11 @@ test('versions of nft', (t) =>
     await allWell(lab)
 
     await t.test('a newer one isolates, and an older one still reads all sets', async () => {
-      const [here, there] = [await Runtime.on(recent), await Runtime.on(old)]
+      const here = await Runtime.on(recent)
+      const there = await Runtime.on(old)
       const db = await here.run('db.shop')
-      const [web, blog] = [await there.run('web.shop'), await here.run('web.blog')]
+      const web = await there.run('web.shop')
+      const blog = await here.run('web.blog')
       await assertPasses(web, db, 'all')
       await assertPasses(db, blog, 'none')
       const listing = await runIn(recent.namespace, 'nft', 'list', 'ruleset')

@@ -21,7 +21,8 @@ import { destinations, isWell, problems, ready, shell, until, withLab } from '..
 import { listen, pools, type Side, send, sideOf } from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
-const [common4, common6] = ['169.254.83.53', 'fd53:83::53']
+const common4 = '169.254.83.53'
+const common6 = 'fd53:83::53'
 
 const allocate = async (host: LabHost, name: string, more = {}): Promise<string[]> =>
   (await host.ask('AllocateLease', { id: name, name, ...more })).leases.map(
@@ -42,14 +43,18 @@ function answers(side: Side, name: string, expected: readonly string[]): Promise
 
 test('names', (t) =>
   withLab('names', async (lab) => {
-    const [h1, h2, outside] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const outside = await lab.addHost()
     const options = ['--seed', h1.address, ...pools]
     await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
     await startDnsAgent(h1, options)
     await startDnsAgent(h2, [...options, '--dns-resolver', 'none'])
     await ready([h1, h2])
-    const [near, far] = [await sideOf(h1), await sideOf(h2)]
-    const [four, six] = [far.at(4, 9), far.at(6, 9)]
+    const near = await sideOf(h1)
+    const far = await sideOf(h2)
+    const four = far.at(4, 9)
+    const six = far.at(6, 9)
     const resolvConf = join(lab.directory, 'resolv.conf')
     await writeFile(resolvConf, `nameserver ${common4}\nsearch starling.internal\n`)
     const inContainer = (line: string) => runWithResolvConf(near.container, resolvConf, line)
@@ -165,7 +170,8 @@ test('names', (t) =>
     })
 
     await t.test('outlast a flood and garbage, and so do routes and liveness', async () => {
-      const [routes, since] = [await destinations(h2), h2.lines.length]
+      const routes = await destinations(h2)
+      const since = h2.lines.length
       const file = join(lab.directory, 'queries')
       await writeFile(file, `${db} A\nnone.starling.internal A\nwww.test A\n`)
       const garbage = `const socket = dgram.createSocket('udp4'), end = Date.now() + 6000
@@ -289,7 +295,8 @@ test('names', (t) =>
 
 test('port 53 stays with other programs, and a taken port 7853 is a problem that leaves outside names', () =>
   withLab('port53', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     const www = async (place: { namespace: string }, server: string) =>
       (await dig(place, server, 'www.test')).answers[0]
     const blocker = await LineProgram.startIn(h1.namespace, [

@@ -11,7 +11,8 @@ import { Peer } from '../../services/peer.ts'
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
     const relay = await addServer(lab, 1)
-    const [[home], [office]] = [await addSite(lab, 2, 1), await addSite(lab, 3, 1)]
+    const [home] = await addSite(lab, 2, 1)
+    const [office] = await addSite(lab, 3, 1)
     assert.ok(home && office)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts) {

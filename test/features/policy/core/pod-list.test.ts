@@ -52,7 +52,11 @@ function cluster() {
   }))
   start(near, 'db')
   return {
-    ...{ table, near, far, put, start },
+    table,
+    near,
+    far,
+    put,
+    start,
     remove: (name: string) =>
       deliver(() => ({ kind: 'pod', key: `shop/${name}`, after: undefined })),
     isAdmitted: (address: string) => admits(near, 'shop/db', address),
@@ -61,7 +65,8 @@ function cluster() {
 
 test('another node admits a Pod before the API server has its address, and the record forgets it afterwards', () => {
   const { table, far, put, start, isAdmitted } = cluster()
-  const [web, blog] = [start(far, 'web'), start(far, 'blog')]
+  const web = start(far, 'web')
+  const blog = start(far, 'blog')
   assert.deepEqual([web, blog].map(isAdmitted), [true, false])
   put('web', 'other', nameOf(far))
   assert.ok(!isAdmitted(web))
@@ -82,7 +87,8 @@ test('a Pod that ends before the API server has its address is refused again', (
 
 test("a stale Pod neither locks out an address's holder, nor lends it its labels", () => {
   const { table, far, put, start, remove, isAdmitted } = cluster()
-  const [web, blog] = [start(far, 'web'), start(far, 'blog')]
+  const web = start(far, 'web')
+  const blog = start(far, 'blog')
   put('web', 'web', nameOf(far), { ip: web })
   put('blog', 'blog', nameOf(far), { ip: blog })
   table.pass(60_000)

@@ -9,8 +9,13 @@ import { linksOf } from '../links.ts'
 
 const leaseOf = (last: number, grantor: Grantor, more: Partial<Lease> = {}): Lease => ({
   attachment: { door: grantor, network: '', id: `${last}`, ifname: '' },
-  ...{ address: addressOf(`10.0.0.${last}`), subnet: prefixOf('10.0.0.0/24') },
-  ...{ name: '', sinceMs: 0, seenBy: '', mac: '', witness: { bootId: '', path: '', inode: '' } },
+  address: addressOf(`10.0.0.${last}`),
+  subnet: prefixOf('10.0.0.0/24'),
+  name: '',
+  sinceMs: 0,
+  seenBy: '',
+  mac: '',
+  witness: { bootId: '', path: '', inode: '' },
   ...more,
 })
 

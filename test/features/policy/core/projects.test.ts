@@ -36,7 +36,8 @@ import {
 test('another host admits a container from its lease to its release, also after a crash', () => {
   const [table, host, other] = startedPair()
   run([table, other], 'db.shop')
-  const [web, namesake] = [run([table, host], 'web.shop'), run([table, host], 'shop')]
+  const web = run([table, host], 'web.shop')
+  const namesake = run([table, host], 'shop')
   table.pass(100)
   assert.deepEqual(
     [admits(other, 'db.shop', web), admits(other, 'db.shop', namesake)],

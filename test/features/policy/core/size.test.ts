@@ -92,7 +92,8 @@ test('policies that are too large only together lose the largest', () => {
 })
 
 test('a policy gives way while its selectors match too many Pods, and those that share them count once', () => {
-  const [node, callers] = [new CompilingNode(0), 101]
+  const node = new CompilingNode(0)
+  const callers = 101
   const everybody = numbers(callers).map((at) => ({
     podSelector: { matchExpressions: [{ key: `no${at}`, operator: 'DoesNotExist' }] },
   }))

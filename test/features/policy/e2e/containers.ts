@@ -83,7 +83,10 @@ export async function assertPasses(
   const calls = to.addresses.flatMap((address) =>
     ports.flatMap((port) =>
       (['tcp', 'udp'] as const).map((protocol) => ({
-        ...{ to: address, port, protocol, bytes: 3_000 },
+        to: address,
+        port,
+        protocol,
+        bytes: 3_000,
         isExpected: passing === 'all' || passing.split(' ').includes(`${port}/${protocol}`),
       })),
     ),

@@ -27,18 +27,18 @@ function requestAddress(socketPath: string, PoolID: string): Promise<string> {
 
 test("Docker's container calls out before the agent has found its port, and nobody calls it", () =>
   withLab('first', async (lab) => {
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     const plugin = join(h1.directory, 'plugin.sock')
     const options = ['--seed', h1.address, ...pools, '--isolate', 'projects']
     await h1.startAgent([...options, '--docker-plugin', plugin, '--docker-socket', 'none'])
     await h2.startAgent(options)
     await ready([h1, h2])
-    const [near, far] = [await Runtime.on(h1), await Runtime.on(h2)]
-    const [free, db, remote] = [
-      await near.run('free'),
-      await near.run('db.shop'),
-      await far.run('remote'),
-    ]
+    const near = await Runtime.on(h1)
+    const far = await Runtime.on(h2)
+    const free = await near.run('free')
+    const db = await near.run('db.shop')
+    const remote = await far.run('remote')
     await Caller.start(h1.namespace, ports)
     const subnets = await ownSubnets(h1)
     const gateways = subnets.map((subnet) => subnet.replace(/0?\/\d+$/, '1'))

@@ -21,7 +21,8 @@ test("a held container reaches its own host's containers, and with projects what
     )
     for (const mode of ['projects', 'policies'] as const) {
       await stage.show({ namespaces: {}, pods, policies: [] }, (layout) => ({
-        ...{ ...layout, mode },
+        ...layout,
+        mode,
         containers: layout.containers.map((each) => ({ ...each, isHeld: each.name === 'x/held' })),
       }))
       const verdicts = [

@@ -22,7 +22,8 @@ const policyOf = (name: string, rule: object) => ({
 test('Pods of two nodes', (t) =>
   withLab('nodes', async (lab) => {
     for (const lan of [1, 2]) await lab.addLan(lan)
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     const addresses = [await lab.move(h1, 1), await lab.move(h2, 2)]
     const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
     await using first = await PlayedKubernetes.start(h1, settings)
@@ -47,11 +48,14 @@ test('Pods of two nodes', (t) =>
     await put('networkpolicies', [policyOf('db', { from: [selecting('web')] })])
     for (const api of [first, second]) await api.startAgent(['--seed', addresses[0] ?? ''])
     await ready([h1, h2])
-    const [near, far] = [await Runtime.on(h1), await Runtime.on(h2)]
+    const near = await Runtime.on(h1)
+    const far = await Runtime.on(h2)
     const run = (runtime: Runtime, name: string) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${name}`)
-    const [db, api] = [await run(near, 'db'), await run(near, 'api')]
-    const [web, other] = [await run(far, 'web'), await run(far, 'other')]
+    const db = await run(near, 'db')
+    const api = await run(near, 'api')
+    const web = await run(far, 'web')
+    const other = await run(far, 'other')
     const rules = () => shell(h1, 'nft -s list table inet starling-policy | grep saddr')
     const node = { caller: await Caller.start(h2.namespace, []) }
 

@@ -26,7 +26,8 @@ test('Pods', (t) =>
     const runtime = await Runtime.on(host)
     const run = (name: string, uid = name) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
-    const [web, db] = [await run('web'), await run('db')]
+    const web = await run('web')
+    const db = await run('db')
     const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
     const restart = async () => {
       await host.stopAgent()

@@ -30,7 +30,8 @@ const flat = (text: string): string => text.replace(/\s+/g, ' ')
 test('projects', (t) =>
   withLab('own-project', async (lab) => {
     for (const lan of [1, 2]) await lab.addLan(lan)
-    const [h1, h2] = [await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
     const seed = await lab.move(h1, 1)
     const second = await lab.move(h2, 2)
     const plain = [
@@ -46,14 +47,14 @@ test('projects', (t) =>
     await h1.startAgent(plain)
     await h2.startAgent(options)
     await ready([h1, h2])
-    const [near, far] = [await Runtime.on(h1), await Runtime.on(h2)]
+    const near = await Runtime.on(h1)
+    const far = await Runtime.on(h2)
     const db = await near.run('db.shop', 'starling.allow= Backup.OPS : 5432/TCP, ')
-    const [web, blog, free] = [
-      await near.run('web.shop'),
-      await near.run('web.blog'),
-      await near.run('free'),
-    ]
-    const [app, backup] = [await far.run('app.shop'), await far.run('backup.ops')]
+    const web = await near.run('web.shop')
+    const blog = await near.run('web.blog')
+    const free = await near.run('free')
+    const app = await far.run('app.shop')
+    const backup = await far.run('backup.ops')
     const [four = '', six = ''] = db.addresses
     const unusedAddress = async (id: string) => {
       const { leases } = await h1.ask('AllocateLease', { id })
@@ -168,7 +169,8 @@ test('projects', (t) =>
       const macOf = async (each: Started) =>
         (await shell(each, 'cat /sys/class/net/eth0/address')).trim()
       const linkLocal = /fe80::\S+(?=\/)/.exec(await shell(db, 'ip addr show eth0'))?.[0]
-      const [own, mac] = [await macOf(blog), await macOf(db)]
+      const own = await macOf(blog)
+      const mac = await macOf(db)
       const taken = [...web.addresses, ...app.addresses]
       const neighbours = db.addresses.map(
         (each) => `ip neigh replace ${each} lladdr ${mac} dev eth0 nud permanent`,
@@ -210,7 +212,8 @@ test('projects', (t) =>
     await t.test('cut off and report a port until it gets a lease', async () => {
       const [subnet = ''] = await ownSubnets(h1)
       const gateway = subnet.replace(/0\/22/, '1')
-      const [address, ofMachine] = [await unusedAddress('a'), await unusedAddress('b')]
+      const address = await unusedAddress('a')
+      const ofMachine = await unusedAddress('b')
       const { namespace } = await h1.addContainer(`${address}/22`, gateway)
       // Like the tap of a virtual machine, a VXLAN link is no veth. The other host creates its far end.
       const machine = { namespace: `${h2.namespace}-machine` }
@@ -224,10 +227,8 @@ test('projects', (t) =>
       )
       const guest = { caller: await Caller.start(machine.namespace, ports) }
       await assertPasses(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
-      const [manual, target] = [
-        { caller: await Caller.start(namespace, ports) },
-        { addresses: free.addresses.slice(0, 1) },
-      ]
+      const manual = { caller: await Caller.start(namespace, ports) }
+      const target = { addresses: free.addresses.slice(0, 1) }
       await Promise.all([
         assertPasses(manual, target, 'none'),
         assertPasses(free, { addresses: [address] }, 'none'),

@@ -10,7 +10,8 @@ import { assertPasses, Runtime } from './containers.ts'
 test('a project admits only itself through WireGuard and a relay', () =>
   withLab('policy-relay', async (lab) => {
     const relay = await addServer(lab, 1)
-    const [[home], [office]] = [await addSite(lab, 2, 1), await addSite(lab, 3, 1)]
+    const [home] = await addSite(lab, 2, 1)
+    const [office] = await addSite(lab, 3, 1)
     assert.ok(home && office)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts)
@@ -27,7 +28,8 @@ test('a project admits only itself through WireGuard and a relay', () =>
     const db = await (await Runtime.on(home)).run('db.shop')
     for (const host of [relay, office]) {
       const runtime = await Runtime.on(host)
-      const [web, blog] = [await runtime.run('web.shop'), await runtime.run('web.blog')]
+      const web = await runtime.run('web.shop')
+      const blog = await runtime.run('web.blog')
       await Promise.all([assertPasses(web, db, 'all'), assertPasses(db, web, 'all')])
       await Promise.all([assertPasses(blog, db, 'none'), assertPasses(db, blog, 'none')])
     }

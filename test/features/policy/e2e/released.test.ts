@@ -11,13 +11,16 @@ test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
     const released = await buildEarlier(join(lab.directory, 'released'), beforePolicy)
     if (!released) return t.skip('the released version is not in the history of this clone')
-    const [seed, first, second] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const seed = await lab.addHost()
+    const first = await lab.addHost()
+    const second = await lab.addHost()
     const options = ['--seed', seed.address, '--isolate', 'projects']
     await seed.startAgent(['--seed', seed.address], released)
     await first.startAgent(options)
     await ready([seed, first])
     const near = await Runtime.on(first)
-    const [web, blog] = [await near.run('web.shop'), await near.run('web.blog')]
+    const web = await near.run('web.shop')
+    const blog = await near.run('web.blog')
     // The members are published before this prefix, or with it.
     await first.ask('Announce', { prefix: '10.1.0.0/16' })
     await until('the seed knows it', async () => (await destinations(seed)).includes('10.1.0.0/16'))

@@ -12,7 +12,8 @@ test('the rules of network policy', (t) =>
     await ready([host])
     const runtime = await Runtime.on(host)
     const db = await runtime.run('db.shop')
-    const [web, blog] = [await runtime.run('web.shop'), await runtime.run('web.blog')]
+    const web = await runtime.run('web.shop')
+    const blog = await runtime.run('web.blog')
 
     await t.test('come back after a flush of one set', async () => {
       const after = host.lines.length
@@ -24,7 +25,8 @@ test('the rules of network policy', (t) =>
     await t.test('are written again by resync, which keeps the count of drops', async () => {
       const handles = () => shell(host, 'nft -as list chain inet starling-policy ingress')
       const dropped = async () => (await policyOf(host, 'db.shop'))?.ingress?.droppedPackets ?? 0
-      const [before, count] = [await handles(), await dropped()]
+      const before = await handles()
+      const count = await dropped()
       assert.ok(count > 0)
       await host.cli('resync')
       await until('the rules are new', async () => (await handles()) !== before)

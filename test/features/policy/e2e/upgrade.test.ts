@@ -67,7 +67,8 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     }
     // The first segments may have come before the rules. The count is exact once the last acknowledgements have arrived.
     const lostBefore = await until('the connections rest', async () => {
-      const [one, two] = [await lost(), await lost()]
+      const one = await lost()
+      const two = await lost()
       return one === two && { count: one }
     })
     const upgrade = async (host: LabHost) => {
@@ -90,7 +91,8 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     await eventually(async () => assert.equal(await lost(), lostBefore.count))
 
     const [near, far] = runtimes as [Runtime, Runtime]
-    const [namesake, colleague] = [await far.run('web.billing'), await near.run('db.Billing')]
+    const namesake = await far.run('web.billing')
+    const colleague = await near.run('db.Billing')
     await eventually(() =>
       Promise.all([
         assertPasses(namesake, billing[0], 'none'),

@@ -51,7 +51,8 @@ const resultOf = (directory: Directory): string[] =>
 test('the directory equals one that is built afresh, and gives each address once', () => {
   fc.assert(
     fc.property(fc.array(update, { maxLength: 12 }), (updates) => {
-      const [directory, fresh] = [new Directory(() => true), new Directory(() => true)]
+      const directory = new Directory(() => true)
+      const fresh = new Directory(() => true)
       const latest = new Map<NodeId, PagedList>()
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId

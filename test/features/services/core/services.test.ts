@@ -51,7 +51,8 @@ describe('the address of a service', () => {
   it('stays through a restart, a move and the leave of its host, although its name would give another', () => {
     const [table, a, b, c] = cluster(3)
     const [first = '', second = ''] = colliding(2)
-    const [earlier, later] = [run(table, a, first), run(table, c, second)]
+    const earlier = run(table, a, first)
+    const later = run(table, c, second)
     const address = addressIn(a, second)
     assert.notEqual(address, addressIn(a, first))
     earlier.stop()
@@ -279,7 +280,9 @@ describe('the containers of a service', () => {
         .view()
         .servicesWork?.()
         ?.isStale(4, {
-          ...{ protocol: 6, isAnswered: true, ...more },
+          protocol: 6,
+          isAnswered: true,
+          ...more,
           original: { from: 1n, to: address.value },
           reply: { from: addressOf(own.address).value, to: 1n },
         })

@@ -17,7 +17,9 @@ const api = { service: 'api.shop', labels: `${auto};starling.check=8080` }
 test('a service', (t) =>
   withLab('services-cluster', async (lab) => {
     for (const lan of [1, 2]) await lab.addLan(lan)
-    const [h1, h2, h3] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const h1 = await lab.addHost()
+    const h2 = await lab.addHost()
+    const h3 = await lab.addHost()
     const { hosts } = lab
     for (const host of hosts) {
       await lab.move(host, host === h3 ? 2 : 1)
@@ -120,10 +122,8 @@ test('a service', (t) =>
     await t.test('keeps TCP with a container that is not ready, and moves UDP', async () => {
       await Promise.all([a.peer.listen(false), c.peer.listen(false)])
       await spread(hosts, 'api.shop', 1)
-      const [tcp, udp] = [
-        (to: string) => ({ kept: `tcp ${to}` }),
-        (to: string) => ({ kept: `udp ${to}`, isUdp: true, withinMs: 500 }),
-      ]
+      const tcp = (to: string) => ({ kept: `tcp ${to}` })
+      const udp = (to: string) => ({ kept: `udp ${to}`, isUdp: true, withinMs: 500 })
       await inBoth(async (to) => {
         for (const flow of [tcp, udp]) assert.equal(await web.peer.reaches(to, flow(to)), 'b')
       })

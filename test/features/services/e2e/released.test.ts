@@ -11,7 +11,9 @@ test('a release without services is named, and takes no subnet of theirs', (t) =
   withLab('old-services', async (lab) => {
     const released = await buildEarlier(join(lab.directory, 'released'), beforeExactProjects)
     if (!released) return t.skip('the released version is not in the history of this clone')
-    const [first, old, last] = [await lab.addHost(), await lab.addHost(), await lab.addHost()]
+    const first = await lab.addHost()
+    const old = await lab.addHost()
+    const last = await lab.addHost()
     await first.startAgent(['--seed', first.address])
     await ready([first])
     await start(first, { name: 'db', service: 'db.shop', labels: 'starling.address=172.16.4.10' })

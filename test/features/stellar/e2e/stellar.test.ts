@@ -58,7 +58,8 @@ test('every call of the service answers as Stellar does, or better', () =>
     }
     for (const host of [h1, h2]) await host.note('claim-confirmed')
     await converged(h1, h2)
-    const [own, other] = [await subnetOf(h1), await subnetOf(h2)]
+    const own = await subnetOf(h1)
+    const other = await subnetOf(h2)
     const directory = await mkdtemp(join(tmpdir(), 'starling-stellar-'))
     const client = new Client(h1, directory)
     const unix = `unix:${h1.socket}`
