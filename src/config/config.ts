@@ -33,14 +33,14 @@ export type ConfigResult =
   | ({ readonly ok: true } & LoadedConfig)
   | { readonly ok: false; readonly problems: readonly Problem[] }
 
-/** `others`: flags without a value that the caller handles. */
+/** Loads and validates the configuration. `others` lists the caller's own boolean flags, which are ignored here. */
 export function loadConfig(input: {
   readonly schema: Schema
   readonly args: readonly string[]
   readonly env: Environment
   readonly others?: readonly string[]
   readonly host?: HostFacts
-  /** Takes the place of the settings file's contents. */
+  /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
   /** Reads the pools of this host's last run. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
@@ -79,7 +79,7 @@ export function loadConfig(input: {
     return { ok: false, problems }
   }
 
-  // Complete, because every setting that could not be parsed caused an error above.
+  // The cast is safe: any setting that failed to parse caused the early return above.
   const complete = settings as Settings
   const isDefault = (key: string) => readings.get(key)?.from === 'default'
   const lacksLength = complete.prefixLength.length < complete.pool.length
@@ -88,7 +88,8 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...derive(complete, { ...history, accepted }, isDefault, former),
-    // A flag or variable that overrides the file takes effect at once.
+    // Staging applies only to values from the same source as `staged`, so a flag or variable that overrides the file
+    // takes effect immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&
@@ -99,7 +100,7 @@ export function loadConfig(input: {
     .keysWhere(({ secret }) => secret)
     .some((key) => readings.get(key)?.where.startsWith(`${path}:`))
   const keyFiles = schema.keysWhere(({ namesSecret }) => namesSecret).map((key) => parsed.get(key))
-  // These follow from the pools unless they are set.
+  // Report the effective values of these two settings, whose defaults are derived from the pools.
   const lengths = config.pools.map(({ subnetLength }) => subnetLength)
   parsed.set('prefixLength', lengths).set('acceptPrefixes', config.accept)
   return {
@@ -113,10 +114,13 @@ export function loadConfig(input: {
   }
 }
 
-/** The node's copy of the settings that its Kubernetes installation chose. */
+/** The file in the state directory that caches the cluster-wide settings of a Kubernetes installation. */
 export const installationFile = 'kubernetes.yaml'
 
-/** These settings come last, and yield to related ones of the operator. */
+/**
+ * Reads the Kubernetes installation's settings, which have the lowest precedence. Its key and prefix length are dropped
+ * if the operator has set a key file or a different pool.
+ */
 function readInstallation(
   schema: Schema,
   sources: readonly Source[],

@@ -14,12 +14,15 @@ import { tunnelDevice } from '../core/text/device-names.ts'
 import type { AppliedChange } from '../wire/cluster-key.ts'
 import type { Settings } from './fields.ts'
 
-/** The agent's settings by their keys, and what follows from them. Deeply frozen. */
+/** The agent's settings, plus the values derived from them. Deeply frozen. */
 export type Config = Readonly<Omit<Settings, keyof Derived> & Derived>
 
 type Derived = ReturnType<typeof derive>
 
-/** `keys`: in lower-case hex, from the settings or their files. `former`: as for `zipPools`. */
+/**
+ * Computes the derived values. `keys` holds the cluster keys in lower-case hex, and `former` holds the previous run's
+ * pools (see `zipPools`).
+ */
 export function derive(
   settings: Settings,
   keys: {
@@ -39,7 +42,7 @@ export function derive(
     operatorKeys: settings.operatorKey,
     nextHops: settings.nextHop,
     publicAddresses: settings.publicAddress,
-    /** Undefined for private and link-local networks and those of the seeds. */
+    /** Undefined selects the default: private and link-local networks, plus the seeds' networks. */
     dialNetworks: isDefault('dialNetworks') ? undefined : settings.dialNetworks,
     /** Undefined if any node may join. */
     clusterKey: keys.key,
@@ -77,8 +80,8 @@ export function derive(
 }
 
 /**
- * Combines pools with subnet lengths in the written order. A pool without a length keeps that of the first `former` pool
- * that it contains, because another length would cost the host its subnet.
+ * Pairs each pool with the subnet length at the same position. A pool without a length inherits it from the first
+ * `former` pool that it contains, because a different length would make the host lose its subnet.
  */
 export const zipPools = (
   prefixes: readonly Prefix[],
@@ -93,11 +96,14 @@ export const zipPools = (
       defaultSubnetLength(prefix),
   }))
 
-/** True for subnets of at most 16 addresses, which a typo in the pool explains better than a plan. */
+/** True if the pool's subnets have at most 16 addresses, which is more likely a typo than intended. */
 export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   bitsOf(prefix.family) - subnetLength <= 4
 
-/** The pools whose small subnets nobody asked for, and whose default would be at least eight times as large. */
+/**
+ * The pools that inherited very small subnets rather than having them configured, where the default subnets would be at
+ * least eight times as large.
+ */
 export const crampedPools = ({ pools, prefixLength }: Config): Pool[] =>
   pools
     .slice(prefixLength.length)
@@ -113,7 +119,10 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 /** A subnet needs a network address, a gateway and at least one more address. */
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
-/** The default accept list limits what other nodes may announce, not what they do announce. */
+/**
+ * `accepted` holds only explicitly configured prefixes. The default list covers everything that nodes could announce,
+ * which says nothing about what they do announce.
+ */
 function firewallOf(settings: Settings, accepted: readonly Prefix[]): FirewallConfig | undefined {
   const { masquerade, openForward, noMasquerade } = settings
   if (!masquerade && !openForward) return undefined
@@ -146,5 +155,5 @@ const privateSpace: readonly Prefix[] = [
   'fc00::/7',
 ].flatMap((text) => parsePrefix(text) ?? [])
 
-/** The kernel's default, which it also uses instead of 0. */
+/** The kernel's default metric for IPv6 routes. The kernel also substitutes it for a metric of 0. */
 const ipv6Metric = 1024

@@ -6,7 +6,7 @@ import type { Schema } from './schema.ts'
 /** The new values by setting. Undefined removes the setting. */
 export type Edits = ReadonlyMap<string, readonly string[] | undefined>
 
-/** Returns the text as it is if it is not a YAML map, so that loading it reports the fault. */
+/** Applies the edits. Text that is not a YAML map is returned unchanged, so that loading it reports the error. */
 export function editSettings({ keys, fieldOf }: Schema, text: string, edits: Edits): string {
   const document: Document = parseDocument(text, { schema: 'failsafe' })
   document.contents ??= document.createNode({})
@@ -20,7 +20,7 @@ export function editSettings({ keys, fieldOf }: Schema, text: string, edits: Edi
   return document.toString({ lineWidth: 0, flowCollectionPadding: false })
 }
 
-/** Comments on the list, and on the items that stay, are kept. */
+/** Replaces a list, preserving the comments on the list and on the items that remain. */
 function setList(document: Document, key: string, values: readonly string[]): void {
   const before = document.get(key, true)
   const [only] = values
@@ -37,7 +37,7 @@ function setList(document: Document, key: string, values: readonly string[]): vo
   document.set(key, list)
 }
 
-/** The comment above a setting may be the heading of the file or of a section, so it moves to the next line. */
+/** Removes a setting. The comment above it moves to the next setting, because it may be a file or section heading. */
 function remove(document: Document, root: YAMLMap, key: string): void {
   const at = root.items.findIndex((pair) => isScalar(pair.key) && pair.key.value === key)
   const removed = root.items[at]?.key

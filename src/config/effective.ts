@@ -3,7 +3,7 @@
 import type { Schema } from './schema.ts'
 import type { EffectiveSetting, Reading, Scalar } from './source.ts'
 
-/** The same in the written form. Empty if the setting is not set. */
+/** An effective setting with its value as a list of strings. The list is empty if the setting is unset. */
 export interface WrittenSetting extends Omit<EffectiveSetting, 'value'> {
   readonly values: readonly string[]
 }
@@ -28,7 +28,7 @@ export function effectiveSettings(
 
 const mask = '********'
 
-/** Every parser returns scalars, or objects with their text. */
+/** Converts a parsed value for display. Parsers return only scalars, or objects with a `text` property. */
 export function shownValue(parsed: unknown): EffectiveSetting['value'] {
   const value = parsed as Printable | readonly Printable[] | undefined
   if (value === undefined) return null

@@ -12,7 +12,9 @@ import { type Problem, type Reading, type Source, writtenValues } from './source
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** An empty variable counts as absent, because Compose and unit files often contain some. */
+/**
+ * Reads the `STARLING_*` variables. Empty variables count as unset, because they are common in Compose and unit files.
+ */
 export function readEnvironment({ keys, fieldOf }: Schema, env: Environment): Source {
   const keyByVariable = new Map(keys.map((key) => [variableOf(key), key]))
   const readings = new Map<string, Reading>()

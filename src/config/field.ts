@@ -1,4 +1,7 @@
-/** Declares a setting. Its flag, variable, key in the file, help, documentation and type all follow from that. */
+/**
+ * Functions for declaring a setting. Its flag, environment variable, file key, help, documentation and type all derive
+ * from the declaration.
+ */
 
 import {
   type Accepted,
@@ -31,40 +34,46 @@ interface Ungrouped<Value> extends Omit<Spec, keyof Accepted>, Required<Accepted
 }
 
 interface PlacedMistake extends Mistake {
-  /** The index of the written value. Undefined if the list is wrong as a whole. */
+  /** The index of the invalid value. Undefined if the error concerns the list as a whole. */
   readonly at?: number
 }
 
 interface Spec extends Accepted {
-  /** The unit of a plain number, if allowed. */
+  /** The unit of a number that is given without a suffix. */
   readonly unit?: string
-  /** In the written form. */
+  /** The default, as a user would write it. */
   readonly default?: readonly string[] | ((host: HostFacts) => readonly string[])
-  /** Describes the default if the written values do not. */
+  /** A description of the default, for when `default` cannot express it. */
   readonly defaultText?: string
   readonly about: string
-  /** The advantages and drawbacks of other values. */
+  /** The trade-offs of changing the value. */
   readonly trade?: string
   /** The flag without a value means true. */
   readonly isSwitch?: true
   /** Never printed. */
   readonly secret?: true
-  /** The path of a file that other users should not read. */
+  /** The value is the path of a secret file, which other users should not be able to read. */
   readonly namesSecret?: true
   /**
-   * The invitation carries it. `essential`: hosts do not work together unless it is equal. Nothing that names a file or
-   * opens a listener may be shared.
+   * Set if invitations include this setting. `essential` means that all hosts must have the same value to work
+   * together. A setting that names a file or opens a listener must never be shared.
    */
   readonly shared?: 'essential' | 'optional'
   /** `starling up` writes this value for a new host, unless the other settings forbid it. */
   readonly suggested?: string
-  /** `starling up` takes the flag alone for this value. It protects containers, so a host must not join without it. */
+  /**
+   * The value that `starling up` assumes if the flag is given alone. Settings with this property protect containers, so
+   * a joining host must match the invitation's value.
+   */
   readonly bare?: string
-  /** The value that `starling set` stages: it takes full effect only once all hosts can follow. */
+  /** The value that `starling set` rolls out in stages: it takes full effect only once all hosts are ready. */
   readonly stagedValue?: string
   /** A new Kubernetes installation gets this value on all its nodes. */
   readonly inKubernetes?: string
-  /** It names where an agent leaves something, so `starling down` asks the running agent for it. */
+  /**
+   * The setting says where the agent keeps files or kernel state. `starling down` uses the running agent's value to
+   * clean up.
+   */
   readonly isPlace?: true
   /** The address of a listener that the `web` settings protect. */
   readonly isWeb?: true
@@ -105,7 +114,7 @@ export const many = <T>(parser: Parser<T>, most: number, spec: Spec): Ungrouped<
 const otherEncoding = wrong('is not valid UTF-8', 'save it as UTF-8')
 
 export function maybe<T>(parser: Parser<T>, spec: Spec): Ungrouped<T | undefined> {
-  // The sources refuse a second value.
+  // No limit is needed here, because the readers already reject a second value for a scalar setting.
   const list = many(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,
@@ -126,7 +135,7 @@ export const one = <T>(
 /** A setting with the path of a file. */
 export const path = (spec: Spec): Ungrouped<string | undefined> => maybe(absolutePath(4_095), spec)
 
-/** `usual`: the default. A number is in ms. */
+/** Declares a duration setting. `usual` is the default, and numbers are milliseconds. */
 export const time = (
   [min, max]: readonly [number, number],
   usual: number | string,

@@ -1,4 +1,4 @@
-/** The settings of the base. */
+/** Declares the settings that do not belong to a feature. */
 
 import { defaultLimits, defaultTiming } from '../core/config.ts'
 import { recordLimits } from '../core/records/record.ts'

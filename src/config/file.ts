@@ -1,4 +1,4 @@
-/** Reads settings from a YAML file, and keys from files of their own. */
+/** Reads the YAML settings file and the key files. */
 
 import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
@@ -14,7 +14,10 @@ export function readFile(schema: Schema, path: string, namedBy: string): Source 
   return 'mend' in bytes ? empty([bytes]) : readYaml(schema, settingsText(bytes), path)
 }
 
-/** Text copied from a web page has non-breaking spaces, which YAML would treat as letters. */
+/**
+ * Decodes a settings file. Replaces non-breaking spaces, which are common in text copied from web pages and which YAML
+ * does not treat as whitespace.
+ */
 export const settingsText = (bytes: Uint8Array): string =>
   writtenText(bytes).replaceAll('\u00A0', ' ')
 
@@ -38,7 +41,8 @@ export function readKeyFile(path: string, where: string): string | Problem {
 }
 
 /**
- * Returns the keys in `path`, one per line, or what is wrong with the file. It may be empty, as after a change of keys.
+ * Reads a file with one key per line, or returns the problem with it. An empty file is valid, and is normal after a key
+ * change.
  */
 export function readKeysFile(path: string, where: string): readonly string[] | Problem {
   const bytes = bytesOf(path, where)
@@ -55,7 +59,7 @@ export function readKeysFile(path: string, where: string): readonly string[] | P
 
 const acceptedMax = 4
 
-/** Returns a warning if every user may read this file with a secret. */
+/** Returns a warning if a file that holds a secret is world-readable. */
 export function exposureOf(path: string): string[] {
   try {
     const { mode, size } = statSync(path)
@@ -77,7 +81,7 @@ export function bytesOf(path: string, where: string): Buffer | Problem {
   }
 }
 
-/** Describes an error of the operating system without its number. */
+/** Describes a file system error in plain words. */
 function errorText(thrown: unknown): string {
   const code = (thrown as NodeJS.ErrnoException).code
   if (code === 'ENOENT') return 'it does not exist'
@@ -87,7 +91,8 @@ function errorText(thrown: unknown): string {
 }
 
 export function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source {
-  // Settings from a truncated file would start an agent in another cluster. /dev/null is empty on purpose.
+  // Reject an empty file, which may have been truncated: with default settings, the agent would start in the wrong
+  // cluster. /dev/null is deliberately empty.
   if (text.trim() === '' && path !== '/dev/null') {
     const fix = 'write settings into it, or do not name it'
     return empty([{ where: path, message: 'is empty', mend: fix }])
@@ -96,7 +101,8 @@ export function readYaml({ keys, fieldOf }: Schema, text: string, path: string):
     return empty([{ where: path, message: 'is not text', mend: 'save it as UTF-8' }])
   }
   const lines = new LineCounter()
-  // Scalars keep their written form: a key of 64 decimal digits is not a number, and `no` is not a boolean.
+  // The failsafe schema keeps all scalars as strings, so a key of 64 decimal digits does not become a number, nor `no`
+  // a boolean.
   const document = parseDocument(text, { schema: 'failsafe', lineCounter: lines })
   const at = (offset: number): string => `${path}:${lines.linePos(offset).line}`
   if (document.errors.length > 0) {

@@ -11,7 +11,7 @@ export interface FlagSource extends Source {
   readonly file: string | undefined
 }
 
-/** `others`: flags without a value that the caller handles. */
+/** Parses the settings in `args`. `others` lists the caller's own boolean flags, which are skipped. */
 export function readFlags(
   schema: Schema,
   args: readonly string[],
@@ -41,7 +41,7 @@ export function readFlags(
     if (token.kind !== 'option') continue
     const flag = token.rawName
     if (others.includes(flag)) {
-      // The caller would miss `--dry-run=true`, and run for real.
+      // Reject a value: the caller only looks for the bare flag, so `--dry-run=true` would make real changes.
       if (token.value !== undefined)
         problems.push({ where: flag, message: 'takes no value here', mend: `write only ${flag}` })
       continue
@@ -68,7 +68,10 @@ export function readFlags(
   return { readings, problems, file }
 }
 
-/** Takes out a flag that has a value but is not a setting. The value is empty if it is missing. */
+/**
+ * Extracts a flag that is not a setting, with its value. `value` is undefined if the flag is absent, and empty if the
+ * flag has no value.
+ */
 export function takeOption(
   args: readonly string[],
   flag: string,
@@ -123,8 +126,8 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 }
 
 /**
- * True for a word after an unknown flag, or after a flag that took another flag as its value. One mistake should give
- * one error.
+ * True if the previous token was an unknown flag, or a flag that swallowed another flag as its value. The stray
+ * argument after it is then not reported as a second error.
  */
 const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&

@@ -1,4 +1,7 @@
-/** Packs the settings that another host needs into one word. Unlike a join token, it holds the cluster key itself. */
+/**
+ * Encodes the settings that a joining host needs as a single string. Unlike a join token, an invitation contains the
+ * cluster key itself.
+ */
 
 import { crc32 } from 'node:zlib'
 import { parseJson } from '../wire/files/json.ts'
@@ -11,18 +14,24 @@ export const essentialKeys = ({ keysWhere }: Schema): string[] =>
 
 export const sharedKeys = ({ keysWhere }: Schema): string[] => keysWhere(({ shared }) => shared)
 
-/** During a rotation, a new host needs the lines of the file of key changes to reach the hosts that have not switched. */
+/**
+ * The invitation's entry for unfinished key rotations. A new host needs them to reach the hosts that still use the old
+ * key.
+ */
 export const keyChangesKey = 'keyChanges'
 
 const start = 'starling-invitation:'
 
-/** The format is JSON in base64url, followed by the CRC-32 of that text. */
+/** Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. */
 export function printInvitation(values: Values): string {
   const body = Buffer.from(JSON.stringify(Object.fromEntries(values))).toString('base64url')
   return `${start}${body}${checksumOf(body)}`
 }
 
-/** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
+/**
+ * Parses an invitation, or returns an error message. Also accepts the whole `starling up --join` line, and ignores line
+ * breaks added by email.
+ */
 export function parseInvitation(schema: Schema, written: string): Values | string {
   const text = unquoted(written).replace(/\s/g, '')
   const refuse = (fault: string, fix = 'copy it whole from starling up on a host of the cluster') =>

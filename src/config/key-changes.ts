@@ -14,7 +14,9 @@ import type { Problem } from './source.ts'
 
 export const changesFileOf = (keyFile: string): string => `${keyFile}.changes`
 
-/** `where`: the place that names the key file. */
+/**
+ * Reads the cluster key and its rotation history. `where` says where the key file was configured, for error messages.
+ */
 export function readKeyHistory(keyFile: string, where: string): KeyHistory | Problem {
   const key = readKeyFile(keyFile, where)
   if (typeof key !== 'string') return key
@@ -31,11 +33,11 @@ export function readKeyHistory(keyFile: string, where: string): KeyHistory | Pro
   }
 }
 
-/** Each line has the former key, a space, and the word that brought the new key. */
+/** Formats one line per change: the previous key, a space, and the encoded key change. */
 export const changeLines = (changes: readonly AppliedChange[]): string[] =>
   changes.map((change) => `${change.former} ${printKeyChange(change)}`)
 
-/** Returns undefined if a line is wrong. */
+/** Parses the output of `changeLines`. Returns undefined if any line is malformed. */
 export function parseChanges(lines: readonly string[]): AppliedChange[] | undefined {
   const changes = lines.flatMap((line) => {
     const former = /^[0-9a-f]{64}(?= )/.exec(line)?.[0]

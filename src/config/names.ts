@@ -9,10 +9,10 @@ export const variableOf = (key: string): string =>
 
 export const variablePrefix = 'STARLING_'
 
-/** The settings file is chosen by a flag or a variable, but not by a setting. */
+/** The flag and the variable that select the settings file. They have no equivalent key in the file. */
 export const fileFlag = '--config'
 export const fileVariable = 'STARLING_CONFIG'
-/** Only `starling up` reads it. */
+/** The variable that holds an invitation. Only `starling up` reads it. */
 export const invitationVariable = 'STARLING_JOIN'
 
 /** Returns the known name closest to `word`, or undefined if none is similar. */

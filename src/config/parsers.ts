@@ -1,4 +1,4 @@
-/** Parses the written values of settings, or explains what is wrong with one. */
+/** Parsers for the values of settings. Each returns the parsed value, or an error with a suggested fix. */
 
 import { parseReserve, type Reserve } from '../core/addresses/reserve.ts'
 import {
@@ -12,13 +12,13 @@ import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
 import { nodeNameOf } from '../core/records/node-name.ts'
 import { seedPlace } from '../wire/seed.ts'
 
-/** Its properties serve the settings that do not set their own. */
+/** A parse function, with default help strings for the settings that use it. */
 export type Parser<T> = ((written: string) => Parsed<T>) & Accepted
 
 export interface Accepted {
-  /** The name of the value in help texts. */
+  /** The value's placeholder in the help, such as `path`. */
   readonly value?: string
-  /** Limits, including those that depend on other settings. */
+  /** A description of the valid values, including limits that depend on other settings. */
   readonly bounds?: string
 }
 
@@ -54,7 +54,7 @@ export const duration = (minMs: number, maxMs: number): Parser<number> =>
     return wrong('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
   })
 
-/** Accepts any letter case. The words are in lower case. */
+/** Accepts one of `words`, ignoring case. `words` must be lower case. */
 export function oneOf<const T extends string>(...words: readonly T[]): Parser<T> {
   const bounds = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
   return accepting({ value: words.join('|'), bounds }, (written) => {
@@ -71,13 +71,13 @@ export const orNone =
   (written) =>
     written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
 
-/** Accepts `True` and `TRUE`, which Python and spreadsheets write. */
+/** Accepts `true` or `false` in any case, because Python and spreadsheets write `True` and `TRUE`. */
 export const trueOrFalse: Parser<boolean> = (written) =>
   /^(true|false)$/i.test(written)
     ? { value: written.toLowerCase() === 'true' }
     : wrong('is neither true nor false', 'write true or false')
 
-/** Checks the text, but does not change it. */
+/** Accepts a string that matches `pattern`, and returns it unchanged. */
 const matching =
   (pattern: RegExp, message: string, fix: string): Parser<string> =>
   (written) =>
@@ -155,7 +155,7 @@ export const prefixWithin =
     return wrong(fault, `IPv${family} may have /${min} to /${max} here`)
   }
 
-/** Keeps the written text, because a reserve has no other one. */
+/** A reserved address range with its original string, since ranges have no canonical notation. */
 export type WrittenReserve = Reserve & { readonly text: string }
 
 export const reserveText: Parser<WrittenReserve> = (written) => {

@@ -8,7 +8,7 @@ import type { Endpoint } from './parsers.ts'
 import type { Refuse, Schema } from './schema.ts'
 import type { Problem } from './source.ts'
 
-/** Settings with errors of their own are absent here, so that rules about them do not report more. */
+/** The settings that parsed successfully. Invalid settings are absent, so that they cause no follow-on errors. */
 export type Parsed = Partial<Settings>
 
 export function checkRules(

@@ -1,4 +1,4 @@
-/** Joins the settings of the base with those of the features. */
+/** Combines the agent's base settings with the features' settings into one schema. */
 
 import { invariant } from '../core/step/invariant.ts'
 import { type Field, type Fields, groups, type ValuesOf } from './field.ts'
@@ -6,15 +6,15 @@ import { baseFields, type Settings } from './fields.ts'
 
 export interface FeatureSettings<Own extends Fields = Record<never, never>> {
   readonly settings?: Own
-  /** Checks settings against each other. One that is wrong in itself is absent. */
+  /** Validates combinations of settings. Settings that failed to parse are absent from `parsed`. */
   check?(parsed: Partial<Settings & ValuesOf<Own>>, refuse: Refuse): void
 }
 
-/** Reports a wrong setting. */
+/** Reports an invalid setting. */
 export type Refuse = (key: string, message: string, fix: string) => void
 
 export interface Schema {
-  /** In reading order. */
+  /** The keys of all settings, in the order of the help and the documentation. */
   readonly keys: readonly string[]
   readonly features: readonly FeatureSettings[]
   fieldOf(key: string): Field

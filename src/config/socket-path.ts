@@ -1,9 +1,15 @@
-/** The path of the agent's socket. A separate file, so that commands load nothing else. */
+/**
+ * The path of the agent's socket. It has its own module, so that commands need not load the rest of the configuration
+ * code.
+ */
 
 import { writtenEnvironment } from '../wire/files/text.ts'
 
 export const defaultSocket = '/run/starling/starling.sock'
 
-/** Returns the path for a command without `--socket`. An empty variable counts as absent, as for the agent. */
+/**
+ * Returns the socket path for a command without `--socket`. An empty STARLING_SOCKET counts as unset, as it does for
+ * the agent.
+ */
 export const usualSocket = (): string =>
   writtenEnvironment(process.env).STARLING_SOCKET || defaultSocket

@@ -1,4 +1,4 @@
-/** Settings from one source: the written values of each key and where they were written. */
+/** Types for the settings read from one source (flags, environment or file): their raw values and locations. */
 
 import { counted } from '../core/text/listed.ts'
 import { unquoted } from '../wire/files/text.ts'
@@ -40,7 +40,7 @@ export interface EffectiveSetting {
 
 export type Scalar = string | number | boolean
 
-/** Settings in their written form. */
+/** Unparsed setting values, by key. */
 export type Values = ReadonlyMap<string, readonly string[]>
 
 export interface Source {
@@ -48,14 +48,14 @@ export interface Source {
   readonly problems: readonly Problem[]
 }
 
-/** Splits the value of a flag or variable. Lists are on one line: `a, b,c`. */
+/** Splits the value of a flag or variable into its items. Lists are comma-separated, such as `a, b,c`. */
 export function writtenValues(text: string, isList: boolean, where: string): WrittenValue[] {
   const plain = unquoted(text)
   const texts = isList ? plain.split(',').map(unquoted) : [plain]
   return texts.filter((part) => part !== '' || !isList).map((part) => ({ text: part, where }))
 }
 
-/** What is wrong with a configuration. */
+/** An error in the configuration. */
 export interface Problem {
   /** A flag, a variable, `file:line` or the name of a setting. */
   readonly where: string

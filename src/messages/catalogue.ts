@@ -1,4 +1,4 @@
-/** Finds the message of any code. */
+/** The catalogue that maps every event and failure code to its message. */
 
 import type {
   CodeTable,
@@ -14,7 +14,7 @@ import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
 export interface FeatureTopic {
-  /** Its heading in the manual. */
+  /** The feature's heading in the manual. */
   readonly title: string
   readonly codes?: CodeTable
 }
@@ -22,7 +22,7 @@ export interface FeatureTopic {
 export type Describe = (note: Note) => Description
 
 export interface Catalogue {
-  /** In reading order. */
+  /** The messages grouped by heading, in the order of the manual. */
   readonly topics: ReadonlyMap<string, ReadonlyMap<string, Message>>
   readonly messages: ReadonlyMap<string, Message>
   readonly failures: ReadonlyMap<string, Failure>
@@ -56,17 +56,17 @@ export function catalogueOf(features: readonly FeatureTopic[]): Catalogue {
 const isMessage = (entry: [string, Message | Failure]): entry is [string, Message] =>
   'describe' in entry[1]
 
-/** Knows no feature's codes. */
+/** Describes a note whose code does not belong to a feature. */
 export const describeBase: Describe = catalogueOf([]).describe
 
 export const isProblem = (message: Message): message is ProblemMessage => 'check' in message
 
-/** Most messages have only one level. */
+/** Returns the log levels that a message can have. Most messages have only one. */
 export const levelsOf = (message: Message): readonly Level[] => [
   ...new Set(message.examples.map((note) => message.describe(note).level)),
 ]
 
-/** Returns the names of the facts that JSON output contains besides the code. */
+/** Returns the names of the fields that a message has in JSON output, besides its code. */
 export const factsOf = ({ examples }: Message): readonly string[] => [
   ...new Set(examples.flatMap((facts) => Object.keys(facts))),
 ]

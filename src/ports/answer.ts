@@ -1,6 +1,6 @@
 /**
- * A value that a port delivers later, once. The daemon uses promises, the simulator its own type, which follows virtual
- * time.
+ * A minimal thenable for the asynchronous result of an I/O call. The daemon uses promises, and the simulator uses its
+ * own implementation, which runs in virtual time.
  */
 
 export interface Answer<T> {

@@ -23,8 +23,8 @@ export async function until(
 }
 
 /**
- * Runs `work` at once and again after the number of ms that it returns. Ends when stopped, or when `work` returns
- * undefined.
+ * Runs `work` immediately and then repeatedly, each time after the delay that it returns. Stops on `stop`, or when
+ * `work` returns undefined.
  */
 export function repeat(
   clock: Clock,

@@ -4,6 +4,6 @@ import type { ContainerAnswer, ContainerQuestion } from '../core/addresses/lease
 import type { Answer } from './answer.ts'
 
 export interface Containers {
-  /** Returns one answer per question, in order: `unknown` if it cannot be determined. Never rejects. */
+  /** Returns the liveness of each container, in order, or `unknown` where it cannot be determined. Never rejects. */
   inspect(questions: readonly ContainerQuestion[]): Answer<readonly ContainerAnswer[]>
 }

@@ -9,9 +9,11 @@ export type DiscoveryEvent = Extract<Event, { type: 'neighbours-found' | 'proble
 
 export interface DiscoveryOptions {
   readonly cluster: string
-  /** Each key gives a name to be found by. If empty, anybody who knows the cluster's name can find this node. */
+  /**
+   * The node is advertised under one name per key. Without keys, anyone who knows the cluster's name can find the node.
+   */
   readonly clusterKeys: () => readonly Uint8Array[]
-  /** The port at which others can dial this node. Undefined if it only asks and never answers. */
+  /** The port at which peers can dial this node. If undefined, the node sends queries but never responds to any. */
   readonly port: number | undefined
   readonly clock: Clock
   readonly rng: Rng
@@ -19,12 +21,13 @@ export interface DiscoveryOptions {
 
 export interface Discovery {
   /**
-   * Delivers the complete list whenever it changes. Every neighbour on it was found on the followed link, from an
-   * address on that link. The list is bounded, malformed packets never throw, and floods are not read.
+   * Starts discovery, and delivers the complete list of neighbours whenever it changes. Only neighbours with an address
+   * on the link given to `follow` are listed. The list is bounded, malformed packets never throw, and floods are
+   * dropped unread.
    */
   start(deliver: (event: DiscoveryEvent) => void): void
-  /** Moves discovery to this link, or stops it if the link is empty. Repeating the call changes nothing. */
+  /** Moves discovery to the given link, or suspends it if `link` is an empty string. Idempotent. */
   follow(uplink: { readonly link: string; readonly nextHops: readonly Address[] }): void
-  /** Announces that this one is leaving the link. */
+  /** Stops discovery, and announces that this node is leaving the link. */
   stop(): Promise<void>
 }

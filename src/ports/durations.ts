@@ -3,7 +3,7 @@
 import type { Millis } from '../core/step/rng.ts'
 
 export interface Durations {
-  /** Ascending. */
+  /** The upper bounds of the buckets, in ascending order. */
   readonly boundsMs: readonly Millis[]
   readonly counts: number[]
   sumMs: Millis

@@ -6,13 +6,13 @@ import type { Answer } from './answer.ts'
 
 export interface Firewall {
   /**
-   * Writes only differences, all at once. Changes nothing of other programs, except for the rules that lead to our
-   * chains, and the policy that Docker would have set. Never rejects.
+   * Brings the firewall to the requested state, writing only the differences in one batch. Other programs' rules are
+   * untouched, except for the jumps to our chains and the policy that Docker would have set. Never rejects.
    */
   reconcile(request: FirewallRequest): Answer<ResourceOutcome>
   /**
-   * Calls back when another program changed what `reconcile` maintains, as far as that can be noticed. A burst of
-   * changes leads to one call.
+   * Calls `changed` when another program is seen to modify the rules that `reconcile` maintains. A burst of changes
+   * causes a single call.
    */
   watch(changed: () => void): void
   tables(): OwnTables

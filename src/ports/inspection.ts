@@ -11,26 +11,32 @@ import type {
 import type { Step } from '../core/paths/explain/step.ts'
 import type { AgentView } from '../core/view.ts'
 
-/** Never rejects. Whatever cannot be determined is unknown. */
+/**
+ * Read-only queries about the host's networking. No method rejects: a result that cannot be determined is reported as
+ * unknown.
+ */
 export interface Inspection {
   lookUp(to: Address): Promise<RouteLookup>
   /**
-   * Returns the kernel's error for a packet that arrives on this link, or an empty text. Undefined if the kernel does
-   * not report it.
+   * Looks up the route for a packet that arrives on `ifindex`. Returns the kernel's error, an empty string if there is
+   * none, or undefined if the kernel gives no result.
    */
   comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<string | undefined>
-  /** May ask the neighbour on the link, which takes up to 3 s. */
+  /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
   neighbour(address: Address, ifindex: number): Promise<Neighbour>
-  /** True if `to` accepts or refuses a connection from this address of the host. Takes up to 1 s. */
+  /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */
   answers(ends: { from: Address; to: Address }): Promise<boolean>
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
-  /** Absent where only the kernel is inspected. */
+  /** The state of starling's own nftables tables. Absent if only the kernel is inspected. */
   tables?(): OwnTables
   readonly judges?: readonly FlowJudge[]
 }
 
-/** Returns a feature's steps before and after the host's own. */
+/**
+ * Evaluates a flow for a feature in `starling explain`. The `leaving` step is shown before the host's steps, and
+ * `arriving` after them.
+ */
 export type FlowJudge = (
   flow: Flow,
   view: AgentView,
@@ -41,6 +47,6 @@ export const protocols = ['tcp', 'udp', 'sctp'] as const
 export interface Flow {
   readonly from: Address
   readonly to: Address
-  /** Absent to ask whether anything passes. */
+  /** The destination port. If absent, the query is whether any traffic is allowed. */
   readonly port?: { readonly protocol: (typeof protocols)[number]; readonly number: number }
 }

@@ -34,20 +34,23 @@ export type KernelEvent = Extract<
 export interface KernelScope {
   /** The routing table for owned routes. 254 is main. */
   readonly table: number
-  /** The number that marks owned routes. No other route is ever changed. */
+  /** The route protocol number that marks our routes. No other route is ever changed. */
   readonly protocol: number
   /**
-   * Alien routes inside these prefixes are reported, from every table that a rule leads to. Others are only counted, so
-   * that many changes elsewhere cost little.
+   * Other programs' routes are reported if they lie inside these prefixes, in any table that a routing rule refers to.
+   * Routes elsewhere are only counted, which keeps unrelated churn cheap.
    */
   readonly interest: readonly Prefix[]
 }
 
 export interface Kernel {
   /**
-   * Starts to watch. Changes arrive in the kernel's order, without this agent's own. If any are lost, `kernel-overrun`
-   * follows once the watch works again, so that a dump taken then misses nothing. The queue is bounded. Alien routes
-   * that `apply` found in the way (`exists`) are also reported outside `interest`, until they are gone.
+   * Starts watching the kernel. Changes are delivered in order, except those that this agent made. The queue is
+   * bounded. If notifications are lost, `kernel-overrun` is delivered once watching has resumed, so a dump taken then
+   * misses nothing.
+   *
+   * A foreign route that made `apply` fail with `exists` is reported until it is removed, even if it is outside
+   * `interest`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
   dump(): Answer<KernelDump>
@@ -58,26 +61,26 @@ export interface Kernel {
   /** Finds the interface and addresses at which peers reach this host. Addresses inside `subnets` do not count. */
   locateUplink(subnets: readonly Prefix[]): Answer<Uplink>
   /**
-   * Idempotent. Creates the bridge if it needs addresses. Removes unwanted addresses with this agent's protocol number,
-   * and `former` ones on any link, but no others. The bridge answers for `answers` on its link. Returns an error text,
-   * or an empty one.
+   * Configures the bridge idempotently, creating it if it needs addresses. Removes only unwanted addresses that carry
+   * this agent's protocol number, and `former` addresses on any link. The bridge answers neighbour requests for the
+   * addresses in `answers`. Returns an error message, or an empty string on success.
    */
   configureBridge(bridge: BridgeState): Answer<string>
-  /**
-   * Idempotent. Creates or removes the interface that wraps and unwraps packets. Returns an error text, or an empty
-   * one.
-   */
+  /** Creates or removes the tunnel interface idempotently. Returns an error message, or an empty string on success. */
   configureTunnel(tunnel: TunnelState | undefined): Answer<string>
   /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
   configureWireguard(wanted: WireguardState | undefined): Answer<ResourceOutcome>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
   checkForwarding(families: readonly (4 | 6)[], links: readonly string[]): Answer<ForwardingAnswer>
   forgetNeighbours(addresses: readonly Address[]): Answer<void>
-  /** Finds out which addresses nobody answers for. Takes seconds, but blocks nothing. */
+  /** Probes neighbours to find the addresses that do not respond. Takes seconds, without blocking other calls. */
   probeNeighbours(questions: readonly NeighbourQuestion[]): Answer<NeighbourAnswers>
-  /** Finds out which addresses answer, and behind which ports. Takes milliseconds if one answers behind each port. */
+  /**
+   * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
+   * port has a responding address.
+   */
   scanBridge(questions: readonly NeighbourQuestion[]): Answer<BridgeScan>
-  /** Reads what the activity table has collected. */
+  /** Reads the traffic activity that starling's nftables activity table has recorded. */
   readActivity(families: readonly (4 | 6)[]): Answer<Activity>
   stop(): Promise<void>
 }

@@ -4,22 +4,25 @@ import type { Link } from '../core/kernel/route.ts'
 
 export interface LinkFacts extends Link {
   readonly removed: boolean
-  /** `bridge` or `veth`, for example. Empty for hardware. */
+  /** The link type, such as `bridge` or `veth`. Empty for a physical interface. */
   readonly kind: string
-  /** Index of the bridge or bond that it belongs to. 0 for none. */
+  /** The index of the bridge or bond that the link belongs to, or 0 for none. */
   readonly master: number
-  /** The hardware address. May be empty. */
+  /** The MAC address. May be empty. */
   readonly mac: Uint8Array
   readonly alternativeNames: readonly string[]
   /** The UDP port of a VXLAN interface, otherwise 0. */
   readonly udpPort: number
-  /** For a bridge: packets of both families between its ports pass the firewall, if br_netfilter is loaded. */
+  /** For a bridge: true if bridged IPv4 and IPv6 packets go through netfilter, provided that br_netfilter is loaded. */
   readonly isFiltered?: boolean
-  /** For a veth that leads into another network namespace. */
+  /** The other end of a veth pair, if it is in another network namespace. */
   readonly peer?: { readonly namespaceId: number; readonly ifindex: number }
 }
 
 export interface LinkMirror {
-  /** May be a few milliseconds behind the kernel. Undefined before the first dump, and after notifications were lost. */
+  /**
+   * The cached links, which may lag the kernel by a few milliseconds. Undefined before the first dump, and after
+   * notifications were lost.
+   */
   knownLinks(): readonly LinkFacts[] | undefined
 }

@@ -5,7 +5,7 @@ export interface Listener {
   close(): Promise<void>
 }
 
-/** Explains why a port is unavailable and what to do. `flag`: the setting with the address. */
+/** Explains why listening on a port failed, and what to do. `flag` is the setting that holds the address. */
 export function unusable(
   { code, message }: { readonly code?: string; readonly message: string },
   { host, port }: { readonly host: string; readonly port: number },

@@ -1,17 +1,17 @@
 /** Reports the transactions of nftables, whichever program commits them. */
 
 export interface NftChange {
-  /** Its family and name, such as `inet starling`. */
+  /** The table's family and name, such as `inet starling`. */
   readonly table: string
   readonly of: 'elements' | 'base chain' | 'other'
   /** The set that was declared, deleted, or whose elements changed. Empty for other objects. */
   readonly set: string
 }
 
-/** Each transaction since the start leads to exactly one report, or counts in one. */
+/** Every transaction after the listener starts is reported exactly once, through either `committed` or `missed`. */
 export interface NftHandlers {
   committed(changes: readonly NftChange[]): void
-  /** The notifications of this many transactions are lost. Infinite if even their number is unknown. */
+  /** Reports how many transactions' notifications were lost. The count is Infinity if it is unknown. */
   missed(transactions: number): void
 }
 

@@ -1,4 +1,4 @@
-/** The way for operators to reach the agent. */
+/** The interface through which the API reads the agent's state and sends it commands. */
 
 import type { CommandResult } from '../core/effect.ts'
 import type { Command } from '../core/event.ts'
@@ -7,7 +7,7 @@ import type { AgentView } from '../core/view.ts'
 
 export interface Operator {
   view(): AgentView
-  /** Never rejects. Failures are values. */
+  /** Runs a command. Never rejects: a failure is reported in the result. */
   command(command: Command): Promise<CommandResult>
   /** Calls back for every note until the returned function is called. */
   watch(listener: (note: Note) => void): () => void

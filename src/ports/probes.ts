@@ -9,6 +9,6 @@ export type ProbeEvent = Extract<
 >
 
 export interface ProbePort {
-  /** Never throws. An echo is delivered only if it comes from somebody who has seen the probe. */
+  /** Sends probes, and never throws. An echo is delivered only if it proves that its sender saw the probe. */
   send(probes: Probes): void
 }

@@ -3,7 +3,10 @@
 import type { ProblemReport } from '../core/event.ts'
 import { reasonOf } from './thrown.ts'
 
-/** The returned function expects what is wrong, or undefined or an empty text if nothing is. */
+/**
+ * Returns a function to call with the current error, or with undefined or an empty string once the problem has cleared.
+ * Only changes are reported.
+ */
 export function problemReporter(
   reportProblem: (report: ProblemReport) => void,
   condition: Pick<ProblemReport, 'code' | 'subject'>,

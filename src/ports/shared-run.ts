@@ -1,4 +1,4 @@
-/** Runs `work` one at a time. All who call while it runs share the next run, and its result. */
+/** Serializes and coalesces calls to `work`. All callers that arrive during a run share the next run and its result. */
 export function sharedRun<T>(work: () => Promise<T>): () => Promise<T> {
   let next: Promise<T> | undefined
   let running: Promise<unknown> = Promise.resolve()

@@ -11,18 +11,18 @@ export interface Store {
    * identity, so that nothing is lost silently.
    */
   load(): Promise<Omit<StoredState, 'leases'>>
-  /** Resolves when the state would survive a power cut. A crash leaves either the old or the new state. */
+  /** Stores this node's own state, and resolves once it is durable. A crash leaves either the old or the new state. */
   persistOwn(own: OwnState): Answer<void>
-  /** Writes a cache. A crash may lose the latest state, but never leaves half of it. */
+  /** Caches the other nodes' entries. A crash may lose the latest write, but never leaves a partial write. */
   persistKnown(known: readonly Carried[]): Answer<void>
-  /** Replaces the lists of one node, or removes them if there are none. One call at a time. */
+  /** Replaces the stored lists of one node, or removes them if there are none. Calls must not overlap. */
   persistLists(lists: StoredLists): Answer<void>
 }
 
 export interface LeaseStore {
   /**
-   * Resolves when all changes, in order, would survive a power cut. Rejects if none would. Stays pending while a
-   * hanging disk leaves that open. One call at a time. Nothing else in the process waits for it.
+   * Writes the changes in order. Resolves once all are durable, rejects if none is, and stays pending while a hung disk
+   * leaves the outcome unknown. Calls must not overlap. The rest of the process is never blocked.
    */
   commit(changes: readonly LeaseChange[]): Answer<void>
   /** Like `commit`, but moves unreadable stored leases aside first and starts anew. */

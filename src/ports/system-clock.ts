@@ -12,7 +12,7 @@ export const systemClock: Clock = {
     const arm = () => {
       const delayMs = at - performance.now()
       if (delayMs > delayMsMax) timer = setTimeout(arm, delayMsMax)
-      // A timer may fire up to a millisecond early. Rounding up avoids a second one.
+      // Round up: a timer may fire up to a millisecond early, and the caller would then need a second timer.
       else timer = setTimeout(callback, Math.max(0, Math.ceil(delayMs)))
     }
     arm()

@@ -2,7 +2,7 @@
 
 import type { Note } from '../core/note.ts'
 
-/** A note with the wall clock in ms since 1970. */
+/** A note with its wall-clock time, in milliseconds since the Unix epoch. */
 export interface Noted {
   readonly note: Note
   readonly timeMs: number

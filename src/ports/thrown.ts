@@ -3,14 +3,14 @@
 export const reasonOf = (thrown: unknown): string =>
   thrown instanceof Error ? thrown.message : String(thrown)
 
-/** Returns a code such as ENOENT, or the whole value as text. */
+/** Returns an error's code, such as ENOENT. Without a code, returns the thrown value as a string. */
 export const codeOf = (thrown: unknown): string =>
   thrown instanceof Error && 'code' in thrown ? String(thrown.code) : String(thrown)
 
 export const errorOf = (thrown: unknown): Error =>
   thrown instanceof Error ? thrown : new Error(String(thrown))
 
-/** For `catch`: treats a missing file as undefined and throws everything else. */
+/** A `catch` handler that turns ENOENT into undefined and rethrows any other error. */
 export function unlessAbsent(thrown: unknown): undefined {
   if (codeOf(thrown) === 'ENOENT') return undefined
   throw thrown

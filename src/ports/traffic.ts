@@ -3,21 +3,23 @@
 import type { Verdict } from '../core/effect.ts'
 import type { SyncMessage } from '../core/sync-message.ts'
 
-/** The kinds of sync messages. `beat`: a heartbeat with a digest. `broken`: it could not be read. */
+/**
+ * The kinds of sync messages. `beat` is a heartbeat with a digest, and `broken` is a message that could not be decoded.
+ */
 export type SyncKind = SyncMessage['type'] | 'beat' | 'broken'
 
 export interface Traffic {
-  /** Sent: one per peer that received an entry of this node. Received: the first copy of each entry. */
+  /** `sent` counts this node's own entries, once per recipient. `received` counts only the first copy of each entry. */
   readonly gossip: { readonly sent: Flow; readonly received: Flow }
   readonly sync: {
     readonly sent: Record<SyncKind, Flow>
     readonly received: Record<SyncKind, Flow>
   }
-  /** One per entry that came by gossip. */
+  /** How many gossiped entries were accepted, ignored and rejected. */
   readonly verdicts: Record<Verdict, number>
 }
 
-/** Counts payload only, without encryption and framing. */
+/** Message and byte counts. Bytes cover the payload only, without encryption and framing. */
 export interface Flow {
   messages: number
   bytes: number

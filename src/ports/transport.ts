@@ -32,28 +32,34 @@ export interface Transport {
    * never reaches the core. All queues are bounded.
    */
   start(deliver: (event: TransportEvent) => void): Promise<void>
-  /** Online, it keeps dialling the seeds. Offline, it closes all connections and makes no new ones. */
+  /** While online, the transport keeps dialling the seeds. Going offline closes all connections and stops dialling. */
   goOnline(isOnline: boolean): void
   /**
-   * Sends the entry to all peers at once. Those that gossip does not reach yet get a record as a delta. Failures are
-   * silent, because anti-entropy repairs them.
+   * Publishes the entry to all peers. A peer that gossip does not reach yet is sent a record directly, as a delta.
+   * Failures are ignored, because anti-entropy repairs them.
    */
   publish(entry: Entry): void
-  /** Ends the validation of a gossip message. Only accepted ones are forwarded. */
+  /** Reports the result of validating a gossip message. Only accepted messages are forwarded. */
   judge(id: number, verdict: Verdict): void
-  /** Keeps the order per peer. Drops the message if the peer is gone or its queue is full. */
+  /** Sends a message, preserving the order per peer. Drops it if the peer has disconnected or its queue is full. */
   send(peer: NodeId, message: SyncMessage): void
   digest(root: string): void
-  /** Takes the complete list. The lower of the two ids keeps redialling, with a backoff of up to 10 s. */
+  /**
+   * Sets the complete list of peers to stay connected to. In each pair, the node with the lower id redials, with a
+   * backoff of up to 10 s.
+   */
   connect(peers: readonly WantedPeer[]): void
-  /** Takes the complete list. Like seeds, these are dialled until they are connected, if `dialNetworks` allows it. */
+  /**
+   * Sets the complete list of discovered neighbours. Like seeds, they are dialled until connected, if `dialNetworks`
+   * allows it.
+   */
   seek(neighbours: readonly Neighbour[]): void
   /**
-   * Makes a new connection to the peer, even if there is one, and answers with `peer-probed`. That takes at most a
-   * second or two, less with a lower `watchMs`. A silent peer is disconnected first.
+   * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed`. This takes at most a second
+   * or two, less with a lower `watchMs`. An unresponsive peer is disconnected before the event.
    */
   probe(peer: NodeId, addresses: readonly string[]): void
-  /** Like `probe`, but keeps only the present connection, whatever the result. Answers with `dialled-back`. */
+  /** Like `probe`, but always keeps the existing connection and discards the new one. Emits `dialled-back`. */
   dialBack(peer: NodeId, addresses: readonly string[]): void
   disconnect(peer: NodeId): void
   stop(): Promise<void>

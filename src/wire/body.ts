@@ -44,14 +44,14 @@ import {
   text,
 } from './shape.ts'
 
-/** The protocol version that this code writes. From newer bodies it reads the fields that it knows. */
+/** The protocol version that this code writes. Bodies of newer versions are still read, ignoring unknown fields. */
 const protocol = 1
 
 export interface Envelope {
   readonly payload: Uint8Array
   /** A raw Ed25519 key of 32 bytes. */
   readonly publicKey: Uint8Array
-  /** 64 bytes over `payload`. */
+  /** The 64-byte Ed25519 signature of `payload`. */
   readonly signature: Uint8Array
 }
 
@@ -85,7 +85,8 @@ export interface BodyReader {
 }
 
 /**
- * `author`: the node whose key signed the payload. Returns undefined for an unknown kind. Throws on malformed input.
+ * Decodes a record or tombstone that `author` signed. Returns undefined for an unknown kind, and throws on malformed
+ * input.
  */
 export function decodeBody(
   payload: Uint8Array,
@@ -155,7 +156,7 @@ const packedList = ({ prefix, packed }: AddressList) => [prefix.text, packed]
 
 const packedAward = (award: Award) => [award.node, ...packedList(award)]
 
-/** The index is the number on the wire. */
+/** The failure states. Each is encoded on the wire as its index in this list. */
 const failings: readonly Failing[] = ['agent-down', 'host-down', 'displaced']
 
 const packedTombstone = (tombstone: Tombstone) => ({
@@ -238,7 +239,7 @@ function headsFrom(value: unknown): ListHead[] {
 
 const baseTexts = ['kind', 'cluster', 'name', 'software']
 
-/** Every other field that holds a text is an extension. */
+/** Collects the record's extensions: all string fields that are not in `baseTexts`. */
 function extensionsFrom(fields: Record<string, unknown>): Pick<NodeRecord, 'extensions'> {
   const extensions = Object.entries(fields)
     .filter(
@@ -309,7 +310,7 @@ function claimFrom(value: unknown, parsed: Parsed): Claim {
   }
 }
 
-/** Absent if nothing is contested. */
+/** Decodes `witnessed`, which is omitted if no prefix is contested. */
 function allWitnessedFrom(value: unknown, parsed: Parsed): Witnessed[] {
   const all = list(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
     witnessedFrom(each, parsed),
@@ -326,7 +327,7 @@ function witnessedFrom(value: unknown, parsed: Parsed): Witnessed {
   }
 }
 
-/** Absent if the node misses nobody. */
+/** Decodes `observed`, which is omitted if the node reports no other node as down. */
 function allObservedFrom(value: unknown): Observed[] {
   const all = list(value ?? [], recordLimits.observed, 'observed', observedFrom)
   const nodes = new Set(all.map(({ node }) => node))
@@ -344,7 +345,7 @@ function observedFrom(value: unknown): Observed {
   }
 }
 
-/** Absent unless the node lost a subnet in use. */
+/** Decodes `kept`, which is omitted unless the node lost a subnet that was in use. */
 function allKeptFrom(value: unknown, parsed: Parsed): AddressList[] {
   const all = list(value ?? [], recordLimits.kept, 'kept', (each) => {
     const [packedPrefix, packed] = row(each, 16, 'a list of addresses')
@@ -355,7 +356,7 @@ function allKeptFrom(value: unknown, parsed: Parsed): AddressList[] {
   return within(all, recordLimits.keptBytes)
 }
 
-/** Absent unless other nodes keep addresses in the node's subnets. */
+/** Decodes `awarded`, which is omitted unless other nodes still use addresses in the node's subnets. */
 function allAwardedFrom(value: unknown, parsed: Parsed): Award[] {
   const all = list(value ?? [], recordLimits.awarded, 'awarded', (each) => {
     const [node, packedPrefix, packed] = row(each, 16, 'an award')

@@ -1,21 +1,21 @@
-/** Derives ids and proofs from cluster keys, and encodes the word that carries a new key from host to host. */
+/** Derives ids and proofs from cluster keys, and encodes the string that carries a new key to the other hosts. */
 
 import { createHmac } from 'node:crypto'
 import { type ClusterKey, type Keyring, tagLength, tagOf } from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
-/** The contents of the line that the operator runs on each host. Keys are in lower-case hex. */
+/** A key rotation, as encoded in the argument of `starling key switch`. Keys are in lower-case hex. */
 export interface KeyChange {
   readonly key: string
   readonly serial: number
   /** The ids of the keys that the new key replaces. */
   readonly replaces: readonly string[]
-  /** The tags of the nodes that stay. */
+  /** The nodes that remain in the cluster, each as a tag derived from the new key and its id. */
   readonly roster: readonly string[]
   readonly lockedOut: readonly NodeId[]
 }
 
-/** A change that this host has made, with the key that it had before. */
+/** A key change that this host has applied, together with the previous key. */
 export interface AppliedChange extends KeyChange {
   readonly former: string
 }
@@ -47,13 +47,16 @@ export function rosterOf(key: string, nodes: readonly NodeId[]): string[] {
 
 export const keyChangePrefix = 'starling-key:'
 
-/** The fields are joined by dots, and the last one is a checksum. No character needs quotes in a shell. */
+/** Encodes a key change as dot-separated fields, ending in a checksum. The result needs no shell quoting. */
 export function printKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
   const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
   return `${keyChangePrefix}${body}.${checksumOf(body)}`
 }
 
-/** Also accepts the whole printed line, and breaks that a mail has put into it. Returns a text if it is wrong. */
+/**
+ * Parses a key change, or returns an error message. Also accepts the whole `starling key switch` line, and ignores line
+ * breaks added by email.
+ */
 export function parseKeyChange(written: string): KeyChange | string {
   const [, word] = written.replace(/[\s'"]/g, '').split(keyChangePrefix)
   if (word === undefined) return `does not start with "${keyChangePrefix}"`

@@ -29,8 +29,9 @@ export type Decoded<T> =
   | {
       readonly ok: false
       /**
-       * `unsupported`: from a newer version, which is not the sender's fault. `forged`: not signed by its author.
-       * `overdrawn`: not checked, because the sender exceeded its limit.
+       * - `unsupported`: written by a newer version, which is not the sender's fault.
+       * - `forged`: not signed by its author.
+       * - `overdrawn`: not verified, because the sender exceeded its rate limit.
        */
       readonly code: 'malformed' | 'unsupported' | 'forged' | 'overdrawn'
       readonly reason: string
@@ -85,9 +86,10 @@ function readEntry(
   const hash = hashOf(envelope)
   const known = verified.entry(hash)
   if (known) return { entry: known, unchecked: [] }
-  // A new view, because msgpackr attaches a DataView to its input.
+  // Pass a fresh view of the bytes, because msgpackr attaches a DataView to its input.
   const { payload, publicKey, signature } = decodeEnvelope(envelope.subarray())
-  // Otherwise a node that passes an entry on could create a second version of it with the same signature.
+  // Require the canonical encoding. Otherwise a forwarding node could re-encode an entry, giving it a new hash with the
+  // same signature.
   if (Buffer.compare(encodeEnvelope({ payload, publicKey, signature }), envelope) !== 0) {
     return fail('the envelope is not canonical')
   }
@@ -157,7 +159,10 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
   }
 }
 
-/** Entries that cannot be decoded are skipped, so that one from a newer version does not block the rest. */
+/**
+ * Decodes a sync message. Undecodable entries are skipped, so that an entry from a newer version does not block the
+ * rest.
+ */
 export function decodeMessage(
   packed: Uint8Array,
   verified = new Verified(),
@@ -175,7 +180,10 @@ export function decodeMessage(
   }
 }
 
-/** Cuts a longer delta into deltas of `entries` each, without checking any. Returns any other message as it is. */
+/**
+ * Splits a delta into deltas of at most `entries` entries, without verifying them. Any other message is returned
+ * unchanged.
+ */
 export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
   try {
     const [type, carried, want, last, ...rest] = row(unpack(packed), 16, 'the message')
@@ -187,7 +195,7 @@ export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
       return pack([type, all.slice(end - entries, end), ...ending, ...rest])
     })
   } catch {
-    // `decodeMessage` reports what is wrong with it.
+    // Pass a malformed message on, so that `decodeMessage` reports the error.
     return [packed]
   }
 }
@@ -296,13 +304,16 @@ function stampFrom(value: unknown): Stamp {
   }
 }
 
-/** A record has no remaining lifetime, so the wire has null. */
+/** Encodes an entry with its remaining lifetime. Records never expire, so their lifetime is encoded as null. */
 export const packCarried = ({ entry, remainMs }: Carried): unknown => [
   entry.envelope,
   Number.isFinite(remainMs) ? Math.ceil(remainMs) : null,
 ]
 
-/** Returns undefined if the entry cannot be decoded. Throws MalformedError if its frame is malformed. */
+/**
+ * The inverse of `packCarried`. Returns undefined if the entry cannot be decoded, and throws MalformedError if the pair
+ * around it is malformed.
+ */
 export function carriedFrom(
   value: unknown,
   verified = new Verified(),

@@ -40,7 +40,7 @@ export const signCertificate = (
 export const signRevocation = (content: Omit<Revocation, 'kind'>, operator: KeyPair): Uint8Array =>
   signed(revocationPayload(content), operator)
 
-/** `seed`: 32 random bytes for the token's own key. */
+/** Creates a join token. `seed` is 32 random bytes from which the token's key pair is derived. */
 export function makeToken(grant: Grant, operator: KeyPair, seed: Uint8Array): Token {
   const keys = keyPairFromSeed(seed)
   return { keys, grant, bytes: signed(tokenPayload(grant, keys.publicKey), operator) }
@@ -53,7 +53,10 @@ export function certifyBy(token: Token, node: NodeId, name: string): Uint8Array 
   return signed(certificatePayload(content, token.bytes), token.keys)
 }
 
-/** Accepts credentials of these operators, given as 32-byte keys, or of any operator if the list is empty. */
+/**
+ * Creates a caching verifier for credentials. It accepts those signed by one of the `operators` (32-byte public keys),
+ * or by any key if the list is empty.
+ */
 export function credentialReader(operators: readonly Uint8Array[]): ReadCredential {
   const isOperator = (key: Uint8Array): boolean =>
     operators.length === 0 || operators.some((each) => Buffer.compare(each, key) === 0)
@@ -64,7 +67,7 @@ export function credentialReader(operators: readonly Uint8Array[]): ReadCredenti
     const before = known.get(hash)
     if (before !== undefined) return before
     const credential = read(new Uint8Array(packed), hash, isOperator)
-    // Only valid credentials are cached, so that strangers cannot displace them.
+    // Cache only valid credentials, so that an attacker cannot flush the cache with invalid ones.
     if (typeof credential === 'object') {
       if (known.size >= rememberedMax) known.clear()
       known.set(hash, credential)
@@ -113,7 +116,10 @@ function read(
 
 class ForgedError extends Error {}
 
-/** A token permits a name and an expiry time, but no prefixes. */
+/**
+ * Whether a certificate stays within its token's grant. A token fixes the name pattern and the expiry, and grants no
+ * prefixes.
+ */
 function allows(grant: Grant, content: Omit<Certificate, 'kind' | 'token'>): boolean {
   return (
     content.cluster === grant.cluster &&
@@ -125,7 +131,10 @@ function allows(grant: Grant, content: Omit<Certificate, 'kind' | 'token'>): boo
   )
 }
 
-/** Avoids regular expressions, because a pattern with many stars could take forever. */
+/**
+ * Matches a name against a pattern with `*` wildcards. Avoids regular expressions, which could backtrack
+ * catastrophically.
+ */
 export function matches(name: string, pattern: string): boolean {
   const [head = '', ...rest] = pattern.split('*')
   const tail = rest.pop()
@@ -246,7 +255,10 @@ const marks = {
 
 export const credentialText = (packed: Uint8Array): string => `${marks.credential}${base64(packed)}`
 
-/** Returns all credentials in a text, one per line. Ignores lines for people. Returns undefined if a credential is invalid. */
+/**
+ * Extracts the credentials from a string, one per line, skipping blank lines and comments. Returns undefined if any
+ * line is invalid.
+ */
 export function credentialsIn(written: string): Uint8Array[] | undefined {
   const found: Uint8Array[] = []
   for (const line of written.split('\n').map((each) => each.trim())) {
@@ -261,7 +273,10 @@ export function credentialsIn(written: string): Uint8Array[] | undefined {
 export const tokenText = ({ keys, bytes: packed }: Token): string =>
   `${marks.token}${base64(pack([keys.seed, packed]))}`
 
-/** Returns undefined if the text is not a token. The cluster checks who signed it. */
+/**
+ * Parses a join token, or returns undefined if it is invalid. Whether its signer is the operator is checked later, by
+ * the cluster.
+ */
 export function parseToken(written: string): Token | undefined {
   const packed = marked(written.trim(), marks.token)
   if (!packed || packed.length > credentialLimits.bytes) return undefined
@@ -274,7 +289,7 @@ export function parseToken(written: string): Token | undefined {
     const { grant, publicKey } = tokenFrom(of)
     return isSame(publicKey, keys.publicKey) ? { keys, grant, bytes: of } : undefined
   } catch {
-    // Any error inside means that this is not a token.
+    // Any decoding error means that the string is not a token.
     return undefined
   }
 }

@@ -27,13 +27,13 @@ export const healthCodec = (keys: KeyPair, describe: HealthCodec['describe']): H
       const report = { node: author.id, ...reportFrom(unpack(payload)) }
       return isSigned(payload, author, signature) ? report : undefined
     } catch {
-      // The node then counts as silent.
+      // A malformed report is treated as no response from the node.
       return undefined
     }
   },
 })
 
-/** The kind keeps a signed report from passing for a record. */
+/** `kind` is signed too, so that a health report cannot be passed off as a record. */
 const packedReport = ({ query, convergence, problems, problemCount }: HealthReport) => ({
   protocol: 1,
   kind: 'health',

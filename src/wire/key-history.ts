@@ -1,4 +1,4 @@
-/** Decides how a host's cluster key changes: which lines it takes, and what a new line contains. */
+/** The rules for rotating the cluster key: which key changes a host accepts, and what a new change contains. */
 
 import type { NodeId } from '../core/records/record.ts'
 import { type AppliedChange, clusterKeyOf, type KeyChange, rosterOf } from './cluster-key.ts'
@@ -9,14 +9,14 @@ export interface KeyHistory {
   readonly changes: readonly AppliedChange[]
 }
 
-/** Returns the changes whose former keys still work. `keyIds`: the keys that the running agent accepts. */
+/** Returns the changes whose previous key is still accepted. `keyIds` lists the keys that the running agent accepts. */
 export const unfinishedChanges = (
   changes: readonly AppliedChange[],
   keyIds: readonly string[],
 ): AppliedChange[] => changes.filter(({ former }) => keyIds.includes(clusterKeyOf(former).id))
 
 export interface RotationRequest {
-  /** New and random. */
+  /** The new, randomly generated key. */
   readonly key: string
   readonly wallMs: number
   /** The keys that the running agent accepts. */
@@ -27,7 +27,7 @@ export interface RotationRequest {
 
 export function newChange({ changes }: KeyHistory, request: RotationRequest): KeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
-  // A host that skips the line of an unfinished rotation must lock out the same nodes.
+  // Carry over the lock-outs of unfinished rotations, so that a host that skips one still locks out the same nodes.
   const earlier = unfinishedChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,
@@ -39,8 +39,8 @@ export function newChange({ changes }: KeyHistory, request: RotationRequest): Ke
 }
 
 /**
- * How a change relates to a host's keys. `next` follows its present key. A rival began from an older key, at the same
- * time as the host's last change, and the one with the higher serial wins.
+ * How a key change relates to a host's history. `next` replaces the current key. A rival is a concurrent rotation that
+ * started from an older key: it wins if its serial is higher than that of the host's last change.
  */
 export type Standing = 'next' | 'applied' | 'earlier' | 'winning-rival' | 'losing-rival' | 'foreign'
 
@@ -54,7 +54,10 @@ export function standingOf(change: KeyChange, { key, changes }: KeyHistory): Sta
   return change.serial > (changes.at(-1)?.serial ?? 0) ? 'winning-rival' : 'losing-rival'
 }
 
-/** Forgets the finished changes. Without `keyIds` from a running agent, any change may be unfinished. */
+/**
+ * Applies a change to the history, and drops the finished changes. Without `keyIds` from a running agent, all changes
+ * are kept.
+ */
 export function withChange(
   { key, changes }: KeyHistory,
   change: KeyChange,

@@ -1,6 +1,6 @@
 /** Splits a stream of text into lines. */
 
-/** A line is cut off at about `lengthMax`. An unfinished last one is dropped. */
+/** Yields each complete line, truncated to roughly `lengthMax`. A final line without a newline is dropped. */
 export async function* linesIn(
   chunks: AsyncIterable<string>,
   lengthMax?: number,

@@ -13,7 +13,10 @@ import { type NodeId, recordLimits } from '../core/records/record.ts'
 import type { ListMessage } from '../core/sync-message.ts'
 import { bounded, fail, flag, list, natural, row, text } from './shape.ts'
 
-/** The first 128 bits of SHA-256. Cutting the text instead would keep all of it in memory. */
+/**
+ * The first 128 bits of SHA-256. The buffer is truncated before encoding, because a sliced string would keep the full
+ * string in memory.
+ */
 export const hashText: HashText = (written) =>
   hash('sha256', written, 'buffer').toString('base64url', 0, 16)
 
@@ -46,7 +49,7 @@ export function listMessageFrom(
   return { type, id, lists }
 }
 
-/** The hashes are stored too, so that a start need not compute them. */
+/** Encodes a list for storage. The page hashes are included, so that they need not be recomputed at start-up. */
 export const packedList = ([name, { root, hashes, pages }]: readonly [string, PagedList]) => [
   name,
   root,

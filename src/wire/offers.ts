@@ -1,4 +1,4 @@
-/** Encodes the fields of a record that show other hosts how to reach this one. */
+/** Encodes and decodes the record fields that tell peers how to reach a host. */
 
 import {
   type NatPlace,

@@ -4,7 +4,7 @@ import { Packr } from 'msgpackr'
 
 const packr = new Packr({ useRecords: false })
 
-// Copied because msgpackr reuses its buffer.
+// Encodes a value. The result is copied, because msgpackr reuses its buffer.
 export const pack = (value: unknown): Uint8Array => new Uint8Array(packr.pack(value))
 
 export const packBehind = (header: Uint8Array, value: unknown): Buffer =>

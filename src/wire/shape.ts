@@ -4,7 +4,7 @@ import QuickLRU from 'quick-lru'
 import { type Address, parseAddress } from '../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 
-/** Caught by the decoders in this folder and turned into a value. */
+/** Thrown on malformed input. The decoders in this folder catch it and return a failure result. */
 export class MalformedError extends Error {}
 
 export function fail(what: string): never {
@@ -30,7 +30,7 @@ export function list<T>(
   return value.map((each) => item(each))
 }
 
-/** A list with elements of different types. */
+/** Checks for a tuple: an array whose elements the caller validates individually. */
 export const row = (value: unknown, countMax: number, what: string): unknown[] =>
   list(value, countMax, what, (part) => part)
 
@@ -72,7 +72,7 @@ export function flag(value: unknown, what: string): boolean {
   return typeof value === 'boolean' ? value : fail(`${what} is not a boolean`)
 }
 
-/** Copied because msgpackr returns a view of the received buffer. */
+/** Checks for binary data and copies it, because msgpackr returns a view of the received buffer. */
 export function bytes(value: unknown, lengthMax: number, what: string): Uint8Array {
   if (!(value instanceof Uint8Array)) return fail(`${what} is not binary`)
   return value.length <= lengthMax ? new Uint8Array(value) : fail(`${what} is too long`)
@@ -88,10 +88,10 @@ export function canonicalAddress(value: unknown, what: string): Address {
   return parsed && parsed.text === value ? parsed : fail(`${what} is not a canonical address`)
 }
 
-/** Limit on cached texts. A node has only a few, of about 200 bytes each. */
+/** The size of each cache. A node contributes only a few entries, of about 200 bytes each. */
 const textsMax = 2_048
 
-/** Caches parsed prefixes and addresses, because most texts in a node's record stay the same. */
+/** Caches parsed prefixes and addresses, because most stay the same between versions of a node's record. */
 export class Parsed {
   readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: textsMax })
   readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: textsMax })

@@ -61,7 +61,10 @@ export class Author {
     this.publicKey = publicKey
   }
 
-  /** Created on first use, because it costs more than decoding and uses memory outside the heap. */
+  /**
+   * The public key as a KeyObject. Created lazily, because that is slower than decoding an entry and uses off-heap
+   * memory.
+   */
   get key(): KeyObject {
     this.#key ??= createPublicKey({
       key: Buffer.concat([spkiHeader, this.publicKey]),

@@ -5,13 +5,13 @@ import type { Body, Entry } from '../core/records/record.ts'
 import { Parsed } from './shape.ts'
 import { Author } from './signature.ts'
 
-/** About 1 KiB each. */
+/** The cache sizes. Each cached item takes about 1 KiB. */
 const entriesMax = 512
 const authorsMax = 512
 
-/** The peer that sent an entry and whose limit its verification counts against. */
+/** The rate limit on signature checks for the peer that sent an entry. */
 export interface SignatureLimit {
-  /** Called before this many signatures are checked. Returns false if the peer exceeded its limit. */
+  /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
   mayCheck(body: Body, signatures: number): boolean
   noteForgery(): void
 }
@@ -21,7 +21,7 @@ export class Verified {
   readonly #entries = new QuickLRU<string, Entry>({ maxSize: entriesMax })
   readonly #authors = new QuickLRU<string, Author>({ maxSize: authorsMax })
 
-  /** `hash` covers the whole envelope with its signature. */
+  /** Looks up a verified entry by the hash of its whole envelope, including the signature. */
   entry(hash: string): Entry | undefined {
     return this.#entries.get(hash)
   }

@@ -16,12 +16,12 @@ export interface WireguardKey {
 const pkcs8Header = Buffer.from('302e020100300506032b656e04220420', 'hex')
 const prime = 2n ** 255n - 19n
 
-/** The key depends on the node too, so a cloned secret never gives two nodes one key. */
+/** Derives the key from the secret and the node id, so that two nodes with a cloned secret still get different keys. */
 export function wireguardKeyOf(secret: Uint8Array, node: NodeId): WireguardKey {
   const signer = keyPairFromSeed(
     new Uint8Array(hkdfSync('sha256', secret, '', statementOf(node), 32)),
   )
-  // RFC 8032, 5.1.5. WireGuard clamps it in the same way.
+  // The Ed25519 secret scalar (RFC 8032, 5.1.5). WireGuard clamps its private key in the same way.
   const privateKey = hash('sha512', signer.seed, 'buffer').subarray(0, 32)
   const key = createPrivateKey({
     key: Buffer.concat([pkcs8Header, privateKey]),
@@ -36,7 +36,7 @@ export function wireguardKeyOf(secret: Uint8Array, node: NodeId): WireguardKey {
   }
 }
 
-/** An offer belongs to one record, whose paths are reviewed after every dump. */
+/** Caches verified proofs by object identity, because each record's key is checked again after every kernel dump. */
 const provenFor = new WeakMap<ProvenKey, NodeId>()
 
 export function isProven(key: ProvenKey, node: NodeId): boolean {

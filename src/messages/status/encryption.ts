@@ -4,7 +4,7 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 
 const namesMax = 10
 
-/** Returns labels with their texts. An empty text leaves its line out. */
+/** Returns the status rows about encryption, as label and value. Rows with an empty value are not shown. */
 export function encryptionFacts({ encryption, admission }: StatusResponse): [string, string][] {
   if (!encryption) return []
   const { mode, port, userspace, unencrypted, relays, relayFor } = encryption

@@ -2,7 +2,10 @@
 
 import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
 
-/** Returns `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once before`. */
+/**
+ * Describes a claim, such as `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once
+ * before`.
+ */
 export function claimFacts(claim: ClaimMessage, timeText: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
   const facts = [
@@ -31,7 +34,7 @@ const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
   ['prefix', (winner) => `${winner} claims another prefix that comes first`],
 ])
 
-/** Returns `shop-db-1, db.shop`, or an empty text. */
+/** Formats a lease's names, such as `shop-db-1, db.shop`. Empty if it has none. */
 export const namesText = ({ name, names }: LeaseMessage): string => names.join(', ') || name
 
 export const livenessText = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
@@ -41,14 +44,14 @@ const livenessTexts: ReadonlyMap<string, string> = new Map([
   ['host-down', 'host down'],
 ])
 
-/** Formats a multiaddr such as `/ip4/10.0.1.71/tcp/7871` for people. */
+/** Formats a multiaddr such as `/ip4/10.0.1.71/tcp/7871` as `10.0.1.71:7871`. */
 export function dialText(multiaddr: string): string {
   const [, kind, host, port] = /^\/(ip4|ip6)\/([^/]+)\/tcp\/([0-9]+)/.exec(multiaddr) ?? []
   if (host === undefined) return multiaddr
   return kind === 'ip6' ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** Returns the two largest units: `12 min 3 s`. */
+/** Formats a duration in its two largest units, such as `12 min 3 s`. */
 export function durationText(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds} s`
@@ -59,5 +62,5 @@ export function durationText(ms: number): string {
   return `${Math.floor(seconds / 86_400)} d ${Math.floor((seconds % 86_400) / 3_600)} h`
 }
 
-/** `2026-01-02T03:04:05Z` */
+/** Drops the fractional seconds from an ISO timestamp, giving `2026-01-02T03:04:05Z`. */
 export const secondText = (time: string): string => time.replace(/[.][0-9]+Z$/, 'Z')

@@ -3,14 +3,14 @@
 import type { PathMessage } from '../../wire/proto/starling.ts'
 import { durationText } from './facts.ts'
 
-/** `untested (older agent)` */
+/** Formats a path's state, such as `untested (older agent)`. */
 export const pathStateText = ({ state, untested }: PathMessage): string =>
   untested === '' || untested === 'not-yet' ? state : `${state} (${untested.replace('-', ' ')})`
 
-/** Empty before the first answer. */
+/** Formats a path's round-trip time. Empty until a probe has been answered. */
 export const rttText = ({ rttUs }: PathMessage): string =>
   rttUs === 0 ? '' : `${(rttUs / 1_000).toFixed(1)} ms`
 
-/** Empty before the first answer. */
+/** Formats how long ago a probe was last answered. Empty if none has been. */
 export const answerText = ({ answeredAt }: PathMessage, nowMs: number): string =>
   answeredAt && `${durationText(nowMs - Date.parse(answeredAt))} ago`

@@ -5,13 +5,16 @@ import { durationText, livenessText } from './facts.ts'
 
 export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'
 
-/** `this node`, `host down` or `connected, agrees` */
+/** Formats a node's state, such as `this node`, `host down` or `connected, agrees`. */
 export function peerText(peer: PeerMessage): string {
   if (peer.self) return peer.draining ? 'this node, leaving' : 'this node'
   return isMissed(peer) ? livenessText(peer.liveness) : connectionText(peer)
 }
 
-/** The same, but `host down 12 s (h2, h5)` for a node that is missed. */
+/**
+ * Like `peerText`, but for an unresponsive node adds the duration and the nodes that report it: `host down 12 s (h2,
+ * h5)`.
+ */
 export function fullPeerText(peer: PeerMessage, nowMs: number): string {
   if (!isMissed(peer)) return peerText(peer)
   const { since, missedBy } = peer

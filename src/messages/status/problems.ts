@@ -1,15 +1,15 @@
-/** Arranges problems for reading, each below its cause. */
+/** Arranges problems as a tree, with each problem below its cause. */
 
 import type { ProblemMessage } from '../../wire/proto/starling.ts'
 
 export interface NestedProblem extends ProblemMessage {
-  /** 0 for a problem without a known cause. Others need no fix of their own. */
+  /** The nesting depth: 0 for a problem without a known cause. A nested problem is fixed by fixing its cause. */
   readonly depth: number
 }
 
 /**
- * Sorts problems and limits their number: at most three per code and `atMost` in total. A thousand routes may have one
- * cause, and all causes must fit on one screen.
+ * Lists each problem after its cause, with at most three per code and `atMost` in total. One cause can break a thousand
+ * routes, which must not push the other causes off the screen.
  */
 export function nestedProblems(
   problems: readonly ProblemMessage[],
@@ -27,7 +27,7 @@ export function nestedProblems(
     }
   }
   for (const [index, problem] of problems.entries()) {
-    // Its cause did not fit.
+    // A problem whose cause was cut from the list is shown at the top level too.
     if (problem.cause === 0 || problem.cause > problems.length) show(problem, index + 1, 0)
   }
   return shown

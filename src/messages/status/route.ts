@@ -10,7 +10,7 @@ export function targetText({ type, nextHop, interface: link }: api.TargetMessage
   return type === 'unreachable' ? type : on || 'other'
 }
 
-/** Describes the wanted route, and why its packets are wrapped. Empty if no route is wanted. */
+/** Describes the desired route, including why it uses a tunnel. Empty if no route is desired. */
 export function wantedText({ wanted, wrapped, path }: api.RouteMessage): string {
   if (!wanted) return ''
   if (wanted.type === 'encrypted' && path) return pathText(path)
@@ -20,7 +20,7 @@ export function wantedText({ wanted, wrapped, path }: api.RouteMessage): string 
     : targetText(wanted)
 }
 
-/** `alien: via 10.0.1.72 dev eth0 metric 20` */
+/** Formats a kernel route. Another program's route is marked: `alien: via 10.0.1.72 dev eth0 metric 20`. */
 export const kernelRouteText = ({ target, owned, metric }: api.KernelRouteMessage): string =>
   owned ? targetText(target) : `alien: ${targetText(target)} metric ${metric}`
 
@@ -33,7 +33,7 @@ const stateTexts: ReadonlyMap<string, string> = new Map([
   ['dead', 'link down'],
 ])
 
-/** `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0` */
+/** Formats a route lookup, such as `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0`. */
 export function lookupText(kernel: api.LookupMessage, address: string): string {
   const { route, owned, down, error, nextHop, neighbour } = kernel
   if (error !== '') return `has no route to it: ${[route, error].filter(Boolean).join(', ')}`

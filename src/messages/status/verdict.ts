@@ -43,7 +43,7 @@ const areOf = (count: number): string => (count === 1 ? 'is' : 'are')
 
 function lacks(state: State): string[] {
   const { convergence, claims, routes, phase } = state
-  // The other facts only follow from this one.
+  // While the node is joining, everything else that is missing is only a consequence.
   if (phase === 'joining') {
     const then = claims.length === 0 ? ' before it claims a subnet' : ''
     return [`waits for a first peer to answer${then}`]
@@ -62,7 +62,7 @@ function lacks(state: State): string[] {
   if (!convergence.digestsEqual) missing.push(disagreement(state))
   if (!convergence.kernelEqual) {
     const open = routes.wanted - routes.installed
-    // The route through a silent tunnel stays in the kernel.
+    // A route through an unresponsive tunnel is still in the kernel, so say "not working".
     const where = state.paths?.silent ? 'working' : 'in the kernel'
     const parts = [
       open > 0 ? `${open} of ${routes.wanted} routes ${areOf(open)} not ${where}` : '',
@@ -75,7 +75,7 @@ function lacks(state: State): string[] {
   return missing.length > 0 ? missing : ['it is testing the paths to other hosts']
 }
 
-/** `the records of b are not the same, those of c are not compared yet` */
+/** Names the peers whose records differ from ours or have not been compared yet. */
 function disagreement({ differing, differingPeers }: State): string {
   if (differing.length === 0) return 'some connected peers may not have the same records yet'
   const named = (word: string) =>

@@ -11,7 +11,7 @@ export function credentialLines(bytes: Uint8Array): readonly string[] {
     const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {
-    // The caller reports what is wrong with them.
+    // Not the expected JSON. Return the raw lines, which the caller reports as invalid.
     return lines
   }
 }

@@ -9,20 +9,20 @@ export const asObject = (value: unknown): JsonObject | undefined =>
     ? (value as JsonObject)
     : undefined
 
-/** Anything else counts as an empty object. */
+/** Returns the value if it is an object, or else an empty object. */
 export const objectOf = (value: unknown): JsonObject => asObject(value) ?? {}
 
-/** So does text that is not JSON. */
+/** Parses a JSON object. Returns an empty object if the string holds anything else. */
 export function objectIn(text: string): JsonObject {
   const parsed = parseJson(text)
   return objectOf('value' in parsed && parsed.value)
 }
 
-/** Returns a list that contains only texts. */
+/** Returns the value if it is an array of strings, or else undefined. */
 export const asTexts = (value: unknown): readonly string[] | undefined =>
   Array.isArray(value) && value.every((each) => typeof each === 'string') ? value : undefined
 
-/** Shortens and escapes a foreign value for messages. */
+/** Truncates and escapes an untrusted value for use in a message. */
 export const quoted = (value: unknown): string => {
   const text = JSON.stringify(value) ?? 'undefined'
   return text.length <= 80 ? text : `${text.slice(0, 77)}...`

@@ -2,14 +2,14 @@
 
 export type WrittenJson =
   | { readonly value: unknown }
-  /** `line 3, column 7` */
+  /** The position of the syntax error, such as `line 3, column 7`. */
   | { readonly faultAt: string }
 
 export function parseJson(text: string): WrittenJson {
   try {
     return { value: JSON.parse(text) }
   } catch {
-    // The parser's message quotes the text, which may contain secrets.
+    // Do not use the parser's message: it quotes the input, which may contain secrets.
     const lines = text.slice(0, faultIn(text)).split('\n')
     return { faultAt: `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}` }
   }
@@ -48,7 +48,7 @@ const starts = {
   comma: /^,/,
 } as const
 
-/** After an opening bracket or a value, but not after a comma. */
+/** The states in which a closing bracket is valid: after an opening bracket or a value, but not after a comma. */
 const mayClose: ReadonlySet<string> = new Set(['element', 'member', 'comma'])
 
 function after(

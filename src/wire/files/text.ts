@@ -1,30 +1,32 @@
 /** Decodes text written by a person, whichever editor, shell or container engine it passed through. */
 
 /**
- * Decodes UTF-8 and UTF-16 with or without a byte-order mark, and ends every line with `\n`. Other bytes become U+FFFD
- * or NUL, so that a comment in another encoding does no harm.
+ * Decodes UTF-8 or UTF-16, with or without a byte-order mark, and normalizes line endings to LF. Invalid bytes become
+ * U+FFFD or NUL, so a comment in another encoding does no harm.
  */
 export function writtenText(bytes: Uint8Array): string {
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes).replace(/\r\n?/g, '\n')
-  // Concatenated files may each have a mark.
+  // Concatenated files may each start with a byte-order mark.
   return text.replace(/^\uFEFF/gm, '')
 }
 
-/** Returns the non-empty lines without surrounding blanks and quotes, which `jq` without `-r` adds. */
+/** Returns the non-empty lines, trimmed and unquoted. The quotes may come from `jq` without `-r`. */
 export const writtenLines = (bytes: Uint8Array): readonly string[] =>
   writtenText(bytes)
     .split('\n')
     .map(unquoted)
     .filter((line) => line !== '')
 
-/** Removes surrounding blanks and one pair of quotes, which `docker run --env-file` passes on. */
+/** Removes surrounding whitespace and one pair of quotes, which `docker run --env-file` leaves in values. */
 export function unquoted(text: string): string {
   const trimmed = text.trim()
   const [, , inner] = /^(["'])((?:(?!\1).)*)\1$/.exec(trimmed) ?? []
   return inner?.trim() ?? trimmed
 }
 
-/** Removes what `--env-file` leaves in variables: quotes, blanks, and a byte-order mark before the first name. */
+/**
+ * Cleans up variables from an `--env-file`: removes quotes, whitespace, and a byte-order mark before the first name.
+ */
 export const writtenEnvironment = (
   env: Readonly<Record<string, string | undefined>>,
 ): Readonly<Record<string, string>> =>
@@ -32,7 +34,10 @@ export const writtenEnvironment = (
     Object.entries(env).map(([name, value = '']) => [name.trim(), unquoted(value)]),
   )
 
-/** Without a mark, UTF-16 is recognized by its first character, which is always ASCII in starling's files. */
+/**
+ * Detects the encoding. Without a byte-order mark, UTF-16 is recognized by the zero byte of its first character, which
+ * is always ASCII in starling's files.
+ */
 function encodingOf([first, second]: Uint8Array): string {
   if (first === 0xff && second === 0xfe) return 'utf-16le'
   if (first === 0xfe && second === 0xff) return 'utf-16be'
