@@ -29,11 +29,14 @@ export async function readText(path: string): Promise<Fact<string | undefined>> 
   }
 }
 
-/** For files whose absence proves as little as a failure to read them. */
+/** Like `readText`, but returns undefined for an unreadable file as well as for a missing file. */
 export const textOf = (path: string): Promise<string | undefined> =>
   readText(path).then((text) => (text.isKnown ? text.value : undefined))
 
-/** Kernel threads are visible only if all of the host's processes are. */
+/**
+ * Whether this process can see all of the host's processes. Kernel threads such as kthreadd are visible only in that
+ * case.
+ */
 export const seesHost = async (): Promise<boolean> => (await textOf('/proc/2/comm')) === 'kthreadd'
 
 export const asRoot = 'run it as root: sudo starling doctor'
@@ -62,5 +65,5 @@ function failure(program: string, error: Error, complaint: string): Fact<never> 
   return unknown(`${program} fails: ${first || error.message}`, asRoot)
 }
 
-/** The rules of a host with thousands of services take megabytes. */
+/** The output limit. It is large because the rules of a host with thousands of services take megabytes. */
 const bytesMax = 64 * 1_048_576

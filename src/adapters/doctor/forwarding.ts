@@ -19,7 +19,7 @@ export interface ForwardingChain {
   readonly name: string
   readonly hook: NftBase['hook']
   readonly policy: 'accept' | 'drop'
-  /** All chains of its table. */
+  /** All chains in the same table. */
   readonly others: NftBaseChain['others']
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
@@ -30,7 +30,7 @@ export interface ForwardingPath {
   readonly uplink: string
 }
 
-/** Judges the chains of nftables that are outside iptables. */
+/** Evaluates sample container packets against the nftables chains that iptables does not manage. */
 export async function readForwarding(
   iptables: Fact<readonly Flavour[]>,
   passage: ForwardingPath,
@@ -57,25 +57,28 @@ export async function readForwarding(
   }
 }
 
-/** The families in which starling has switched forwarding on, and the host now routes between any two machines. */
+/**
+ * Returns the address families for which starling enabled forwarding and the firewall forwards between arbitrary
+ * machines.
+ */
 export async function readUnlimited(ownTables: readonly Table[]): Promise<Family[]> {
   const unlimited: Family[] = []
   for (const family of familiesSwitchedOn()) {
     const from = address(family, strangers[family])
     const to = address(family, strangers[family] + 1n)
     const packet = { family, from, to, iif: '', oif: '', isReply: false }
-    // Other checks report rules that cannot be read.
+    // Ignore unreadable rules here. Other checks report them.
     const chains = await chainsOf(family, ownTables, list, isForwarding).catch(() => undefined)
     if (chains && judge(chains, packet).verdict === 'pass') unlimited.push(family)
   }
   return unlimited
 }
 
-/** A host without nft has no rules that need it. */
+/** Runs a listing command. If nft is not installed, its rule set is assumed to be empty. */
 const list: Read = async (words) =>
   words[0] === 'nft' ? ((await run(words).catch(unlessMissing)) ?? '{}') : run(words)
 
-/** 192.0.2.1 and 2001:db8::1 are reserved for documentation, so no rule names them. */
+/** Sample addresses, 192.0.2.1 and 2001:db8::1. They are reserved for documentation, so no rule should mention them. */
 const strangers = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function packetsIn(
@@ -91,7 +94,10 @@ export function packetsIn(
   ]
 }
 
-/** Reads all variants and both families. Unknown if one cannot be read or none is installed. */
+/**
+ * Reads the rules of all iptables variants for both families. The result is unknown if any variant is unreadable or
+ * none is installed.
+ */
 export async function readIptables(): Promise<Fact<readonly Flavour[]>> {
   try {
     const all = await Promise.all(([4, 6] as const).map((family) => flavoursOf(family)))

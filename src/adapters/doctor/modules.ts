@@ -1,4 +1,4 @@
-/** Learns from files which modules the kernel has or can load, without loading any. */
+/** Determines from files which modules the kernel has or can load, without loading any. */
 
 import { globSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
 import { seesHost, textOf } from './fact.ts'
 
-/** Each module with the option that builds it. */
+/** Maps each module to its kernel config option. */
 const options = {
   bridge: 'BRIDGE',
   veth: 'VETH',
@@ -29,7 +29,10 @@ const options = {
 
 export type Module = keyof typeof options
 
-/** `replaced`: an upgrade has removed the modules of the running kernel. `unknown`: too little is visible. */
+/**
+ * A module's availability. `replaced` means that an upgrade removed the running kernel's module files, and `unknown`
+ * that this process cannot see enough to tell.
+ */
 export type Presence = 'there' | 'not-built' | 'not-installed' | 'replaced' | 'unknown'
 
 export interface Kernel {
@@ -56,7 +59,7 @@ export async function readKernel(): Promise<Kernel> {
     loaded: await textOf('/proc/modules'),
     installed: await textOf(`${directory}/modules.dep`),
     builtIn: await textOf(`${directory}/modules.builtin`),
-    // A container may have the files of a kernel that never runs.
+    // Only meaningful on the host: a container image may contain the modules of an unrelated kernel.
     hasOtherKernel: others.length > 0 && (await seesHost()),
   }
   return { release: release(), modules: modulesOf((module) => presenceOf(module, files)) }
@@ -73,7 +76,7 @@ export function presenceOf(module: Module, files: KernelFiles): Presence {
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
-  // A kernel that is built without this module serves the family `bridge` without it.
+  // A kernel built with NF_TABLES_BRIDGE but without this module supports the `bridge` family anyway.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
   if (value === 'n') return 'not-built'

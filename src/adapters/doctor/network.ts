@@ -40,8 +40,8 @@ export async function readLinks(): Promise<ReadonlyMap<string, number>> {
 /** True if the socket at `path` was created in this network namespace and under this path. */
 export async function isSocketHere(path: string): Promise<boolean> {
   const sockets = await textOf('/proc/net/unix')
-  // Num RefCount Protocol Flags Type St Inode Path. Accepted connections do not count, because they are in the
-  // namespace of their client.
+  // The columns are Num, RefCount, Protocol, Flags, Type, St, Inode and Path. Match only listening sockets, because an
+  // accepted connection is listed in its client's namespace.
   const listens = (line: string): boolean =>
     line.split(' ')[3] === '00010000' && line.endsWith(` ${path}`)
   return (sockets ?? '').split('\n').some(listens)

@@ -10,7 +10,7 @@ export interface HostRoute {
   readonly link: string
   /** The destination is directly on the link, without a gateway. */
   readonly isOnLink: boolean
-  /** The protocol number. Undefined if the source does not contain it. */
+  /** The route protocol number. Undefined for routes read from /proc. */
   readonly protocol: number | undefined
   readonly metric: number
 }
@@ -34,7 +34,8 @@ export async function readRoutes(): Promise<HostRoutes> {
 const local: ReadonlySet<string> = new Set(['local', 'broadcast', 'multicast', 'anycast'])
 
 export function parseIpRoutes(text: string, family: 4 | 6): HostRoute[] {
-  // iproute2 6.1 prints a tunnel's far end as a second `dst`, which would hide the destination.
+  // iproute2 6.1 prints a tunnel's remote endpoint as a second `dst` key, which would overwrite the route's
+  // destination.
   const plain = text.replaceAll(/("encap":"ip6?"[^{}]*?)"dst":/g, '$1"far":')
   const shown = JSON.parse(plain.trim() || '[]') as {
     dst?: string

@@ -9,13 +9,13 @@ import { type Fact, known, readText, seesHost, textOf, unknown } from './fact.ts
 export interface Networkd {
   readonly isRunning: boolean
   readonly managesForeignRoutes: boolean
-  /** The file that makes it configure the container bridge. Empty if there is none. */
+  /** The .network file that systemd-networkd applies to the container bridge. Empty if there is none. */
   readonly bridgeFile: string
 }
 
 export interface NetworkManager {
   readonly isRunning: boolean
-  /** Patterns of interfaces that it leaves alone. */
+  /** Name patterns of the interfaces that NetworkManager does not manage. */
   readonly unmanaged: readonly string[]
 }
 
@@ -63,7 +63,7 @@ export async function readDocker(links: ReadonlyMap<string, number>): Promise<Fa
   if (!text.isKnown) return text
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
-    // The settings may be outside this process's view.
+    // Inside a container, the file may exist on the host without being visible.
     if (isThere && !(await seesHost())) return elsewhere("Docker's settings")
     return known({ isThere, pools: undefined })
   }
@@ -95,7 +95,7 @@ async function configurations(
   places: readonly string[],
   dropIns = `${file}.d`,
 ): Promise<string[]> {
-  // For drop-in files with the same name, the first directory counts. For the main file, too.
+  // If several directories have a file with the same name, the first directory wins. That also holds for the main file.
   const named = new Map<string, string>()
   for (const place of places) {
     for (const name of await readdir(`${place}/${dropIns}`).catch(() => [])) {

@@ -37,8 +37,8 @@ export type Write = { readonly ms: number } | { readonly error: string }
 export const patienceMs = 5_000
 
 /**
- * Writes and syncs a temporary file. Uses a separate process, because a process that waits for a hanging disk cannot
- * end.
+ * Times the fsync of a temporary file. Uses a child process, because a process that is blocked on a hung disk cannot
+ * exit.
  */
 export async function writeOnce(directory: string): Promise<Write> {
   const path = join(directory, `.doctor-${process.pid}-${Date.now()}`)

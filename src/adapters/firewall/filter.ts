@@ -1,7 +1,4 @@
-/**
- * Reads the `filter` table from the output of `iptables-save`, and finds the changes that let the bridge's packets
- * pass.
- */
+/** Computes the changes to the iptables `filter` table that allow forwarding to and from the bridge. */
 
 import type { Opening } from '../../core/kernel/resources.ts'
 import type { SavedTable as Filter } from './flavours.ts'
@@ -25,7 +22,10 @@ export const isRestrictive = (filter: Filter, ours: OwnRules): boolean =>
 export const isOpened = (filter: Filter, ours: OwnRules): boolean =>
   jumpsIn(filter, ours).length > 0
 
-/** nft omits the comment when it saves and restores our rule, possibly next to the original one. */
+/**
+ * Whether a rule jumps to our chain. Ignores the rule's comment, which nft drops when it saves and restores rules. The
+ * restored copy may exist alongside the original.
+ */
 const leadsTo = ({ chain }: OwnRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
@@ -63,7 +63,7 @@ export function openingLines(
   ])
 }
 
-/** Returns an empty text if none of our rules exist. */
+/** Returns the `iptables-restore` input that removes our chain and the jumps to it. Empty if neither exists. */
 export function closingLines(filter: Filter, ours: OwnRules): string {
   const { chain } = ours
   if (!filter.chains.has(chain) && !isOpened(filter, ours)) return ''
@@ -73,23 +73,32 @@ export function closingLines(filter: Filter, ours: OwnRules): string {
   ])
 }
 
-/** Docker leaves DOCKER-USER to operators and applies it first, which may be before kube-proxy's chains. */
+/**
+ * Chooses the chains that should jump to ours. DOCKER-USER, which Docker reserves for operators, is preferred. It is
+ * avoided with kube-proxy, because it may run before kube-proxy's chains.
+ */
 function parentsIn(filter: Filter, ours: OwnRules): string[] {
   const forward = rulesIn(filter, 'FORWARD')
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
   const user = rulesIn(filter, 'DOCKER-USER').filter((rule) => !leadsTo(ours, rule))
-  // Some packets leave the chain before our rule, as with the usual rules for ufw.
+  // If some packets leave DOCKER-USER before our rule, as with the common ufw rules, jump from FORWARD as well.
   const isLeftEarly = user
     .slice(0, lastPlaceAmong(user))
     .some((rule) => /-j RETURN$|-g \S+$/.test(rule))
   return isLeftEarly ? ['DOCKER-USER', 'FORWARD'] : ['DOCKER-USER']
 }
 
-/** kube-proxy enforces source ranges, and rejects empty Services. */
+/**
+ * True for the FORWARD rules that must run before ours: DOCKER-USER, and kube-proxy's, which enforce source ranges and
+ * reject Services without endpoints.
+ */
 const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
 
-/** Two agents must not compete for the last place. */
+/**
+ * True unless the rule is another starling agent's jump. Otherwise two agents would keep moving their rules behind each
+ * other.
+ */
 const isOperators = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
 /** Counts the rules that must come before ours. */
@@ -97,15 +106,15 @@ const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => 
   others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
 
 /**
- * Counts the rules before the first one that ends the chain. If other programs insert rules before ours, they stay
- * there.
+ * Returns the last acceptable position for our rule: before the first unconditional verdict. Allowing a range of
+ * positions lets other programs insert rules before ours.
  */
 function lastPlaceAmong(others: readonly string[]): number {
   const end = others.findIndex((rule) => /^-j (RETURN|ACCEPT|DROP|REJECT\b.*)$/.test(rule))
   return end < 0 ? others.length : end
 }
 
-/** Returns all rules that lead to our chain, each with the name of its own chain. */
+/** Returns all rules that jump to our chain, each prefixed with the name of the chain that contains it. */
 const jumpsIn = ({ rules }: Filter, ours: OwnRules): string[] =>
   [...rules].flatMap(([parent, all]) =>
     all.filter((rule) => leadsTo(ours, rule)).map((rule) => `${parent} ${rule}`),

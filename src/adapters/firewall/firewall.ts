@@ -1,5 +1,5 @@
 /**
- * Implements the Firewall port with the host's programs: nft for tables, iptables for the rules that let packets pass.
+ * Implements the Firewall port by running nft for starling's tables, and iptables for the rules that allow forwarding.
  */
 
 import type {
@@ -29,7 +29,7 @@ export interface FirewallOptions {
   readonly name: string
   readonly ownTables: readonly Table[]
   readonly clock: Clock
-  /** Without it, every request writes a whole table. */
+  /** Subscribes to nftables changes. If absent, every request rewrites a whole table. */
   readonly listen?: ListenToNftables
   /** Runs the programs that change the firewall. A dry run only records them. */
   readonly write?: Write
@@ -65,7 +65,7 @@ export function programFirewall({
       changed()
     },
   })
-  // Legacy iptables sends no notification of our own writes either.
+  // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
   const opening = new OpeningRule(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
@@ -80,11 +80,11 @@ export function programFirewall({
   let isSurveying = false
   let tables: OwnTables = {}
   const committed = (changes: readonly NftChange[]): void => {
-    // Elements change no verdict, because named sets are not read.
+    // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
     const isSurveyed = isSurveying && others.some((change) => rules.concerns(change))
     if (isSurveyed) rules.markDirty()
-    // A saved rule set that is restored may bring back a table that is switched off.
+    // Restoring a saved rule set may bring back one of our tables that is disabled.
     const isOurs = ({ table }: NftChange) => table.startsWith(`inet ${name}`)
     if (isSurveyed || others.some((change) => isOurs(change) || opening.concerns(change))) changed()
   }
@@ -94,7 +94,10 @@ export function programFirewall({
     await stopping
   }
   let cancelSpare = (): void => {}
-  /** Not at once, because the fork would hold up what follows from this write. */
+  /**
+   * Pre-spawns an nft process for the next urgent write. It waits a moment first, because forking would delay the work
+   * that follows the current write.
+   */
   const prepareSpare = (): void => {
     const isWanted =
       !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && kept.has(name))
@@ -121,7 +124,7 @@ export function programFirewall({
     return { error: '' }
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
-    // Requests that come together share one run of nft.
+    // Concurrent requests share one run of nft.
     listing ??= remainsOf(name, ownTables).finally(() => {
       listing = undefined
     })

@@ -18,7 +18,7 @@ export interface SavedTable {
   readonly rules: ReadonlyMap<string, readonly string[]>
 }
 
-/** Returns a table from the output of `iptables-save`. It is empty if missing. */
+/** Parses one table from the output of `iptables-save`. A missing table is returned as empty. */
 export function savedTable(saved: string, name: string): SavedTable {
   const table = new RegExp(`^\\*${name}$[\\s\\S]*?^COMMIT$`, 'm').exec(saved)?.[0] ?? ''
   const chains = table
@@ -33,11 +33,11 @@ export function savedTable(saved: string, name: string): SavedTable {
 
 export interface Flavours {
   readonly found: readonly Flavour[]
-  /** Explains why rules are missing: the kernel has some that no installed program can print. Undefined if complete. */
+  /** An error message if the kernel has rules that no installed program can list. Undefined if all rules were read. */
   readonly unread: string | undefined
 }
 
-/** Returns the nftables tables in the output, with nft's names: `ip filter`. */
+/** Returns the nftables tables that appear in the `iptables-save` output, named as in nft, such as `ip filter`. */
 export const tablesSeenBy = (flavours: readonly Flavour[]): ReadonlySet<string> =>
   new Set(
     flavours
@@ -50,8 +50,8 @@ export const tablesSeenBy = (flavours: readonly Flavour[]): ReadonlySet<string> 
   )
 
 /**
- * Returns the installed variants. The legacy one counts only if its tables are loaded, because running it would load
- * them. Rejects with a ProgramError.
+ * Reads the rules of each installed iptables variant. Skips the legacy variant unless its tables are loaded, because
+ * running it would load them. Rejects with a ProgramError.
  */
 export async function flavoursOf(
   family: Family,

@@ -13,13 +13,16 @@ import { isOwnTable } from './own-tables.ts'
 import { ProgramError, run } from './program.ts'
 import { type BaseChain, hooks, isForwarding, judge } from './verdict.ts'
 
-/** Longer rule sets are not read, because that would block the agent. */
+/** The size limit for a rule listing. Parsing a longer listing would block the agent. */
 export const charactersMax = 1_000_000
 
 /** Listings in progress, which simultaneous callers share. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
-/** `unopened`: the bridge that `--open-forward` would open. Empty if there is none or it is already open. */
+/**
+ * Evaluates a forwarded packet against the host's firewall. `unopened` is the bridge that `--open-forward` would open,
+ * or an empty string if there is no bridge or it is already open.
+ */
 export async function judgeForwarded(
   packet: Packet,
   unopened: string,
@@ -42,7 +45,7 @@ export async function judgeForwarded(
 
 export type Read = (words: readonly [string, ...string[]]) => Promise<string>
 
-/** Rejects with a ProgramError. */
+/** Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError. */
 export async function chainsOf(
   family: Family,
   ownTables: readonly Table[],

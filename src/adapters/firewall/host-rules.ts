@@ -12,7 +12,7 @@ import type { BaseChain } from './verdict.ts'
 
 /** Minimum time between two listings of rules that change without a notification. */
 const pollMs = 15_000
-/** A large rule set is listed less often: a megabyte every 95 s. */
+/** The minimum pause between listings, which grows with the rule set: 95 s for a megabyte. */
 const restMsOf = (characters: number): number => (characters - 50_000) / 10
 
 export class HostRules {
@@ -42,7 +42,7 @@ export class HostRules {
     this.#isDirty = true
   }
 
-  /** True if it may change a verdict. */
+  /** True if an nftables change may affect how the cached rules treat a packet. */
   concerns({ table, of }: NftChange): boolean {
     const [, name] = /^(?:ip6?|inet) (.*)/.exec(table) ?? []
     if (name === undefined || isOwnTable(name, this.#ownTables)) return false
@@ -50,7 +50,7 @@ export class HostRules {
     return name !== 'nat' || isRead || of === 'base chain'
   }
 
-  /** Drops the cache if the rules have changed. `isWatched`: every change of nftables is reported. */
+  /** Drops the cache if the rules have changed. `isWatched` says whether nftables notifications are being received. */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
     const legacy = (await Promise.all([legacyTables(4), legacyTables(6)])).join(';')
@@ -79,7 +79,10 @@ export class HostRules {
     return this.#chains.get(family)
   }
 
-  /** Repeats the commands that failed or whose output may have changed unnoticed. Returns true if one differs. */
+  /**
+   * Reruns the commands that failed, or whose output can change without a notification. Returns true if any output
+   * differs.
+   */
   async #poll(isWatched: boolean, now: number): Promise<boolean> {
     for (const [command, before] of this.#listings) {
       const isSettled =
@@ -109,7 +112,10 @@ function list(command: string): Promise<string | ProgramError> {
   return run([program, ...args], '', charactersMax).catch(asValue)
 }
 
-/** A table with the flag `owner` goes with its program, without a notification. */
+/**
+ * Whether a listed table has flags. A table with the `owner` flag disappears without a notification when its program
+ * exits.
+ */
 const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 
 function asValue(thrown: unknown): ProgramError {
@@ -124,6 +130,6 @@ function sizeOf(listing: string | ProgramError): number {
   return isTooLong(listing) ? 5 * charactersMax : 0
 }
 
-/** Omits dates and counters. */
+/** Strips timestamps and counters from a listing, so that listings can be compared. */
 const essenceOf = (listing: string | ProgramError): string =>
   String(listing).replaceAll(/^#.*|\[\d+:\d+\]|"(?:packets|bytes)": \d+/gm, '')

@@ -15,7 +15,7 @@ import {
   stateOf,
 } from './verdict.ts'
 
-/** In the order in which the kernel applies them, with their priorities. */
+/** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
 const asked = [
   ['raw', 'PREROUTING', 'prerouting', -300],
   ['mangle', 'PREROUTING', 'prerouting', -150],
@@ -30,7 +30,10 @@ const asked = [
   ['mangle', 'POSTROUTING', 'postrouting', -150],
 ] as const
 
-/** True if iptables shows this nftables chain. It ignores all others, even in its own tables. */
+/**
+ * True if this nftables base chain is an iptables built-in chain. iptables ignores other base chains, even in its own
+ * tables.
+ */
 export const isOfIptables = (chain: {
   readonly table: string
   readonly name: string
@@ -67,7 +70,7 @@ export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] 
     ]
   })
 
-/** Parsed on first use, because most rules of a large firewall are never applied. */
+/** Creates a rule that is parsed lazily, because evaluation never reaches most rules of a large firewall. */
 function ruleOf(chain: string, text: string): Rule {
   let parsed: Parsed | undefined
   const read = () => {
@@ -96,7 +99,7 @@ const never: Condition = () => false
 
 function parse(chain: string, text: string): Parsed {
   const words = text.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
-  // kube-proxy marks only packets that it translates, and no flow is such a one.
+  // kube-proxy marks only the packets that it translates, and the flows evaluated here are never translated.
   const needsKubeMark = chain.startsWith('KUBE-') && text.includes('-m mark --mark ')
   const conditions: Condition[] = needsKubeMark ? [never] : []
   let action: Action = { type: 'pass-on' }
@@ -111,7 +114,7 @@ function parse(chain: string, text: string): Parsed {
     const condition = conditionOf(word, words.slice(at + 1))
     if (word === '-j' || word === '-g') {
       action = actionOf(word, value)
-      // Everything else consists of options of the target.
+      // The remaining words are options of the target.
       break
     }
     if (condition !== undefined) conditions.push(isNot ? negated(condition) : condition)
@@ -159,11 +162,11 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
             .map((type) => hasAddressType(flow, word === '--src-type' ? 'from' : 'to', type)),
         )
     case '--tcp-flags':
-      // A connection begins with SYN alone.
+      // The first packet of a connection has only SYN set.
       return ({ isReply }) =>
         isReply ? undefined : second === (value.includes('SYN') ? 'SYN' : 'NONE')
     case '-m':
-      // No flow has a routing header.
+      // The evaluated flows never have an IPv6 routing header.
       if (value === 'rt') return never
       return known.has(value) ? undefined : unknown
     case '--comment':
@@ -202,7 +205,7 @@ const isListed = (port: number, ranges: string): boolean =>
     return first <= port && port <= last
   })
 
-/** Targets after which the next rule applies. */
+/** Non-terminating targets: evaluation continues with the next rule. */
 const passing: ReadonlySet<string> = new Set([
   ...['LOG', 'NFLOG', 'MARK', 'CONNMARK', 'TCPMSS', 'TOS', 'DSCP', 'CT', 'NOTRACK', 'CLASSIFY'],
 ])

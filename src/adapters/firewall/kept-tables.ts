@@ -1,6 +1,8 @@
 /**
- * Keeps the agent's tables, and tells its own transactions from those of other programs by counting: each write is one
- * transaction, so any further one is foreign. A sender's id would be ambiguous between pid namespaces.
+ * Maintains the agent's nftables tables, and repairs them when another program changes them.
+ *
+ * Our own transactions are recognized by counting: each write is exactly one transaction, so any additional transaction
+ * on the table is foreign. The sender's pid cannot be used, because it is ambiguous across pid namespaces.
  */
 
 import type { TableContents } from '../../core/kernel/tables/table.ts'
@@ -12,11 +14,11 @@ import { KeptTable, type TableOutcome } from './table.ts'
 export interface KeptTablesWorld {
   readonly clock: Clock
   readonly write: Write
-  /** See NftListener. */
+  /** Waits until all finished transactions have been reported. See `NftListener`. */
   catchUp(): Promise<boolean>
-  /** A table needs a repair. */
+  /** Called when a table needs repair. */
   changed(): void
-  /** Another program has committed a transaction whose contents are unknown. */
+  /** Called when another program has committed a transaction whose contents are unknown. */
   missed(): void
 }
 
@@ -25,20 +27,23 @@ interface Entry {
   readonly table: KeptTable
   /** True while a write is in progress whose transaction has not been reported. */
   isExpecting: boolean
-  /** The sets that the first transaction during the write in progress has touched. */
+  /** The sets changed by the first transaction seen during the current write, which is presumed to be ours. */
   presumedOwn: readonly string[]
-  /** Repairs without a calm period between them. */
+  /** The current streak of repairs. The count resets after a quiet period. */
   repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
 }
 
-/** A program that undoes each repair, such as a second agent with the same tables, must not keep this host busy. */
+/**
+ * Limits the rate of repairs, so that a program that undoes each repair, such as a second agent, cannot keep the host
+ * busy.
+ */
 const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 4 } as const
 
 export class KeptTables {
   readonly #world: KeptTablesWorld
-  /** By the first of their names. */
+  /** The maintained tables, keyed by their first kernel name. */
   readonly #entries = new Map<string | undefined, Entry>()
-  /** Missed transactions that may be those of the writes in progress. */
+  /** How many missed transactions could still turn out to be our own writes in progress. */
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 
@@ -46,7 +51,9 @@ export class KeptTables {
     this.#world = world
   }
 
-  /** `isResync` writes the whole table although no change is known. Rejects like KeptTable. */
+  /**
+   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or an `AbsentTable`.
+   */
   async keep(
     names: readonly string[],
     contents: TableContents,
@@ -74,7 +81,7 @@ export class KeptTables {
     this.#entries.delete(names[0])
   }
 
-  /** Returns the changes that concern no kept table. */
+  /** Processes a committed transaction. Returns the changes that affect none of the maintained tables. */
   committed(changes: readonly NftChange[]): readonly NftChange[] {
     let rest = changes
     for (const entry of this.#entries.values()) {
@@ -89,7 +96,7 @@ export class KeptTables {
         entry.presumedOwn = sets
         continue
       }
-      // Two transactions came during one write, and either may be the foreign one.
+      // If two transactions arrived during one write, either may be the foreign one, so distrust the sets of both.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#world.changed()
     }
@@ -102,7 +109,7 @@ export class KeptTables {
     this.#checkMissed()
   }
 
-  /** Ends the repairs that wait for their turn. */
+  /** Cancels the repairs that are waiting for the rate limit. */
   stop(): void {
     for (const end of this.#rests) end()
   }
@@ -124,10 +131,11 @@ export class KeptTables {
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
-    // The notifications of a large write can overflow the socket.
+    // Our write succeeded but was never reported, so it is one of the missed transactions. A large write can overflow
+    // the socket.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
-    // The transaction was foreign, or nft was killed after it.
+    // The write failed, yet a transaction was seen: either it was foreign, or nft was killed after committing.
     if (outcome.status === 'rejected' && !entry.isExpecting) entry.table.markInDoubt()
     entry.isExpecting = false
     entry.presumedOwn = []

@@ -1,6 +1,6 @@
 /**
- * Finds the modules whose absence makes the kernel refuse a rule. It asks the kernel, which loads what it can, so the
- * answer also holds for built-in modules and in a container.
+ * Finds out which missing modules made the kernel reject a rule. It tests small rules against the kernel, which loads
+ * modules on demand, so the result is also correct for built-in modules and inside a container.
  */
 
 import { existsSync } from 'node:fs'
@@ -14,7 +14,7 @@ interface Probe {
   /** Matches the tables that need the module. */
   readonly use: RegExp
   readonly family?: 'bridge'
-  /** A chain that needs no other module, apart from those that this one loads. */
+  /** The body of a test chain that needs only this module and its dependencies. */
   readonly chain: string
 }
 
@@ -35,11 +35,14 @@ const probes = {
   },
 } satisfies Record<string, Probe>
 
-/** How nft and iptables word the kernel's errors for something that it does not know. */
+/** Matches the errors that nft and iptables print when the kernel lacks a feature. */
 const unknownToKernel =
   /No such file or directory|not supported|(initialization failed|generation id): Invalid argument/
 
-/** Returns the error with its cause in place of nft's words, or unchanged if no module is known to be missing. */
+/**
+ * Replaces an nft or iptables error with a message that names the missing modules. Returns it unchanged if none are
+ * found.
+ */
 export async function withMissingModules(
   error: string,
   contents: () => TableContents | undefined,
@@ -51,7 +54,7 @@ export async function withMissingModules(
 }
 
 async function missingModules(error: string, rules: string): Promise<string[]> {
-  // iptables prints the same for both.
+  // iptables prints the same error whether nft_compat or the extension's own module is missing.
   const extension = /Extension (\w+) revision/.exec(error)?.[1]
   if (extension) return [`nft_compat or xt_${extension}`]
   if (await isRefused({ chain: '' })) return ['nf_tables']
@@ -62,13 +65,13 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
   return isSuspect && (await lacksConntrack()) ? ['nf_conntrack', ...missing] : missing
 }
 
-/** No rule asks for it directly, but either of these loads it. */
+/** No rule tests nf_conntrack directly, so run two probes that would load it and then look for its sysctl. */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))
   return !existsSync('/proc/sys/net/netfilter/nf_conntrack_max')
 }
 
-/** A check goes to the kernel, but commits nothing. */
+/** Tests a chain with `nft --check`, which sends it to the kernel without committing it. */
 async function isRefused({ family, chain }: Omit<Probe, 'use'>): Promise<boolean> {
   const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chain && `${chain};`} }; }`
   const outcome = await attempt(['nft', '--check', script]).catch(() => undefined)

@@ -21,7 +21,7 @@ import {
   stateOf,
 } from './verdict.ts'
 
-/** A base chain, which the kernel applies directly. */
+/** Identifies a base chain: a chain that is attached to a netfilter hook. */
 export interface NftBase {
   readonly family: string
   readonly table: string
@@ -48,7 +48,7 @@ export const basesIn = (
     return base && isWanted(base) && families[family].has(base.family) ? [base] : []
   })
 
-/** Returns the tables that contain a chain of this name, from the same output. */
+/** Returns the tables that contain a chain called `name`, given the output of `nft --json list chains`. */
 export const tablesWith = (listed: string, name: string): Pick<NftBase, 'family' | 'table'>[] =>
   objectsIn(listed).flatMap(({ chain }) =>
     chain?.name === name ? [{ family: `${chain.family}`, table: `${chain.table}` }] : [],
@@ -75,7 +75,7 @@ export function tableIn(listed: string, shown: IptablesTables, isWanted = isForw
     if (rule) rules.get(String(rule.chain))?.push(...branchesOf(rule).map(ruleOf))
   }
   const others = new Map<string, Chain>([...rules].map(([name, of]) => [name, { name, rules: of }]))
-  // Only the program that created such a table may change it.
+  // A table with the `owner` flag can only be changed by the program that created it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
     const base = chain && baseOf(chain, shown)
@@ -89,7 +89,7 @@ export function tableIn(listed: string, shown: IptablesTables, isWanted = isForw
   return { chains: rules, bases }
 }
 
-/** Returns what this chain alone does with a packet. Chains of the other family do not apply. */
+/** Evaluates a packet against a single base chain. A chain of the other address family lets it pass. */
 export const judgeIn = ({ base, ...chain }: NftBaseChain, packet: Flow): FirewallVerdict =>
   families[packet.family].has(base.family)
     ? judge([chain], packet)
@@ -138,7 +138,7 @@ function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
     text: `nft ${family} ${table} ${chain}: ${statements.map(textOf).filter(Boolean).join(' ')}`,
     matches: (packet) => all(statements.map((each) => conditionOf(each, packet))),
     action: actionOf(last),
-    // nft does not show what a match of iptables (xt) does.
+    // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
     readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
   }
 }
@@ -157,13 +157,13 @@ function actionOf(statement: Fields): Action {
   return name === 'match' || silent.has(name) ? { type: 'pass-on' } : { type: 'unknown' }
 }
 
-/** The result is unknown for a rate limit and for unsupported conditions. */
+/** Whether a packet satisfies a statement. Returns undefined for rate limits and unsupported conditions. */
 function conditionOf(statement: Fields, packet: Flow): boolean | undefined {
   const [name = ''] = Object.keys(statement)
   if (name === 'limit') return undefined
   if (name !== 'match') return verdicts.has(name) || silent.has(name) ? true : undefined
   const { op, left, right } = statement.match as { op: string; left: Fields; right: unknown }
-  // A header that the packet lacks fails the rule, also with `!=`.
+  // A match on a header that the packet lacks always fails, even with `!=`.
   if (lacksHeader(packet, (left.payload as Fields | undefined)?.protocol)) return false
   const is = isOneOf(left, right, packet)
   if (is === undefined) return undefined
@@ -184,7 +184,10 @@ function isOneOf(left: Fields, right: unknown, packet: Flow): boolean | undefine
   )
 }
 
-/** With more flags than the address, the type depends on an interface or a mark. */
+/**
+ * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined with further flags, which make it depend on
+ * an interface or a mark.
+ */
 function isOfType({ result, flags }: Fields, value: unknown, packet: Flow): boolean | undefined {
   const field = String(flags)
   if (result !== 'type' || !/^[sd]addr$/.test(field) || !isWord(value)) return undefined
@@ -238,7 +241,7 @@ function isPort(value: unknown, { port }: Flow): boolean | undefined {
   return first <= port && port <= last
 }
 
-/** False for the name of a set. */
+/** True for a literal string, as opposed to a set reference such as `@name`. */
 const isWord = (value: unknown): value is string =>
   typeof value === 'string' && !value.startsWith('@')
 
@@ -254,7 +257,7 @@ function isInside(value: unknown, address: Flow['from']): boolean | undefined {
   return isWithin(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }
 
-/** Shortened, so that people can find the rule. */
+/** Formats a statement in abbreviated nft syntax, which is enough for a reader to find the rule. */
 function textOf(statement: Fields): string {
   const [name = ''] = Object.keys(statement)
   if (name === 'counter') return ''

@@ -1,6 +1,6 @@
 /**
- * Keeps a chain of ours in other programs' nftables tables if they drop forwarded packets and iptables does not show
- * them.
+ * Implements `openForward` for native nftables: adds an accept chain to other programs' tables that drop forwarded
+ * packets.
  */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
@@ -24,7 +24,7 @@ import type { TableOutcome } from './table.ts'
 
 export const openingChain = (name: string): string => `${name}-opening`
 
-/** iptables tables other than `filter`. Whoever drops packets there does it on purpose. */
+/** The iptables tables that are never opened, because a drop rule outside `filter` is deliberate. */
 const untouched = ['ip', 'ip6'].flatMap((family) =>
   ['mangle', 'security'].map((table) => `${family} ${table}`),
 )
@@ -41,7 +41,7 @@ export class NftOpening {
   readonly #ours: string
   readonly #ownTables: readonly Table[]
   readonly #write: Write
-  /** By table, the chains that led to ours at the last check. */
+  /** For each table, the chains that jumped to our chain at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
@@ -53,15 +53,15 @@ export class NftOpening {
   }
 
   /**
-   * Opens everything that can be opened, then rejects with a ProgramError if something failed. `shown`: tables that
-   * iptables handles.
+   * Opens every table that it can, and only then rejects with a ProgramError if any failed. `shown` lists the tables
+   * that iptables manages.
    */
   async keep(opening: Opening, shown: IptablesTables): Promise<TableOutcome> {
     const { families } = opening
     const known = new Set([...shown, ...untouched])
     const listed = await chainsListed()
     const bases = families.flatMap((family) => basesIn(listed, family, known))
-    // kube-proxy drops only what it must, and its table can take megabytes.
+    // Skip kube-proxy's table: its drops are all intended, and listing it can take megabytes.
     const forwarding = bases.filter(
       ({ hook, table }) =>
         hook === 'forward' && table !== 'kube-proxy' && !isOwnTable(table, this.#ownTables),
@@ -99,7 +99,7 @@ export class NftOpening {
     }
     const from = jumpsTo(ours, table).map(({ chain }) => chain)
     const changes = [
-      // Works whether or not the chain exists.
+      // Add the chain first, so that the removal below succeeds even if the chain did not exist.
       `add chain ${place} ${ours}`,
       ...removalOf(ours, place, table),
       ...(closed.length > 0 ? openingOf(ours, place, { closed, rules }) : []),
@@ -110,14 +110,14 @@ export class NftOpening {
     return wasTaken ? 'restored' : 'written'
   }
 
-  /** True if it is about a table that may drop forwarded packets. */
+  /** True if a change affects a table that may drop forwarded packets. */
   concerns({ table, of }: NftChange): boolean {
     return of === 'base chain' || this.#watched.has(table)
   }
 
   /**
-   * Rejects with a ProgramError. Also removes rules made by iptables, except in tables in `shown`. iptables shows no
-   * table that has rules unknown to it.
+   * Removes our chains. That includes chains created through iptables in tables that are not in `shown`, because
+   * iptables stops listing a table once it has rules that iptables cannot parse. Rejects with a ProgramError.
    */
   async remove(shown: IptablesTables): Promise<void> {
     this.#opened.clear()
@@ -160,7 +160,7 @@ const openingOf = (
   ...closed.map((chain) => `insert rule ${place} ${chain} jump ${ours}`),
 ]
 
-/** Returns the names of chains that drop packets despite our rules. */
+/** Returns the names of the forward chains that would drop the packets without our jump. */
 const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[]): string[] =>
   bases
     .filter(({ hook }) => hook === 'forward')
@@ -170,7 +170,9 @@ const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[])
     })
     .map(({ base }) => base.name)
 
-/** If the result depends on an unsupported condition, the policy decides. */
+/**
+ * Whether a chain drops any of the packets. If that depends on an unsupported condition, the chain's policy decides.
+ */
 const isClosed = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
   packets.some((packet) => {
     const { verdict } = judgeIn(chain, packet)
@@ -200,11 +202,14 @@ const jumpsTo = (ours: string, { chains }: NftTable) =>
 const leadsTo = (ours: string, action: { readonly type: string; readonly chain?: string }) =>
   action.chain === ours
 
-/** Returns each `inet filter` once. */
+/** Returns the distinct tables, as strings such as `inet filter`. */
 const placesOf = (tables: readonly { readonly family: string; readonly table: string }[]) =>
   new Set(tables.map(({ family, table }) => `${family} ${table}`))
 
-/** Empty without nftables in the kernel. Other errors of nft also affect iptables, which reports them. */
+/**
+ * Lists all chains as JSON, or none if nft fails. Either the kernel lacks nftables, or iptables hits the same error and
+ * reports it.
+ */
 async function chainsListed(): Promise<string> {
   const { exitCode, stdout } = await attempt(['nft', '--json', 'list', 'chains'])
   return exitCode === 0 ? stdout : '{}'
@@ -213,7 +218,7 @@ async function chainsListed(): Promise<string> {
 const tableListed = (place: string): Promise<string> =>
   run(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
-/** Packets from a container to the outside and back, and those that the host relays. */
+/** Sample packets: from a container, to a container, and relayed by this host. */
 function packetsOf({ bridge, relay }: Opening, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []

@@ -1,7 +1,9 @@
 /**
- * Lets versions of nft share a host. From 1.1.2 on, nft stores a note with each set that it declares by `type`, and
- * earlier versions crash when they read that note, whichever table they were asked about. A map inside a rule gets
- * that note too, so our rules must have none.
+ * Works around an incompatibility between nft versions on one host. From 1.1.2 on, nft stores metadata with each set
+ * that is declared with `type`, and older versions crash on that metadata even when listing another table. So newer
+ * versions are given `typeof` declarations.
+ *
+ * Anonymous maps get the same metadata, so our rules must not use them.
  */
 
 import { nftCrash } from '../../core/text/nft-crash.ts'
@@ -9,7 +11,7 @@ import { nftCrash } from '../../core/text/nft-crash.ts'
 export type Words = readonly [string, ...string[]]
 
 export interface Outcome {
-  /** As a shell gives it: 128 and more for a signal. */
+  /** Follows the shell convention: 128 plus the signal number if the program was killed. */
   readonly exitCode: number
   readonly stdout: string
   readonly stderr: string
@@ -19,11 +21,14 @@ type Execute = (words: Words, input: string) => Promise<Outcome>
 
 export const crashExitCode = 139
 
-/** Only starling's image has the second. Its `nft` is the old one, whose sets every version can read. */
+/**
+ * The nft binary in use. Only starling's container image has `nft-newer`. Its `nft` is an old version, whose sets every
+ * version can read.
+ */
 let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined
 
-/** `execute` must resolve after a crash too. */
+/** Runs nft, and retries with `nft-newer` if an old nft crashes. `execute` must resolve even if the program crashes. */
 export async function attemptNft(
   execute: Execute,
   args: readonly string[],
@@ -38,11 +43,11 @@ export async function attemptNft(
   if (outcome.stderr.includes('Could not open file "/dev/stdin"'))
     outcome = await execute(['sh', '-c', 'cat | "$@"', 'sh', used, ...args], script)
   if (outcome.exitCode !== crashExitCode || (await isNewerNft(execute, used))) return outcome
-  // The operator may now upgrade it.
+  // Forget the cached version, because the operator may upgrade nft in response to the crash.
   isNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
     return { ...outcome, stderr: nftCrash.cause }
-  // There is no way back, because each crash leaves a line in the kernel's log, and perhaps a core dump.
+  // Switch permanently, because each crash leaves a line in the kernel log and possibly a core dump.
   program = 'nft-newer'
   return attemptNft(execute, args, input)
 }
@@ -55,7 +60,10 @@ async function isNewerNft(execute: Execute, name: string): Promise<boolean> {
 
 const declaration = /(?<=(?:^|\s)(?:set|map) [^{\n]+\{ )type [^;]+/
 
-/** For each data type, an expression of that type. nft 1.0.6 can read all such sets, and 0.9.8 all but maps to verdicts. */
+/**
+ * Maps each data type to an expression for `typeof`. nft 1.0.6 can read all sets declared this way, and 0.9.8 can read
+ * all except verdict maps.
+ */
 const expressions: ReadonlyMap<string, string> = new Map([
   ['type', 'typeof'],
   ['ipv4_addr', 'ip saddr'],

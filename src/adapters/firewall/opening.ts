@@ -1,4 +1,7 @@
-/** Keeps rules of ours in other programs' chains, through all variants of iptables in use or through nft. */
+/**
+ * Implements `openForward`: maintains accept rules in other programs' chains, through nft and every iptables variant in
+ * use.
+ */
 
 import type { Opening } from '../../core/kernel/resources.ts'
 import type { Table } from '../../core/kernel/tables/table.ts'
@@ -20,7 +23,7 @@ export class OpeningRule {
   readonly #ours: OwnRules
   readonly #write: Write
   readonly #inNftables: NftOpening
-  /** Programs through which the rule was added or found. */
+  /** The iptables variants in which our rule is known to be installed. */
   readonly #stands = new Set<string>()
 
   constructor(name: string, ownTables: readonly Table[], write: Write = run) {
@@ -29,7 +32,7 @@ export class OpeningRule {
     this.#inNftables = new NftOpening(name, ownTables, write)
   }
 
-  /** Adds nothing if forwarding is not restricted. Rejects with a ProgramError. */
+  /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError. */
   async keep(opening: Opening): Promise<TableOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
@@ -55,7 +58,7 @@ export class OpeningRule {
     return kept === 'restored' ? kept : (inNftables ?? kept)
   }
 
-  /** Rejects with a ProgramError. Without iptables and nft there is nothing to remove. */
+  /** Removes the accept rules. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError. */
   async remove(): Promise<void> {
     this.#stands.clear()
     const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()
@@ -66,7 +69,7 @@ export class OpeningRule {
     await this.#inNftables.remove(tablesSeenBy(flavours)).catch(unlessMissing)
   }
 
-  /** True if it may drop packets that passed, or the reverse. */
+  /** True if a change may affect whether forwarded packets are dropped. */
   concerns(change: NftChange): boolean {
     return /^ip6? filter$/.test(change.table) || this.#inNftables.concerns(change)
   }

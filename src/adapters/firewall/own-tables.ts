@@ -1,10 +1,10 @@
-/** The nftables tables that an agent may have, whichever features are on. */
+/** Lists all nftables tables that an agent can create, including those of disabled features. */
 
 import type { Table } from '../../core/kernel/tables/table.ts'
 import { baseTables } from '../../core/kernel/tables/tables.ts'
 
 export interface FeatureTables {
-  /** The agent removes them while the feature is off, and so does `starling down`. */
+  /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
   readonly tables?: readonly Table[]
 }
 
@@ -13,7 +13,10 @@ export const ownTablesOf = (features: readonly FeatureTables[]): readonly Table[
   ...features.flatMap(({ tables = [] }) => tables),
 ]
 
-/** True for the tables of any agent on this host. They are large, and the agent knows what they do. */
+/**
+ * True for a table of any starling agent on this host. Callers skip these tables, which are large and whose effect is
+ * known.
+ */
 export function isOwnTable(name: string, ownTables: readonly Table[]): boolean {
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)

@@ -13,12 +13,12 @@ export class ProgramError extends Error {
   }
 }
 
-/** The program ran to its end, and reported an error. */
+/** The program ran to completion and reported an error, as opposed to crashing or timing out. */
 export class Refusal extends ProgramError {}
 
 /**
- * Resolves whatever the exit code. Rejects with a ProgramError if the program cannot be run, does not end, or prints
- * too much.
+ * Runs a program and resolves regardless of its exit code. Rejects with a ProgramError if it cannot start, crashes,
+ * times out or prints too much.
  */
 export async function attempt(
   words: Words,
@@ -63,7 +63,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
       if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`))
     })
-    // The program may end without reading everything.
+    // Ignore EPIPE: the program may exit without reading all of its input.
     child.stdin.on('error', () => {})
     child.stdin.end(input)
   })
@@ -72,7 +72,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
 const scriptReader = ['nft', '-f', '-'] as const
 let spare: ChildProcessWithoutNullStreams | undefined
 
-/** Starts the nft for the next script ahead. To fork the agent takes longer than all the rest of a small change. */
+/** Pre-spawns an nft process for the next script, because forking the agent is the slowest part of a small change. */
 export function startSpare(): void {
   const [program, ...args] = scriptReader
   if (spare) return
@@ -95,16 +95,22 @@ function takeSpare(words: Words): typeof spare {
 
 export type Write = (words: Words, input?: string) => Promise<unknown>
 
-/** Rejects with a ProgramError that contains the program's own message. */
+/**
+ * Runs a program and returns its stdout. On failure, rejects with a ProgramError that includes the program's error
+ * message.
+ */
 export async function run(words: Words, input = '', charactersMax?: number): Promise<string> {
   const outcome = await attempt(words, input, charactersMax)
   if (outcome.exitCode === 0) return outcome.stdout
   const message = `${words.join(' ')}: ${complaint(outcome)}`
-  // A shell reports a signal as such an exit code.
+  // An exit code above 128 is how a shell reports that the program was killed by a signal.
   throw outcome.exitCode > 128 ? new ProgramError(message) : new Refusal(message)
 }
 
-/** Includes the directories of system programs, and the language that the parsers expect. */
+/**
+ * The environment for child programs. It adds the sbin directories to PATH, and sets the locale that the parsers
+ * expect.
+ */
 export const env: NodeJS.ProcessEnv = {
   ...process.env,
   PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`,
@@ -121,7 +127,7 @@ function failureText(error: NodeJS.ErrnoException): string {
 
 const endsWithinMs = 10_000
 
-/** For `catch`: treats a program that is not installed as undefined, and throws everything else. */
+/** A `catch` handler that turns "program not installed" into undefined and rethrows any other error. */
 export function unlessMissing(thrown: unknown): undefined {
   if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
   throw thrown

@@ -14,16 +14,19 @@ export interface Remains {
   /** True if the rule that opens the firewall may exist. */
   readonly hasOpening: boolean
   readonly hasAny: boolean
-  /** True if a table exists for which the bridge got its netfilter flags. */
+  /** True if one of the existing tables required enabling netfilter on the bridge. */
   readonly filtersBridge: boolean
   hasTable(table: Table): boolean
 }
 
-/** Asks the kernel, because rules also come back when another program restores a saved rule set. */
+/**
+ * Finds leftover rules by querying the kernel, because they can also reappear when another program restores a saved
+ * rule set.
+ */
 export async function remainsOf(name: string, ownTables: readonly Table[]): Promise<Remains> {
   const lines = await listChains()
   const chains = [ownRulesOf(name).chain, openingChain(name)]
-  // iptables may be installed without nft.
+  // Without nft the chains cannot be listed, but iptables may still have added ours, so assume that it exists.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
   const hasTable = (table: Table): boolean =>
@@ -35,14 +38,17 @@ export async function remainsOf(name: string, ownTables: readonly Table[]): Prom
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }
 
-/** Rejects with a ProgramError. */
+/** Removes all of the agent's tables and rules. Rejects with a ProgramError. */
 export async function removeRules(name: string, ownTables: readonly Table[]): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
   await new OpeningRule(name, ownTables).remove()
   await removeTransit(name)
 }
 
-/** Reading the rules is expensive, and few hosts have legacy tables. */
+/**
+ * Whether a legacy `filter` table is loaded and so might contain our rule. Reading the rules would be expensive, and
+ * few hosts have legacy tables.
+ */
 async function isInLegacy(): Promise<boolean> {
   const tables = await Promise.all([legacyTables(4), legacyTables(6)])
   return tables.flat().includes('filter')

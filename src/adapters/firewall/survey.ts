@@ -1,4 +1,7 @@
-/** Determines what other programs' rules mean for the cluster's traffic as a whole. */
+/**
+ * Analyses other programs' firewall rules: whether they block cluster traffic, and whether tunnel packets can skip
+ * conntrack.
+ */
 
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
@@ -58,8 +61,9 @@ export function inboundBlockageOf(
 }
 
 /**
- * Finds a chain that lets no connection begin in one direction. If it tells ports or addresses apart in the other, it is
- * an operator's allow-list. ICMP does not count, because ufw forwards pings by default.
+ * Finds a chain that drops all new connections in one direction. A chain that distinguishes ports or addresses in the
+ * other direction is taken to be a deliberate allow-list, and is not reported. ICMP is ignored, because ufw forwards
+ * pings by default.
  */
 export function blockageOf(
   chains: readonly BaseChain[],
@@ -74,8 +78,8 @@ export function blockageOf(
   const out = { iif: bridge, oif: link }
   const back = { iif: link, oif: bridge }
   for (const whole of chains.filter(isForwarding)) {
-    // The runtimes' rules are no operator's list. Docker accepts the packets to each published port, and CNI's plugin
-    // `firewall` those from each container of this host.
+    // Leave out the runtimes' own accept rules, so that they are not mistaken for an allow-list. Docker accepts packets
+    // to each published port, and the CNI `firewall` plugin accepts packets from each local container.
     const chain = without(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
     const bare = without(chain, 'CNI-FORWARD', / -j ACCEPT$/)
     const arriving = verdictOf(bare, back)
@@ -94,7 +98,7 @@ function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
   return { ...base, others: new Map(base.others).set(name, { ...chain, rules }) }
 }
 
-/** True if a chain may drop an untracked outer packet that it would pass as a new one. */
+/** True if a chain may drop the tunnel's outer UDP packets when they are untracked, but not when they are tracked. */
 export function needsTracking(chains: readonly BaseChain[], family: Family, port: number): boolean {
   const anywhere = prefix(family, 0n, 0)
   const flow: Flow = {

@@ -1,4 +1,7 @@
-/** Writes the commands that give an nftables table its contents. `table` is always its family and name. */
+/**
+ * Generates the nft scripts that create or update a table. `table` parameters hold the family and name, such as `inet
+ * starling`.
+ */
 
 import type { TableObjects } from '../../core/kernel/tables/table.ts'
 import { difference } from '../../core/step/difference.ts'
@@ -6,14 +9,15 @@ import { isEqual } from '../../core/step/equal.ts'
 
 type TableSet = TableObjects['sets'][number]
 
-/** Works whatever the table contains, and whether or not it exists. */
+/** Returns a script that deletes and recreates a table. It works whether or not the table exists. */
 export const replacingTable = (table: string, contents: TableObjects): string =>
   `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
 
 /**
- * Takes over a table with any contents. Its sets must remain the same objects: a packet that is amid the old rules when
- * a transaction commits finds a deleted set empty, and would be dropped or let through wrongly. `intact`: sets
- * that the table is known to have, which are left alone if they stay the same.
+ * Returns a script that rewrites an existing table in place. Sets are flushed rather than recreated, because a packet
+ * that is still traversing the old rules would see a deleted set as empty and get the wrong verdict.
+ *
+ * `intact` lists the sets whose contents are known. They are not rewritten if they are unchanged.
  */
 export function refillingTable(
   table: string,
@@ -44,7 +48,7 @@ export function refillingTable(
   ].join('')
 }
 
-/** Gives elements the counters that they have in `listings`, which are by the name of their set. */
+/** Copies the current packet counters onto the set elements. `listings` maps each set's name to its nft listing. */
 export const withCounts = (
   { sets, chains }: TableObjects,
   listings: ReadonlyMap<string, string>,
@@ -58,7 +62,10 @@ export const withCounts = (
   }),
 })
 
-/** Returns one transaction. A chain or set must exist for as long as a rule or element refers to it. */
+/**
+ * Returns a script that turns `before` into `after` in one transaction. The commands are ordered so that a chain or set
+ * exists for as long as anything refers to it.
+ */
 export function changesOf(table: string, before: TableObjects, after: TableObjects): string {
   const setsLeft = new Map(before.sets.map((set) => [set.name, set]))
   const chainsLeft = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))
@@ -83,7 +90,8 @@ export function changesOf(table: string, before: TableObjects, after: TableObjec
   })
   const goneChains = [...chainsLeft.keys()].map((chain) => `chain ${table} ${chain}`)
   const goneSets = [...setsLeft.values()].map((set) => `${kindOf(set)} ${table} ${set.name}`)
-  // Before Linux 6.4, a deleted map holds on to its chains until the transaction ends.
+  // Flush maps before deleting them: before Linux 6.4, a deleted map keeps referencing its chains until the transaction
+  // ends.
   const referring = [...goneChains, ...goneSets.filter((set) => set.startsWith('map'))]
   return [
     ...[...declared, ...written, ...elements],
@@ -117,7 +125,8 @@ function changedElements(table: string, before: readonly string[], set: TableSet
   const { added, removed } = difference(before, set.elements)
   const gone = removed.map((each) => each.split(' : ')[0])
   const name = `${table} ${set.name}`
-  // For `add element`, nft 1.0.6 reads all interval sets of the host, which takes a second for 100,000 prefixes.
+  // Avoid `add element` where possible: for that command, nft 1.0.6 reads all interval sets of the host, which takes a
+  // second for 100,000 prefixes.
   const adding =
     before.length > 0 && set.type.includes('interval')
       ? `add element ${name} { ${added.join(', ')} }`

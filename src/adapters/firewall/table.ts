@@ -1,4 +1,7 @@
-/** Keeps one nftables table in its wanted state. It trusts its last write until it learns of a foreign change. */
+/**
+ * Keeps one nftables table in its desired state. Normally it writes only the difference from its last write. After
+ * another program has changed the table, it rewrites the whole table.
+ */
 
 import { joined, withoutCommonParts } from '../../core/kernel/tables/parts.ts'
 import type { Table, TableContents, TableObjects } from '../../core/kernel/tables/table.ts'
@@ -9,17 +12,17 @@ import { changesOf, refillingTable, replacingTable, withCounts } from './table-s
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
 
-/** The table was seen to be missing or without its main rule, and could not be written. */
+/** Thrown if a write failed and the table is confirmed to be missing or to lack its main rule. */
 export class AbsentTable extends Error {}
 
 export class KeptTable {
-  /** The families and names of the table and of its `frames`. */
+  /** The family and name of the table, and of its companion table for `frames` if it has one. */
   readonly #names: readonly string[]
   readonly #write: Write
   /** The last contents written under each name. Another program may have changed them since. */
   #written: readonly TableObjects[] | undefined
   #isInDoubt = false
-  /** Set after a foreign change, to the sets that it has touched. */
+  /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
   #altered: Set<string> | undefined
 
   constructor(names: readonly string[], write: Write = run) {
@@ -37,12 +40,12 @@ export class KeptTable {
     this.#isInDoubt = true
   }
 
-  /** Called when another program has changed the table, but no other sets than these. */
+  /** Called when another program has changed the table. Sets that are not in `sets` are known to be intact. */
   markAltered(sets: readonly string[]): void {
     this.#altered = new Set([...(this.#altered ?? []), ...sets])
   }
 
-  /** Rejects with a ProgramError or an AbsentTable. */
+  /** Brings the table to `contents`. Rejects with a ProgramError or an `AbsentTable`. */
   async keep(contents: TableContents): Promise<TableOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
     const before = this.#written
@@ -53,16 +56,17 @@ export class KeptTable {
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
         if (await this.#commit(changes, wanted).then(() => true, unlessRefused)) return 'written'
-        // Old versions of nft refuse an interval that overlaps one which the same transaction deletes.
+        // Fall back to a full rewrite. Old nft versions reject an interval that overlaps another interval deleted in
+        // the same transaction.
         this.#isInDoubt = true
       }
     }
     const altered = this.#altered
-    // A set of 100,000 elements takes seconds to refill.
+    // Skip the sets that are known to be intact, because refilling 100,000 elements takes seconds.
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
       joined(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
-    // From here on, a change by another program needs another repair.
+    // Reset before writing, so that a foreign change during the write triggers another repair.
     this.#isInDoubt = false
     this.#altered = undefined
     await this.#writeWhole(wanted, intact ?? [], contents.marker).catch((thrown) => {
@@ -73,7 +77,7 @@ export class KeptTable {
     return before && altered ? 'restored' : 'written'
   }
 
-  /** `intact`: for each name, the sets that the kernel is known to have. */
+  /** Rewrites the tables completely. `intact` lists, for each table, the sets that the kernel is known to have. */
   async #writeWhole(
     wanted: readonly TableObjects[],
     intact: readonly TableObjects['sets'][],
@@ -97,7 +101,7 @@ export class KeptTable {
         unlessRefused(thrown)
         const replace = this.#script(whole, replacingTable)
         if (replace === refill) throw thrown
-        // Another program or an earlier run may have declared a set or chain differently.
+        // Recreate the table, because another program or an earlier run may have declared a set or chain incompatibly.
         return this.#commit(replace, wanted)
       })
       .catch(async (thrown) => {
@@ -109,7 +113,10 @@ export class KeptTable {
       })
   }
 
-  /** Lists the sets whose elements count packets, by name. Each run of the agent counts from zero. */
+  /**
+   * Returns the listing of each set that has per-element counters. Empty before the first write, so that counters
+   * restart with the agent.
+   */
   async #countsIn({ sets }: TableObjects, at: number): Promise<Map<string, string>> {
     if (!this.#written) return new Map()
     const table = this.#names[at]?.split(' ') ?? []
@@ -138,8 +145,9 @@ export class KeptTable {
 const intervalsMax = 10_000
 
 /**
- * For a command about elements, nft 1.0.6 first reads all interval sets. That takes 60 ms for `intervalsMax` elements,
- * and starts again whenever another program commits meanwhile. A refill has no such command.
+ * Whether a script would make nft read so many intervals that a refill is better. Before any `element` command, nft
+ * 1.0.6 reads all interval sets. That takes 60 ms for `intervalsMax` elements, and restarts whenever another program
+ * commits. A refill uses no `element` commands.
  */
 const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
   /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax
@@ -154,26 +162,32 @@ const intervalsIn = memoized(({ sets, parts = [] }: TableObjects): number =>
   ),
 )
 
-/** Another script may succeed where nft refused one. If nft was killed or timed out, a longer one fares no better. */
+/**
+ * A `catch` handler that returns false if nft rejected the script, since a different script may work. Rethrows if nft
+ * was killed or timed out, which a longer script would not fix.
+ */
 function unlessRefused(thrown: unknown): false {
   if (thrown instanceof Refusal) return false
   throw thrown
 }
 
 /**
- * Lists the sets, maps and chains of a table, or returns undefined. For `list table`, nft 1.0.6 reads all elements, and
- * starts again whenever another program commits meanwhile.
+ * Lists a table's sets, maps and chains, or returns undefined if it has none. Avoids `list table`, for which nft 1.0.6
+ * reads all elements and restarts whenever another program commits.
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
-  // nft can crash on a set that a later version has made.
+  // nft can crash on a set that a newer version created.
   const listed = await run(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))
   return parts.length > 0 ? parts.join('') : undefined
 }
 
-/** Without elements. `table`: its family and name. Undefined if it does not exist. Rejects with a ProgramError. */
+/**
+ * Lists a table, such as `inet starling`, without its set elements. Returns undefined if it does not exist. Rejects
+ * with a ProgramError.
+ */
 async function listTable(table: string): Promise<string | undefined> {
   const outcome = await attempt(['nft', '-st', 'list', 'table', ...table.split(' ')])
   if (outcome.exitCode === 0) return outcome.stdout
@@ -181,11 +195,11 @@ async function listTable(table: string): Promise<string | undefined> {
   throw new Refusal(`nft list table ${table}: ${complaint(outcome)}`)
 }
 
-/** Returns the family and name of each table in the kernel. */
+/** Returns the family and name of each kernel table that makes up a `Table`. */
 export const kernelNames = (name: string, { suffix, frames }: Table): string[] =>
   ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
-/** Rejects with a ProgramError. Without nft there is nothing to remove. */
+/** Deletes a table if it exists. Does nothing if nft is not installed. Rejects with a ProgramError. */
 export async function removeTable(name: string, table: Table, write: Write = run): Promise<void> {
   for (const each of kernelNames(name, table)) {
     if ((await listTable(each).catch(unlessMissing)) !== undefined)

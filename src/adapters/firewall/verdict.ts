@@ -1,4 +1,9 @@
-/** Determines what chains of rules do with a packet, as far as their conditions are supported. */
+/**
+ * Evaluates firewall chains against a packet, using three-valued logic.
+ *
+ * A rule with an unsupported condition may or may not match, so both cases are followed. The verdict is `pass` or
+ * `drop` only if all cases agree, and `unknown` otherwise.
+ */
 
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import {
@@ -10,7 +15,7 @@ import {
 } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 
-/** One packet or many. A condition that only some of them meet is unknown. */
+/** A packet or a class of packets. A condition that holds for only some of the packets evaluates to unknown. */
 export interface Flow {
   readonly family: Family
   readonly from: Address | Prefix
@@ -19,7 +24,7 @@ export interface Flow {
   readonly oif?: string
   readonly isReply: boolean
   readonly isUntracked?: boolean
-  /** Forwarded between other machines if absent. */
+  /** Where the packets go. If absent, they are forwarded between other machines. */
   readonly way?: 'to this host' | 'any'
   /** TCP if absent. */
   readonly protocol?: 'tcp' | 'udp'
@@ -35,7 +40,7 @@ export interface Rule {
   readonly readsConntrack: boolean
 }
 
-/** `pass-on`: the next rule applies. `unknown`: anything may happen. */
+/** What a matching rule does. `pass-on` continues with the next rule, and `unknown` may have any effect. */
 export type Action =
   | { readonly type: 'accept' | 'drop' | 'return' | 'pass-on' | 'unknown' }
   | { readonly type: 'jump' | 'goto'; readonly chain: string }
@@ -45,17 +50,17 @@ export interface Chain {
   readonly rules: readonly Rule[]
 }
 
-/** In the order in which packets pass them. */
+/** The netfilter hooks, in traversal order. */
 export const hooks = ['prerouting', 'input', 'forward', 'output', 'postrouting'] as const
 export type Hook = (typeof hooks)[number]
 
 export const isForwarding = ({ hook }: { readonly hook: Hook }): boolean =>
   hook !== 'input' && hook !== 'output'
 
-/** A chain that the kernel applies directly, with the other chains of its table. */
+/** A chain that is attached to a netfilter hook, together with the other chains of its table. */
 export interface BaseChain extends Chain {
   readonly hook: Hook
-  /** True if `--open-forward` can let packets pass that it drops. */
+  /** True if `--open-forward` can override this chain's drops. */
   readonly isOpenable: boolean
   readonly policy: 'accept' | 'drop'
   readonly others: ReadonlyMap<string, Chain>
@@ -66,7 +71,7 @@ interface Outcome {
   readonly by: string
 }
 
-/** Every base chain applies. A packet accepted by one may be dropped by the next. */
+/** Evaluates a packet against all base chains. A packet that one chain accepts can still be dropped by the next. */
 export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdict {
   let uncertain: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
@@ -81,7 +86,7 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
   return uncertain ?? { verdict: 'pass', by: pass }
 }
 
-/** The result without the rules that may concern only some packets of a flow, or do something unknown. */
+/** Evaluates a chain, skipping the rules whose match or action is unknown. */
 export const usualEndOf = (chain: BaseChain, packet: Flow): Outcome =>
   endsOf(chain, packet, false)[0] ?? policyOf(chain)
 
@@ -95,23 +100,23 @@ const policyOf = ({ name, policy }: BaseChain): Outcome => ({
   by: `policy ${policy} of ${name}`,
 })
 
-/** The kernel's own limit. */
+/** The maximum depth of jumps, which is the kernel's own limit. */
 const depthMax = 16
 
 interface Question {
   readonly others: ReadonlyMap<string, Chain>
   readonly packet: Flow
-  /** False skips the rules of which something is unknown. */
+  /** How to treat a rule whose match or action is unknown: false skips it, and undefined follows both cases. */
   readonly assumed: false | undefined
   /** Cached results, because many rules may lead to the same chain. */
   readonly known: Map<Chain, readonly Outcome[]>
 }
 
-/** Returns the first possible result of each kind. There is only one if the result is certain. */
+/** Returns a chain's possible outcomes, at most one of each type. A single outcome means that the result is certain. */
 function outcomesOf(chain: Chain, asked: Question, depth = 0): readonly Outcome[] {
   const before = asked.known.get(chain)
   if (before) return before
-  // Stops at a cycle, which a kernel never has.
+  // Cache a placeholder first, so that a cycle cannot recurse forever. The kernel never allows cycles.
   asked.known.set(chain, anything(`chain ${chain.name}`).ends)
   const found = new Map<Outcome['type'], Outcome>()
   const add = (outcome: Outcome): void => {
@@ -172,7 +177,7 @@ export function stateOf({ isReply, isUntracked }: Flow): string {
   return isReply ? 'established' : 'new'
 }
 
-/** `type`: the address's type in the kernel's routes, such as `local` or `broadcast`. */
+/** Whether one end of a flow has a routing address type, such as `local` or `broadcast`. Undefined if unknown. */
 export function hasAddressType(
   { way }: Flow,
   end: 'from' | 'to',
@@ -182,7 +187,10 @@ export function hasAddressType(
   return type === (way === 'to this host' && end === 'to' ? 'local' : 'unicast')
 }
 
-/** `text`: the address or prefix that a rule names. */
+/**
+ * Whether `end` lies inside `text`, a rule's address or prefix. Undefined if it does so only in part, or if `text`
+ * cannot be parsed.
+ */
 export function isWithin(text: string, end: Flow['from']): boolean | undefined {
   const single = parseAddress(text)
   const named = single ? hostPrefix(single) : parseInterface(text)?.prefix

@@ -1,4 +1,4 @@
-/** Finds out what the agent can see of the host from its container or service. Each missing right costs one ability. */
+/** Checks whether the agent's container or service has the privileges to see the host's namespaces and processes. */
 
 import { readFileSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
@@ -14,16 +14,19 @@ export interface Inability {
 
 /** The directory for named network namespaces of `ip netns add` and CNI runtimes. */
 const named = '/run/netns'
-/** The host's first pid namespace always has this number (linux/proc_ns.h). */
+/** The initial pid namespace always has this inode number (linux/proc_ns.h). */
 const firstPidNamespace = 'pid:[4026531836]'
 
 /**
- * Cached once true: the check reads every process, and the agent's rights do not change. A false result may
- * come from a process that was just ending.
+ * Whether the agent can inspect all processes. Cached once true, because the check reads every process and privileges
+ * do not change. False is not cached: it may be caused by an exiting process.
  */
 let seesAll = false
 
-/** Returns only what affects one of these leases. Docker's driver, for one, needs neither ability. */
+/**
+ * Returns the agent's limitations that affect any of these leases. Leases from the Docker driver, for example, are
+ * never affected.
+ */
 export async function readInabilities(
   leases: Iterable<Pick<Lease, 'witness'>>,
 ): Promise<Inability[]> {
@@ -65,7 +68,10 @@ export async function readInabilities(
 const hasFirstMounts = async (): Promise<boolean> =>
   (await link('/proc/self/ns/mnt')) === (await link('/proc/1/ns/mnt'))
 
-/** A name without a mount shows that the host's mounts are not propagated. */
+/**
+ * Whether the named network namespaces are visible. An entry that is not a mount point shows that the host's mounts are
+ * not propagated here.
+ */
 async function seesNamespaces(): Promise<boolean> {
   try {
     const { dev } = await stat(named)
@@ -78,7 +84,7 @@ async function seesNamespaces(): Promise<boolean> {
   }
 }
 
-/** Empty if the process must not be inspected. */
+/** Reads a symbolic link in /proc. Returns an empty string if access is denied. */
 const link = (path: string): Promise<string> => readlink(path).catch(() => '')
 
 /** The bit of CAP_NET_ADMIN, see capability(7). */

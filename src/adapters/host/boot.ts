@@ -1,4 +1,4 @@
-/** Identifies the host's present boot. */
+/** Reads the kernel's boot id. */
 
 import { readFile } from 'node:fs/promises'
 

@@ -1,6 +1,6 @@
 /**
- * Waits for commands that were started in this container from outside, as by `docker exec`. They are killed when the
- * container's main process ends, and Docker's client may then wait for ever.
+ * Waits for processes that were started in this container from outside, such as by `docker exec`. They are killed when
+ * the container's main process exits, which can make the Docker client hang.
  */
 
 import { readdir, readFile, readlink } from 'node:fs/promises'
@@ -12,7 +12,7 @@ const pollMs = 20
 
 export async function callersEnded(): Promise<void> {
   const until = performance.now() + waitMsMax
-  // A container may share the host's processes, but never its mounts.
+  // Identify the container by its mount namespace, because it may share the host's pid namespace.
   const inside = await mountsOf(`${process.pid}`)
   if (inside === undefined || !(await cameFromOutside(`${process.pid}`, inside))) return
   const pids = (await readdir('/proc')).filter((name) => /^[0-9]+$/.test(name))
@@ -27,6 +27,6 @@ async function cameFromOutside(pid: string, inside: string): Promise<boolean> {
   return parent !== undefined && (await mountsOf(parent)) !== inside
 }
 
-/** Returns the mount namespace. Undefined for a process that has ended, or that this one may not see. */
+/** Returns a process's mount namespace, or undefined if the process has exited or access is denied. */
 const mountsOf = (pid: string): Promise<string | undefined> =>
   readlink(`/proc/${pid}/ns/mnt`).catch(() => undefined)

@@ -16,7 +16,10 @@ export const hostContainers: Containers = {
   },
 }
 
-/** True if this agent would notice the end of a container whose namespace has no name. */
+/**
+ * True if the agent can inspect all processes, which it needs to detect the exit of a container with an unnamed
+ * namespace.
+ */
 export const seesProcesses = async (): Promise<boolean> => (await readProcesses()).isWhole
 
 async function answer(question: ContainerQuestion, sight: Sight): Promise<ContainerAnswer> {
@@ -34,21 +37,21 @@ async function answer(question: ContainerQuestion, sight: Sight): Promise<Contai
 /** Where namespaces without a name are found. */
 const processes = '/proc'
 const first = '1'
-/** Errors for a process that has ended. */
+/** The error codes that mean that a process has exited. */
 const ended = ['ENOENT', 'ESRCH']
 
 interface View {
   /** Existing namespaces as `device:inode`. */
   readonly inodes: ReadonlySet<string>
-  /** A namespace that is not in this view does not exist. */
+  /** True if the list is complete, so a namespace that is not in it does not exist. */
   readonly isWhole: boolean
 }
 
 const blind: View = { inodes: new Set(), isWhole: false }
 
-/** The state at one moment. Each directory is read at most once, and only if needed. */
+/** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
 interface Sight {
-  /** Identifies what is visible in a directory. Empty if nothing is. */
+  /** Returns an identifier for the agent's view of a directory, or an empty string if the directory is inaccessible. */
   nameOf(place: string): Promise<string>
   view(place: string): Promise<View>
 }
@@ -76,7 +79,7 @@ async function readDirectory(path: string): Promise<View> {
     const inodes = new Set<string>()
     let isWhole = true
     for (const { inode } of await inodesOf(await readdir(path), (name) => join(path, name))) {
-      // A name without a mount shows that the host's mounts are not propagated.
+      // An entry that is not a mount point shows that the host's mounts are not propagated here.
       if (inode === undefined || inode.startsWith(`${own.dev}:`)) isWhole = false
       else inodes.add(inode)
     }
@@ -91,13 +94,13 @@ async function readProcesses(): Promise<View> {
   try {
     const inodes = new Set<string>()
     const names = (await readdir(processes)).filter((name) => /^[0-9]+$/.test(name))
-    // Process 1 is hidden if other users' processes are.
+    // If pid 1 is missing, /proc hides other users' processes.
     let isWhole = names.includes(first)
     const found = await inodesOf(names, (name) => join(processes, name, 'ns/net'))
     for (const { name, inode, why = '' } of found) {
       if (inode !== undefined) inodes.add(inode)
-      // A process that must not be inspected may be in any namespace. One that has just ended is in none, and process
-      // 1, which may have more rights than root in a container, is in the host's.
+      // A process that we may not inspect could be in any namespace, so the list is incomplete. Exited processes do not
+      // matter. Neither does pid 1, which may be more privileged than we are but is in the host's namespace.
       else if (!ended.includes(why) && name !== first) isWhole = false
     }
     return { inodes, isWhole }
@@ -107,7 +110,10 @@ async function readProcesses(): Promise<View> {
   }
 }
 
-/** Asks for all at once. One by one, each would take a turn of the event loop, and a busy agent's turns are long. */
+/**
+ * Stats all paths concurrently. Sequential calls would each wait for a turn of the event loop, which is slow in a busy
+ * agent.
+ */
 const inodesOf = (
   names: readonly string[],
   pathOf: (name: string) => string,

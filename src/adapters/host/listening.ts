@@ -31,7 +31,7 @@ function boundTo(hex: string, family: Family): Address {
   return address(family, BigInt(`0x${bytes.join('')}`))
 }
 
-/** A socket on all IPv6 addresses also uses the port for IPv4. */
+/** Whether two bind addresses conflict. A socket bound to `::` also occupies the port for IPv4. */
 function collide(one: Address, other: Address): boolean {
   if (one.family === other.family) {
     return one.value === 0n || other.value === 0n || one.value === other.value

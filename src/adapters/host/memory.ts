@@ -2,10 +2,10 @@
 
 const mebibyte = 1024 * 1024
 
-/** An idle agent takes 40 MiB, its code up to 55 more, and a command next to it 30. */
+/** An idle agent uses 40 MiB, its code up to 55 MiB more, and a CLI command under the same limit another 30 MiB. */
 const neededBytes = 128 * mebibyte
 
-/** Explains the problem and its fix. Returns undefined if there is enough memory. */
+/** Returns an error message with a fix if the memory limit is too low, or else undefined. */
 export function memoryShortage(limitBytes = process.constrainedMemory()): string | undefined {
   // 0 and very large numbers mean "no limit".
   if (limitBytes === 0 || limitBytes >= neededBytes) return undefined

@@ -14,8 +14,11 @@ export interface Target {
 
 export interface Answer {
   /**
-   * `answered`: connected. `refused`: the host answers, but nobody listens. `unreachable`: reported by a route or a
-   * host on the path. `silent`: no answer in time. `no-source`: this host does not have the address in `from`.
+   * - `answered`: the connection succeeded.
+   * - `refused`: the host responded, but nothing listens on the port.
+   * - `unreachable`: a local route or a router reported an error.
+   * - `silent`: the attempt timed out.
+   * - `no-source`: this host does not have the address `from`.
    */
   readonly outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source'
   /** The system's error name, if any. */
@@ -54,7 +57,10 @@ const outcomes: ReadonlyMap<string, Answer['outcome']> = new Map([
 const discardPort = 9
 const answerMs = 1_000
 
-/** True if `to` accepts or refuses a connection. The kernel would limit the rate of its answers to UDP. */
+/**
+ * True if `to` accepts or actively refuses a TCP connection. UDP is not used, because the kernel rate-limits its ICMP
+ * replies.
+ */
 export async function answers({ from, to }: Record<'from' | 'to', Address>): Promise<boolean> {
   const { outcome } = await probe({ host: to.text, port: discardPort, from: from.text }, answerMs)
   return outcome === 'answered' || outcome === 'refused'

@@ -1,4 +1,4 @@
-/** Implements the probe port with one UDP socket for each address that probes leave from. */
+/** Sends and echoes path probes over UDP, with one socket per source address. */
 
 import { createHmac, generateKeySync, timingSafeEqual } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -7,25 +7,25 @@ import type { Probes } from '../../core/paths/probe.ts'
 import type { ProbeEvent, ProbePort } from '../../ports/probes.ts'
 import { codeOf } from '../../ports/thrown.ts'
 
-/** The first byte. The rest of the header means something only to the sender. */
+/** The datagram's first byte. The rest of the header is opaque to the receiver, which echoes it. */
 const kind = { probe: 1, echo: 2 } as const
 const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
-/** A gateway and a trial address per family, now and before the subnets changed. */
+/** Enough for a gateway and a trial address in each family, for both the current and the previous subnets. */
 const socketsMax = 8
-/** libuv reads so many datagrams of a socket in one turn of the event loop. */
+/** How many datagrams libuv reads from a socket in one turn of the event loop. */
 const turnMax = 32
-/** Roughly what the kernel counts for a datagram beside its payload. */
+/** The approximate receive-buffer overhead of each datagram. */
 const overheadBytes = 800
 
 export class UdpProbes implements ProbePort {
   readonly #port: number
   readonly #deliver: (event: ProbeEvent) => void
-  /** With plain bytes as the key, each tag would cost four times as much. */
+  /** The HMAC key. A KeyObject makes each tag four times cheaper to compute than raw bytes would. */
   readonly #secret = generateKeySync('hmac', { length: 256 })
-  /** The least recently used comes first. */
+  /** The sockets by source address, least recently used first. */
   readonly #sockets = new Map<string, Socket>()
-  /** Why the last address of each family could not be bound. Every probe tries again. */
+  /** The latest bind error for each family. Every probe retries the bind. */
   readonly #errors = new Map<Family, Error>()
 
   constructor(port: number, deliver: (event: ProbeEvent) => void) {
@@ -49,7 +49,7 @@ export class UdpProbes implements ProbePort {
       probe.writeUInt32BE(test, at.test)
       probe.writeDoubleBE(performance.now(), at.sentAt)
       probe.set(this.#tagOf(probe), at.tag)
-      // EPERM comes from this host's own firewall. Any other error is a probe that got lost.
+      // EPERM means that the local firewall blocked the probe. Any other error counts as packet loss.
       socket.send(
         probe,
         port,
@@ -79,13 +79,16 @@ export class UdpProbes implements ProbePort {
       if (data[0] === kind.echo) this.#echoed(data)
       if (data[0] !== kind.probe) return
       data.writeUInt8(kind.echo)
-      // Anybody can cause an echo, so one that cannot be sent means nothing.
+      // Ignore send errors: anyone can trigger an echo, so a failure says nothing about our paths.
       socket.send(data.subarray(0, at.end), port, address, () => undefined)
     })
     return socket.bind(this.#port, text)
   }
 
-  /** Node cannot ask whether the kernel dropped datagrams. Reading half a buffer without a pause is the sign of it. */
+  /**
+   * Reports likely receive-buffer overruns. Node cannot query the kernel's drop count, so an overrun is assumed when
+   * half a buffer is read without draining the socket.
+   */
   #watchBacklog(socket: Socket): void {
     let bufferBytes = Number.POSITIVE_INFINITY
     let bytes = 0

@@ -1,4 +1,4 @@
-/** Writes a file so that it appears whole or not at all. */
+/** Writes files atomically. */
 
 import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -12,18 +12,22 @@ type Write = (
   owner?: { readonly uid: number; readonly gid: number },
 ) => Promise<void>
 
-/** The draft's name is random, because processes in different containers may have the same pid. */
+/**
+ * Creates a function that writes a temporary file and then publishes it. The temporary name is random, because pids are
+ * not unique across containers.
+ */
 const writer =
   (publish: typeof rename): Write =>
   async (path, contents, mode, draft = `${path}.${crypto.randomUUID()}`, owner = undefined) => {
     try {
       await rm(draft, { force: true })
       await writeFile(draft, contents, { mode, flag: 'wx', flush: true })
-      // Independent of the process's umask.
+      // Set the mode explicitly, because the umask may have reduced it.
       await chmod(draft, mode)
       if (owner) await chown(draft, owner.uid, owner.gid)
       await publish(draft, path)
-      // Other hosts may come to rely on the new file, so a power cut must not bring the old one back.
+      // Sync the directory, so that a power cut cannot bring back the old file after other hosts have come to rely on
+      // the new one.
       await using directory = await open(dirname(path))
       await directory.sync().catch((thrown) => {
         // Some filesystems cannot sync a directory.
@@ -34,8 +38,8 @@ const writer =
     }
   }
 
-/** A running program keeps the file that it has opened. */
+/** Creates or replaces a file atomically. A program that has the old file open is not affected. */
 export const replaceFile: Write = writer(rename)
 
-/** Rejects with EEXIST if the name is taken. */
+/** Creates a file atomically. Rejects with EEXIST if it already exists. */
 export const createFile: Write = writer(link)

@@ -1,4 +1,7 @@
-/** Reads the sets of the activity table by netlink, because a run of nft every few seconds would cost an idle agent too much. */
+/**
+ * Reads the sets of the nftables activity table over netlink. Spawning nft every few seconds would be too costly for an
+ * idle agent.
+ */
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
 import { type Activity, activityTable } from '../../core/kernel/tables/activity.ts'

@@ -22,7 +22,7 @@ export interface AddressFacts {
   readonly length: number
   readonly flags: number
   readonly scope: number
-  /** The program that added the address. 0 if the kernel does not report it. */
+  /** The protocol number of the program that added the address, or 0 if the kernel does not report it. */
   readonly protocol: number
   /** Position of the address in `message.data`. */
   readonly addressAt: number
@@ -71,8 +71,8 @@ export interface AddressWrite {
   /** Marks the address as this agent's. Old kernels ignore it. */
   readonly protocol: number
   /**
-   * None of these adds a route. The kernel does not choose a `hidden` address as a source for other links, nor a `floating`
-   * one that follows another address of its link.
+   * Marks a special-purpose address, which adds no prefix route. The kernel does not pick a `hidden` address as the
+   * source on other links, nor a `floating` address if its link has an earlier address.
    */
   readonly role?: 'source' | 'hidden' | 'floating'
   /** For a floating address: the kernel removes it after this time, unless it is added again. */
@@ -96,7 +96,7 @@ export function writeAddress(
   writer.attributeAddress(addressAttribute.local, address.family, address.value)
   writer.attributeAddress(addressAttribute.address, address.family, address.value)
   if (adding) writer.attributeBytes(addressAttribute.protocol, Uint8Array.of(address.protocol))
-  // A bridge without ports has no carrier. Duplicate address detection would wait for one before the address works.
+  // Disable duplicate address detection. It waits for carrier, which a bridge without ports does not have.
   if (adding && address.family === 6) {
     const routeless = address.role ? addressFlag.noPrefixRoute : 0
     writer.attributeU32(addressAttribute.flags, addressFlag.noDuplicateDetection | routeless)
@@ -104,7 +104,7 @@ export function writeAddress(
   const isDeprecated =
     address.role === 'floating' || (address.role === 'hidden' && address.family === 6)
   if (!adding || !isDeprecated) return
-  // A struct ifa_cacheinfo: never preferred, and valid for so many seconds.
+  // A struct ifa_cacheinfo with a preferred lifetime of 0, and the valid lifetime in seconds.
   const lifetimes = Uint32Array.of(0, lifetimeMs / 1_000 || 0xffff_ffff, 0, 0)
   writer.attributeBytes(addressAttribute.lifetimes, new Uint8Array(lifetimes.buffer))
 }

@@ -1,4 +1,7 @@
-/** Remembers ports that left the container bridge and are on no other one, so that they can be attached again. */
+/**
+ * Tracks the ports that were detached from the container bridge and have no other master, so that they can be
+ * reattached.
+ */
 
 import type { LinkFacts } from '../../ports/links.ts'
 
@@ -18,7 +21,7 @@ export class BridgePorts {
   }
 
   read(links: readonly LinkFacts[]): void {
-    // The bridge comes first, because a port means nothing without it.
+    // Process the bridge first, because its index is needed to recognize its ports.
     for (const link of links) if (link.name === this.#name) this.observe(link)
     for (const link of links) this.observe(link)
   }
@@ -35,7 +38,7 @@ export class BridgePorts {
     }
   }
 
-  /** Its index. 0 if there is none. */
+  /** The bridge's interface index, or 0 if it does not exist. */
   get bridge(): number {
     return this.#bridge
   }
@@ -45,8 +48,8 @@ export class BridgePorts {
   }
 
   /**
-   * Returns ports that another program removed from the bridge. Excludes ports that went with the bridge, and ports
-   * that are being deleted.
+   * Returns and clears the ports that another program detached. Excludes ports that were detached because they or the
+   * bridge were deleted.
    */
   takeStrays(): Port[] {
     const released = this.#released

@@ -1,7 +1,4 @@
-/**
- * Configures the container bridge: its addresses, its ports, and the addresses that it answers for. Writes only
- * differences.
- */
+/** Configures the container bridge: its addresses, its ports, and proxy ARP and NDP. Writes only the differences. */
 
 import { createHash } from 'node:crypto'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
@@ -24,19 +21,19 @@ export class BridgeKeeper {
   readonly #editor: LinkEditor
   readonly #node: string
   readonly #ports: BridgePorts
-  /** This agent made the bridge answer for others, so it may also undo that. */
+  /** True if this agent enabled proxy ARP or NDP, and so may disable it again. */
   #answers = false
-  /** Index of the bridge whose hardware address was fixed. */
+  /** The index of the bridge whose MAC address has been pinned. */
   #fixed = 0
 
-  /** The bridge's hardware address is derived from `node`. */
+  /** The bridge's MAC address is derived from `node`. */
   constructor(editor: LinkEditor, ports: BridgePorts, node: string) {
     this.#editor = editor
     this.#ports = ports
     this.#node = node
   }
 
-  /** Returns an error text, or an empty one. */
+  /** Applies the wanted state. Returns an error message, or an empty string on success. */
   async configure(wanted: BridgeState): Promise<string> {
     try {
       const links = await this.#editor.links()
@@ -83,17 +80,21 @@ export class BridgeKeeper {
     return bridge
   }
 
-  /** Keeps containers from changing the host's routes or the bridge's hardware address. */
+  /** Prevents containers from changing the host's routes or the bridge's MAC address. */
   async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
     if (await distrustPorts(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
-    // A container that starts before the agent creates the bridge and fails. Without ports, the address is all zeros.
+    // The MAC address is all zeros on a bridge without ports, as left by a container that started before the agent and
+    // failed.
     const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
     await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixed = ifindex
   }
 
-  /** The bridge's own flags, because the sysctls would change all other bridges too. */
+  /**
+   * Switches netfilter on or off for bridged packets. Uses the bridge's own flags, because the sysctls would affect all
+   * bridges.
+   */
   async #filter(bridge: LinkFacts, { isFiltered }: BridgeState): Promise<void> {
     if (isFiltered === undefined || isFiltered === (bridge.isFiltered === true)) return
     await this.#change(`cannot set nf_call_iptables of ${bridge.name}`, bridge.ifindex, {
@@ -115,7 +116,7 @@ export class BridgeKeeper {
     }
   }
 
-  /** Attaches lost ports again, unless they are on another bridge now. */
+  /** Reattaches detached ports, unless they have joined another bridge. */
   async #adopt(master: number): Promise<void> {
     const { loose } = this.#ports
     if (loose.length === 0) return
@@ -127,9 +128,11 @@ export class BridgeKeeper {
   }
 
   /**
-   * Removes addresses that are no longer wanted, and adds missing ones to the bridge `ifindex`, if there is one. New
-   * addresses come first, because a link that loses its last IPv4 address also loses all its routes. In the same subnet,
-   * however, a second address would be secondary to the first and disappear with it.
+   * Removes obsolete addresses, and adds missing addresses to the bridge `ifindex` unless it is 0.
+   *
+   * Additions normally come first, because a link that loses its last IPv4 address loses all its routes. An address in
+   * the same subnet as an obsolete address is added afterwards, because it would become a secondary and be deleted with
+   * the primary.
    */
   async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
     const addresses = await this.#editor.addresses()
@@ -201,9 +204,9 @@ export class BridgeKeeper {
   }
 }
 
-/** Optional. Otherwise the bridge loses its IPv6 address when it goes down, and the address is added again. */
+/** Makes the bridge keep its IPv6 addresses while it is down. Best effort: lost addresses are added again anyway. */
 async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
-  // /proc/sys is read-only or there is no IPv6. Adding the address shows whether that matters.
+  // This fails if /proc/sys is read-only or IPv6 is disabled. The latter is reported when the address is added.
   await ensure(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 
@@ -220,7 +223,7 @@ async function switchOnProxies(name: string, { settings }: LinkEditor): Promise<
 }
 
 /**
- * Derives the hardware address from the node id, so that containers still know the bridge after it was created again.
+ * Derives the MAC address from the node id, so that containers' neighbour caches stay valid if the bridge is recreated.
  */
 function macOf(node: string): Uint8Array {
   const mac = createHash('sha256').update(node).digest().subarray(0, 6)
@@ -245,7 +248,10 @@ function obsoleteAddresses(
   })
 }
 
-/** `held`: the bridge's present entries. Those of other programs stay. */
+/**
+ * Computes which proxy NDP entries to add and remove, given the current entries in `held`. Other programs' entries are
+ * never removed.
+ */
 function proxyChanges(
   held: readonly NeighbourFacts[],
   wanted: readonly Address[],

@@ -27,20 +27,20 @@ const nested = 0x8000
 
 export interface Connection {
   readonly original: Ends
-  /** Shows where NAT has led it. */
+  /** The reply tuple, which shows the addresses after NAT. */
   readonly reply: Ends
-  /** 6 for TCP, for example. */
+  /** The IP protocol number, such as 6 for TCP. */
   readonly protocol: number
   readonly isAnswered: boolean
 }
 
 type Ends = Readonly<Record<'from' | 'to', bigint>>
 
-/** Saves reading other entries. Older kernels ignore it. */
+/** A kernel-side filter that shortens the dump. Older kernels ignore it. */
 export interface ConnectionFilter {
   readonly family: Family
   readonly from?: Address
-  /** Only those with a translated destination. */
+  /** Selects only connections with destination NAT. */
   readonly isTranslated?: boolean
 }
 
@@ -60,7 +60,7 @@ export async function removeConnections(
       return isMeant(connection) ? key : undefined
     },
   )
-  // An entry may have expired meanwhile, so errors do not count.
+  // Ignore errors, because an entry may have expired since the dump.
   await socket.askEach(keys, (writer, key) => {
     writer.begin(messageType.delete)
     writer.header(filter.family)
@@ -68,7 +68,7 @@ export async function removeConnections(
   })
 }
 
-/** Rejects with EINVAL if the kernel does not know these requests. */
+/** Checks that the kernel supports conntrack over netlink. Rejects with EINVAL if it does not. */
 export const checkConntrack = (socket: RequestSocket): Promise<void> =>
   socket.perform('cannot read the statistics', (writer) => {
     writer.begin(messageType.statistics)

@@ -21,7 +21,10 @@ export async function restore(
   await write([`${program}-restore`, '--noflush', '-w', '5'], input)
 }
 
-/** Empty without iptables. Rejects with a ProgramError. */
+/**
+ * Reads the `filter` table for IPv4, and for IPv6 if wanted. Returns none if iptables is not installed. Rejects with a
+ * ProgramError.
+ */
 export async function readFilters(wanted: readonly Family[]): Promise<Filter[]> {
   const usual = await readFilter(4, 'iptables').catch(unlessMissing)
   if (!usual) return []
@@ -30,9 +33,12 @@ export async function readFilters(wanted: readonly Family[]): Promise<Filter[]> 
   return [ipv4, await readFilter(6, ipv4.program.replace('iptables', 'ip6tables'))]
 }
 
-/** In a container, or with Docker from a snap, plain `iptables` may be another variant than Docker's. */
+/**
+ * Searches all iptables variants for Docker's chains. In a container, or with Docker from a snap, plain `iptables` may
+ * not be the variant that Docker uses.
+ */
 async function findDockersFilter(): Promise<Filter | undefined> {
-  // The service may not read the legacy variant.
+  // The service may lack permission to read the legacy variant.
   const flavours = await flavoursOf(4, { table: 'filter' }).catch(() => undefined)
   return flavours?.found
     .map(({ family, program, saved }) => ({ family, program, ...savedTable(saved, 'filter') }))
@@ -41,7 +47,7 @@ async function findDockersFilter(): Promise<Filter | undefined> {
 
 async function readFilter(family: Family, program: string): Promise<Filter> {
   const saved = await run([`${program}-save`, '-t', 'filter'])
-  // Taken for an empty table, it would get our rules again and again.
+  // Fail rather than treat the table as empty, which would add our rules again on every run.
   if (/^# Table .* is incompatible/m.test(saved))
     throw new ProgramError(`${program} cannot read the table filter, which has rules made by nft`)
   return { family, program, ...savedTable(saved, 'filter') }

@@ -1,4 +1,4 @@
-/** Reads from the host's own files what would become of forwarding without starling. */
+/** Reads the host's configuration files to determine how forwarding would be set up without starling. */
 
 import { existsSync, globSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -7,7 +7,7 @@ import { readSetting } from './mark.ts'
 
 const ownSysctls = '50-starling.conf'
 
-/** The usual places besides sysctl.d in which an operator makes a host forward from its boot on. */
+/** The common places besides sysctl.d where an operator enables forwarding at boot. */
 const bootFiles = [
   '{etc,run}/systemd/network/{*.network,*.d/*.conf}',
   'etc/systemd/networkd.conf{,.d/*.conf}',
@@ -23,7 +23,7 @@ const dockerFiles = [
   '{etc,usr/lib}/systemd/system/docker.service{,.d/*.conf}',
 ]
 
-/** True if the operator switches forwarding on, or opens FORWARD. */
+/** True if the host's own configuration enables forwarding or sets the FORWARD policy to ACCEPT. */
 export function isRouter(family: Family, root = '/'): boolean {
   const patterns = [
     switchingOn(family),
@@ -38,27 +38,33 @@ export function isRouter(family: Family, root = '/'): boolean {
   )
 }
 
-/** True if starling's own sysctl file switches forwarding on, as an edited file of 0.2.0 may. */
+/** True if starling's own sysctl file enables forwarding. An edited file left over from version 0.2.0 may do so. */
 export const doOwnSysctlsForward = (family: Family, root = '/'): boolean =>
   switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
 
-/** False if the operator has told dockerd to leave forwarding or the policy alone. */
+/**
+ * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
+ * alone.
+ */
 export function wouldDockerDrop(root = '/'): boolean {
   const refusal =
     /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
   return !filesOf(dockerFiles, root).some((path) => refusal.test(withoutComments(path)))
 }
 
-/** A cheap test that spares other hosts the listing of their rules. */
+/** A cheap test for Docker, so that hosts without it need not list their rules. */
 export const mayDockerRun = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
-/** False for an agent that was started by hand, which may be in another network namespace. */
+/**
+ * Whether docker.service is enabled. Always false unless this agent runs as starling.service, because an agent started
+ * by hand may be in another network namespace.
+ */
 export const doesDockerStartAtBoot = (): boolean =>
   /\/starling\.service$/m.test(readSetting('/proc/self/cgroup')) &&
   existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
 
-/** True if br_netfilter is loaded, with which bridged frames can pass FORWARD too. */
+/** True if br_netfilter is loaded, in which case bridged frames can traverse FORWARD too. */
 export const mayFilterBridges = (): boolean => existsSync('/proc/sys/net/bridge')
 
 /** The interfaces that have a global IPv6 address. */
@@ -68,7 +74,10 @@ export const linksWithIpv6 = (): string[] =>
     .map((line) => line.split(/ +/))
     .flatMap(([, , , scope, , link = '']) => (scope === '00' ? link : []))
 
-/** The files apply in the order of their names, and the last line wins. One in /etc replaces others of its name. */
+/**
+ * Whether the host's sysctl files enable forwarding. Files apply in name order and the last assignment wins. A file in
+ * /etc overrides files with the same name elsewhere.
+ */
 function doSysctlsForward(family: Family, root: string): boolean {
   const paths = ['usr/lib', 'usr/local/lib', 'run', 'etc'].flatMap((folder) =>
     filesOf([`${folder}/sysctl.d/*.conf`], root),

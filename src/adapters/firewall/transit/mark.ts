@@ -1,4 +1,7 @@
-/** Remembers in the kernel, and so until the next boot, what starling has done to the host's forwarding. */
+/**
+ * Records what starling has done to the host's forwarding. The mark is stored in a sysctl, so it lasts until the next
+ * boot.
+ */
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { Family } from '../../../core/ip/address.ts'
@@ -10,13 +13,16 @@ const marks = [
   'switched-on',
   /** starling has also set the policy of FORWARD to DROP. */
   'limited',
-  /** starling has detected Docker, and found that the policy is not for starling to set. */
+  /** starling has detected Docker, and has decided not to change the FORWARD policy. */
   'left-alone',
 ] as const
 
 export type Mark = (typeof marks)[number]
 
-/** The kernel keeps a number here for any use, and never reads it. Ours is 83 and one digit for each family. */
+/**
+ * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83 followed by one digit per address
+ * family.
+ */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 
 export function markOf(family: Family): Mark {
@@ -24,14 +30,15 @@ export function markOf(family: Family): Mark {
   return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
-/** Synchronous, because both families share the number. */
+/** Stores the mark of one family. Synchronous, so that updates for the two families cannot overwrite each other. */
 export function setMark(family: Family, mark: Mark): void {
   const digitOf = (each: Family) => marks.indexOf(each === family ? mark : markOf(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)
   } catch {
-    // /proc/sys is read-only in a container, so the agent cannot switch forwarding on there either.
+    // /proc/sys is read-only in a container. No mark is needed there, because the agent cannot enable forwarding
+    // either.
   }
 }
 
@@ -46,7 +53,7 @@ export const isForwardingOff = (family: Family): boolean =>
 export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
-/** Every version of the agent sets this value before it switches IPv6 forwarding on. */
+/** Detects whether an agent enabled IPv6 forwarding: every version sets `accept_ra` to 2 before doing so. */
 export const hasAgentSwitchedIpv6On = (): boolean =>
   readSetting('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 

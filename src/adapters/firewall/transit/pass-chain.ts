@@ -1,4 +1,7 @@
-/** Builds the chain at the end of FORWARD that exempts packets from the policy, but from no rule of the operator. */
+/**
+ * Builds the chain that exempts cluster traffic from FORWARD's DROP policy. It comes last in FORWARD, so the operator's
+ * rules still apply.
+ */
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
@@ -14,7 +17,7 @@ export const hasPassChain = (filter: SavedTable): boolean => filter.chains.keys(
 
 export const hasDockerChains = (filter: SavedTable): boolean => filter.chains.has('DOCKER')
 
-/** Docker names each of its bridges in a rule that leads to its chain. */
+/** Finds Docker's bridges from its rules of the form `-o BRIDGE -j DOCKER`. */
 export const dockerBridgesIn = ({ rules }: SavedTable): string[] =>
   [...rules.values()].flat().flatMap((rule) => /^-o (\S+) -j DOCKER$/.exec(rule)?.[1] ?? [])
 
@@ -22,7 +25,7 @@ interface Surroundings {
   readonly chain: string
   readonly family: Family
   readonly pools: readonly Prefix[]
-  /** Without starling's own bridge. */
+  /** Docker's bridges, excluding starling's own bridge. */
   readonly dockerBridges: readonly string[]
 }
 
@@ -49,13 +52,14 @@ export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): P
   const pass = [
     ...rulesFor('-d', announced, `${chain}-FROM`),
     ...rulesFor('-d', unbridged),
-    // Docker has accepted what may reach its other networks. They can even lie inside the pool.
+    // Leave traffic to Docker's other networks, which may even lie inside the pool, to Docker. Its rules have already
+    // accepted what is allowed.
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
     ...rulesFor('-s', announced, `${chain}-TO`),
     ...rulesFor('-s', unbridged),
     ...(bridge === '' ? [] : bridgeRules(bridge, isOwnBridge(bridge) ? undefined : pools)),
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
-    // ICMP errors of routers, and ports that this host publishes for containers of other hosts.
+    // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
       ['-d', '-s'].map((end) => `${match(end, pool)}-m conntrack --ctstate RELATED,DNAT -j ACCEPT`),
     ),
@@ -63,7 +67,10 @@ export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): P
   return { pass, from: rulesFor('-s', cluster), to: rulesFor('-d', cluster) }
 }
 
-/** With `pools`, only containers' packets pass, because an operator's bridge may carry the LAN as well. */
+/**
+ * Returns rules that accept traffic to and from a bridge. `pools` restricts them to container addresses, for an
+ * operator's bridge that may also carry the LAN.
+ */
 export function bridgeRules(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   return pools.flatMap((pool) => [
@@ -88,7 +95,8 @@ export function passChanges(filter: SavedTable, chain: string, wanted: PassRules
   const forward = filter.rules.get('FORWARD') ?? []
   const unhook = forward.filter((rule) => rule === jump).map(() => `-D FORWARD ${jump}`)
   const hook = wanted.pass.length > 0 ? [`-A FORWARD ${jump}`] : []
-  // Two agents must not compete for the last place.
+  // Our jump counts as last if only other starling jumps follow it. Otherwise two agents would keep reordering their
+  // rules.
   const isLast = forward.slice(forward.indexOf(jump)).every((rule) => /-j STARLING\S*$/.test(rule))
   return [
     // This line creates or empties a chain.
@@ -99,13 +107,16 @@ export function passChanges(filter: SavedTable, chain: string, wanted: PassRules
   ]
 }
 
-/** No packet has such an address, but a node may name one. iptables prints it with dots, so its rule would never look right. */
+/**
+ * True for IPv4-mapped and IPv4-compatible prefixes. No packet has such an address, but a node may announce one.
+ * iptables prints it in dotted form, so its rule would never compare equal to ours.
+ */
 const embedsIpv4 = ({ family, first }: Prefix): boolean =>
   family === 6 && first > 0n && first < 1n << 48n
 
 const rulesFor = (option: string, prefixes: readonly Prefix[], target = 'ACCEPT'): string[] =>
   prefixes.map((prefix) => `${match(option, prefix)}-j ${target}`)
 
-/** `iptables-save` omits a condition that every address meets. */
+/** Formats an address match. A /0 prefix is omitted, as it is in the output of `iptables-save`. */
 const match = (option: string, { length, text }: Prefix): string =>
   length === 0 ? '' : `${option} ${text} `

@@ -1,9 +1,10 @@
 /**
- * Sets the policy of FORWARD that Docker would have set without starling.
+ * Sets the FORWARD policy that Docker would have set if starling were not installed.
  *
- * Docker sets DROP only if it switches forwarding on itself. When starling gets there first, it leaves a mark in the
- * kernel, and sets the policy as soon as Docker is there or about to start. It does so once in a boot, as Docker does,
- * so that the operator can still change it. The same transaction adds a chain that lets the cluster's packets pass.
+ * Docker sets the policy to DROP only if it enables forwarding itself. If starling enables forwarding first, it stores
+ * a mark in the kernel, and sets DROP as soon as Docker is running or about to start. Like Docker, it does so once per
+ * boot, so the operator can still change the policy. The same transaction adds a chain that accepts the cluster's
+ * traffic.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -43,7 +44,7 @@ export interface TransitOptions {
   readonly name: string
   /** True if dockerd is about to start, so that its chains may not exist yet. */
   readonly expectsDocker?: boolean
-  /** True if the caller does not know the agent's settings or state. A chain that exists then stays as it is. */
+  /** True if the caller does not know the agent's settings or state. An existing chain is then left unchanged. */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
   readonly write?: Write | undefined
@@ -51,7 +52,10 @@ export interface TransitOptions {
 
 export class TransitRules {
   readonly #options: TransitOptions
-  /** Unknown until the rules have been read, because an earlier run may have left the chain. */
+  /**
+   * Whether our pass chain exists. Unknown until the rules have been read, because an earlier run may have left it
+   * behind.
+   */
   #hasChain: boolean | 'unknown' = 'unknown'
 
   constructor(options: TransitOptions) {
@@ -62,7 +66,7 @@ export class TransitRules {
     return this.#hasChain === true
   }
 
-  /** Rejects with a ProgramError. */
+  /** Updates the policy and the pass chain as needed. Rejects with a ProgramError. */
   async keep(transit: Transit): Promise<void> {
     const owed = families.filter((family) => owesPolicy(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
@@ -76,7 +80,7 @@ export class TransitRules {
     if (isNeeded) return this.#update(transit, owed)
     if (this.#hasChain !== 'unknown') return
     this.#hasChain = false
-    // This only looks for remains, and an agent that cannot use iptables has left none.
+    // This run only cleans up leftovers. Errors are ignored, because an agent that cannot use iptables has left none.
     await this.#update(transit, owed).catch(() => undefined)
   }
 
@@ -95,9 +99,10 @@ export class TransitRules {
       const { family } = filter
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
       const isLimited = markOf(family) === 'limited' || (isDue && shouldLimit(filter))
-      // An operator who opens the policy leaves our chain, while a reload of the firewall resets both.
+      // Distinguish a firewall reload, which resets the policy and removes our chain, from an operator who only changed
+      // the policy.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassChain(filter)
-      // Until Docker has put its rules back, the policy would cut its containers off from each other.
+      // Wait until Docker has restored its rules, or DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
       const own = passes ? clusterRules(traffic, { chain, family, pools, dockerBridges }) : noRules
@@ -116,13 +121,19 @@ export class TransitRules {
     if (!this.#options.write) setMark(...words)
   }
 
-  /** True in a container, where the mark for an owed policy could not be written. */
+  /**
+   * True if the mark could not be written, as in a container. Only meaningful for a family that `keep` has tried to
+   * mark.
+   */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && markOf(family) === 'none'
   }
 }
 
-/** Marks the forwarding that 0.2.0 has switched on: IPv4 by its sysctl file or agent, and IPv6 by its agent. */
+/**
+ * Sets the marks after an upgrade from 0.2.0, which enabled forwarding without marking it: IPv4 through its sysctl file
+ * or agent, IPv6 through its agent.
+ */
 export function markEarlierVersion(): void {
   for (const family of hasAgentSwitchedIpv6On() ? families : ([4] as const)) {
     const isUnexplained = markOf(family) === 'none' && !isForwardingOff(family) && !isRouter(family)
@@ -130,7 +141,7 @@ export function markEarlierVersion(): void {
   }
 }
 
-/** The families that forward because of starling. */
+/** Returns the address families for which forwarding is enabled only because of starling. */
 export const familiesSwitchedOn = (): Family[] =>
   families.filter(
     (family) =>
@@ -139,14 +150,17 @@ export const familiesSwitchedOn = (): Family[] =>
       !isRouter(family),
   )
 
-/** True if `removeTransit` has work, even if the chain is gone. */
+/** True if starling set the IPv6 policy to DROP. `removeTransit` must then undo that, even if the chain is gone. */
 export const isIpv6Limited = (): boolean => markOf(6) === 'limited'
 
-/** IPv4 keeps forwarding and the policy DROP, as with Docker alone. Rejects with a ProgramError. */
+/**
+ * Removes the pass chain and undoes the IPv6 changes. IPv4 keeps forwarding and the DROP policy, as it would with
+ * Docker alone. Rejects with a ProgramError.
+ */
 export async function removeTransit(name: string): Promise<void> {
   const chain = passChainOf(name)
   const filters = await readFilters(existingFamilies()).catch((thrown) => {
-    // A table that iptables cannot read must not fail `down` where starling has set no policy.
+    // If starling never set a policy, an unreadable table must not make `starling down` fail.
     if (isAnyLimited()) throw thrown
     return []
   })
@@ -158,7 +172,9 @@ export async function removeTransit(name: string): Promise<void> {
   }
 }
 
-/** Switches IPv6 forwarding off and opens the policy, as far as no other program has come to rely on them. */
+/**
+ * Disables IPv6 forwarding and resets the policy to ACCEPT, each only if no other program relies on the current state.
+ */
 async function undoIpv6(filter: Filter, dockerBridges: readonly string[]): Promise<void> {
   const links = linksWithIpv6()
   const acceptedLinks = [...filter.rules]
@@ -188,19 +204,26 @@ function owesPolicy(family: Family, { pools, switchedOn, traffic }: Transit): bo
   )
 }
 
-/** `openForward` lets announced networks pass Docker's own policy too, so that it does not matter who started first. */
+/**
+ * Whether `openForward` must exempt announced networks from the DROP policy. That also applies if Docker set the
+ * policy, so that the start order does not matter.
+ */
 const opensAnnounced = ({ traffic }: Transit): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
-/** With DROP and a pass chain, another process of starling has set the policy, or saved rules have brought it back. */
+/**
+ * Whether starling should take charge of the DROP policy. An existing DROP is ours if a pass chain exists too: another
+ * starling process set it, or it was restored from saved rules.
+ */
 const shouldLimit = (filter: Filter): boolean =>
   isOpen(filter) ? wouldDockerDrop() && !isRouter(filter.family) : hasPassChain(filter)
 
 const isOpen = ({ chains }: Filter): boolean => (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
- * Without starling, IPv6 is usually closed because forwarding is off, and not by a policy. That stops neither bridged
- * frames, nor the IPv6 networks of a Docker that writes no rules for them.
+ * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. Without starling there is usually no such
+ * policy, only disabled forwarding, which affects neither bridged frames nor the IPv6 networks of a Docker that writes
+ * no ip6tables rules.
  */
 function bystanderRules(filter: Filter, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []
