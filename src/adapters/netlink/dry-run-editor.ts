@@ -1,4 +1,7 @@
-/** Records changes of links as commands of iproute2, and shows them in later reads as if they were made. */
+/**
+ * A link editor for dry runs. It records changes as iproute2 commands, and includes them in later reads as if they had
+ * been made.
+ */
 
 import { sysctlName } from '../../core/text/sysctl.ts'
 import type { LinkFacts } from '../../ports/links.ts'
@@ -8,7 +11,7 @@ import { ensure, kernelSettings, type Settings } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
 import type { KernelAddress, Reader } from './reader.ts'
 
-/** No real link has this index, or those just below it. */
+/** Simulated links are numbered downwards from this index, which no real link reaches. */
 const firstIndex = 0x7fff_ffff
 
 export class DryRunEditor implements LinkEditor {
@@ -101,7 +104,10 @@ export class DryRunEditor implements LinkEditor {
     )
   }
 
-  /** The agent also gives an address its protocol number, which iproute2 before 6.3 cannot do. */
+  /**
+   * Records an address change. The command omits the protocol number that the agent would set, because iproute2 before
+   * 6.3 does not support it.
+   */
   #readdress(edit: Extract<LinkEdit, { type: 'address' }>, link: string): void {
     const { action, ifindex, address, length, role } = edit
     const [always, hidden] =

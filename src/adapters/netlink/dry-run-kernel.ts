@@ -1,4 +1,4 @@
-/** A Kernel port for dry runs, which reads the real kernel and records writes as commands of iproute2. */
+/** A Kernel port for dry runs, which reads the real kernel and records writes as iproute2 commands. */
 
 import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type { ResourceOutcome, WireguardState } from '../../core/kernel/resources.ts'
@@ -25,12 +25,12 @@ import { bringUp, configureTunnel } from './tunnel.ts'
 import { locateUplink, uplinkNames } from './uplink.ts'
 import { endpointText } from './wireguard/control.ts'
 
-/** The kernel's limit on one part of a dump. */
+/** The maximum size of one datagram of a netlink dump. */
 const dumpPartBytes = 32_768
-/** The kernel's defaults. */
+/** The kernel's default route metric for each family. */
 const usualMetric = { 4: 0, 6: 1_024 } as const
 
-/** Remembers what was written, so that later reads include it and the core comes to rest. */
+/** Remembers the simulated writes and includes them in later reads, so that the core converges. */
 export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
   readonly #record: (command: string, isUndone?: 'undone') => void
@@ -81,7 +81,7 @@ export class DryRunKernel implements Kernel {
       }
       const before = this.#routes.get(key)
       if (change.type === 'remove' && before) {
-        // The command for a route that is removed again can be omitted.
+        // The route was added earlier in this dry run, so cancel that command rather than record a removal.
         this.#record(
           this.#routeCommand({ type: 'add', key: change.key, target: before.target }, nameOf),
           'undone',
@@ -118,7 +118,9 @@ export class DryRunKernel implements Kernel {
 
   configureTunnel: Kernel['configureTunnel'] = (wanted) => configureTunnel(this.#editor, wanted)
 
-  /** Lists all peers, because reading the device would also read its key. */
+  /**
+   * Records commands for all peers, not just the differences, because reading the device would expose its private key.
+   */
   async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
     const name = wireguardDevice(this.#options.scope.protocol)
     const find = async () => (await this.#editor.links()).find((link) => link.name === name)
@@ -144,7 +146,7 @@ export class DryRunKernel implements Kernel {
     return checkForwarding({ families, links, uplinks }, this.#editor.settings)
   }
 
-  /** No address is granted in a dry run. */
+  /** A dry run grants no addresses, so it reports no activity. */
   readActivity: Kernel['readActivity'] = async () => ({ sent: [], heard: [] })
 
   forgetNeighbours: Kernel['forgetNeighbours'] = async () => {}

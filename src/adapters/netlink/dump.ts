@@ -4,7 +4,10 @@ import { errnoOf, type Message, type Write } from './message.ts'
 import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
-/** A dump is repeated if something changed meanwhile. The last attempt counts anyway, because notifications follow. */
+/**
+ * How often a dump is tried if concurrent changes interrupt it. The last result is used regardless, because
+ * notifications will correct it.
+ */
 const dumpTries = 3
 
 export async function dump<T>(
@@ -30,7 +33,7 @@ export async function dump<T>(
   }
 }
 
-/** Writes a request for all objects of a kind. `rest`: the header after the family. */
+/** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
 export const allOf =
   (type: number, family: rt.NumberedFamily, ...rest: readonly number[]): Write =>
   (writer) => {

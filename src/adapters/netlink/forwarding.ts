@@ -10,11 +10,13 @@ const families = { 4: 'ipv4', 6: 'ipv6' } as const
 export interface ForwardingQuestion {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
-  /** Called only if needed. */
+  /** Returns the names of the uplinks. Called only if they are needed. */
   uplinks(): Promise<readonly string[]>
 }
 
-/** Starts with the global setting, which also changes all interfaces. */
+/**
+ * Enables forwarding wherever it is off. Sets the global sysctl first, because writing it also changes every interface.
+ */
 export async function checkForwarding(
   { families: wanted, links, uplinks }: ForwardingQuestion,
   settings: Settings = kernelSettings,
@@ -28,7 +30,7 @@ export async function checkForwarding(
     for (const setting of [whole, ...single]) {
       try {
         const reading = settings.read(setting)
-        // The interface has gone or has no IPv6.
+        // A per-interface sysctl is missing if the interface was removed or has no IPv6.
         const is = await (setting === whole ? reading : reading.catch(unlessAbsent))
         if (is !== '0') continue
         if (family === 6) await believe()
@@ -39,7 +41,7 @@ export async function checkForwarding(
       }
     }
   }
-  // Uplinks may have been added since. An error here does not affect forwarding.
+  // Cover any uplinks added since forwarding was enabled. An error here does not affect forwarding.
   if (wanted.includes(6) && (await trustsRouters(settings))) await believe().catch(() => undefined)
   return { restored, error: errors.join('; ') }
 }
@@ -50,7 +52,7 @@ function textOf(name: string, thrown: unknown): string {
   return `${name} cannot be set to 1 (${code})`
 }
 
-/** Everything that a container on the bridge could make the host accept: a default route, an address, or a redirect. */
+/** The sysctls that would let a container on the bridge give the host a default route, an address or a redirect. */
 const beliefs = [
   'ipv6 accept_ra',
   'ipv6 autoconf',
@@ -58,7 +60,10 @@ const beliefs = [
   'ipv4 accept_redirects',
 ]
 
-/** Returns true if the host may have accepted something from the bridge before. */
+/**
+ * Disables router advertisements, autoconfiguration and redirects on the bridge. Returns true if advertisements were
+ * accepted before.
+ */
 export async function distrustPorts(bridge: string, settings: Settings): Promise<boolean> {
   let believed = false
   for (const belief of beliefs) {
@@ -73,12 +78,15 @@ export async function distrustPorts(bridge: string, settings: Settings): Promise
   return believed
 }
 
-/** The kernel never reads this setting. It shows later runs of the agent in this network namespace what was decided. */
+/**
+ * The kernel ignores this sysctl, so the agent uses it to tell later runs in this network namespace that it enabled
+ * IPv6 forwarding.
+ */
 const mark = 'net/ipv6/conf/all/accept_ra'
 
 /**
- * With `accept_ra` = 1, a host that forwards IPv6 ignores router advertisements and would lose its default route. 2
- * means "even while forwarding". Must be called for all uplinks before forwarding is switched on.
+ * Raises `accept_ra` from 1 to 2 on the uplinks. With 1, enabling IPv6 forwarding would make the host ignore router
+ * advertisements and lose its default route. Must be called before forwarding is enabled.
  */
 export async function keepTrustingRouters(
   uplinks: readonly string[],
@@ -93,11 +101,11 @@ export async function keepTrustingRouters(
   }
 }
 
-/** True if the agent switched on IPv6 forwarding, so that new uplinks need the same setting. */
+/** True if the agent enabled IPv6 forwarding, in which case new uplinks also need `accept_ra` set to 2. */
 export const trustsRouters = async (settings: Settings): Promise<boolean> =>
   (await settings.read(mark).catch(() => '')) === '2'
 
-/** Settings by their path below /proc/sys. */
+/** Reads and writes sysctls by their path below /proc/sys. */
 export interface Settings {
   read(path: string): Promise<string>
   write(path: string, value: string): Promise<void>
@@ -105,7 +113,7 @@ export interface Settings {
 
 const root = '/proc/sys/'
 
-/** Replaced in a dry run. */
+/** The real sysctls. A dry run uses a recording implementation. */
 export const kernelSettings: Settings = {
   read: async (path) => (await readFile(root + path, 'utf8')).trim(),
   write: (path, value) => writeFile(root + path, value),

@@ -1,4 +1,7 @@
-/** Looks up routes and neighbours for people, with a socket of its own so that the agent does not wait. */
+/**
+ * Looks up routes and neighbours for `starling explain`. Uses its own socket, so that the agent's other requests are
+ * not delayed.
+ */
 
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,14 +26,14 @@ export interface KernelInspection extends Omit<Inspection, 'firewall' | 'answers
   stop(): Promise<void>
 }
 
-/** Longer than any answer about one route, link or neighbour. */
+/** A buffer size that fits any response about a single route, link or neighbour. */
 const answerBytes = 16_384
-/** The kernel asks three times within 3 s before it gives up. */
+/** The timeout for neighbour resolution. The kernel sends three solicitations within 3 s before it gives up. */
 const patienceMs = 3_500
 const everyMs = 50
 
 export function inspectKernel(scope: KernelScope): KernelInspection {
-  // Opened on first use, because most agents are never asked.
+  // Opened on first use, because most agents never receive such a query.
   let opened: Inspector | undefined
   const inspector = () => {
     opened ??= new Inspector(scope)
@@ -91,7 +94,8 @@ class Inspector {
       readLookup,
     )
     if (answer) return ''
-    // Since Linux 6.13, EINVAL stands for every reason. Before, the reverse path filter had its own error.
+    // Since Linux 6.13, every failure is EINVAL. Restore EXDEV, which older kernels return for the reverse path filter,
+    // if that filter is strict.
     if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex)))) return 'EXDEV'
     return error || undefined
   }
@@ -130,7 +134,7 @@ class Inspector {
     return answer?.name ?? `if${ifindex}`
   }
 
-  /** If the kernel cannot be asked, the answer is unknown. */
+  /** Sends one request. Never rejects: on failure, `answer` is undefined and `error` holds the code. */
   async #ask<T>(
     write: Write,
     read: (message: Message) => T | undefined,
@@ -159,7 +163,7 @@ const nowhere: Omit<RouteLookup, 'error'> = {
   nextHop: undefined,
 }
 
-/** For IPv6 the global setting decides, for IPv4 that of the incoming link. */
+/** Reads whether forwarding is on. IPv6 uses the global sysctl, and IPv4 the sysctl of the incoming link. */
 async function readForwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'> {
   const [version, scope] = family === 4 ? ['ipv4', link] : ['ipv6', 'all']
   const file = `/proc/sys/net/${version}/conf/${scope}/forwarding`
@@ -167,7 +171,10 @@ async function readForwarding(family: Family, link: string): Promise<'on' | 'off
   return text === '' ? 'unknown' : text.trim() === '0' ? 'off' : 'on'
 }
 
-/** Reverse path filtering for IPv4. The stricter of the two settings applies. */
+/**
+ * Whether IPv4 reverse path filtering is strict (1) on a link. The kernel uses the higher of the `all` and per-link
+ * values.
+ */
 async function filtersStrictly(link: string): Promise<boolean> {
   const read = (scope: string) =>
     readFile(`/proc/sys/net/ipv4/conf/${scope}/rp_filter`, 'utf8').catch(() => '0')

@@ -1,5 +1,5 @@
 /**
- * Converts decoded messages into the core's types. Equal messages give the same object, which makes a second dump much
+ * Converts decoded messages into the core's types. Prefixes and addresses are interned, which makes repeated dumps much
  * cheaper.
  */
 

@@ -36,19 +36,19 @@ import type { WireguardDevice } from './wireguard/device.ts'
 export interface NetlinkOptions {
   readonly scope: KernelScope
   readonly uplink: UplinkOptions
-  /** The id of this node, from which the bridge's hardware address is derived. */
+  /** The id of this node, from which the bridge's MAC address is derived. */
   readonly node: string
   /**
-   * The program that reads the kernel's notifications. Empty to use another Node process. Undefined to search for it.
+   * The path of the native monitor program. An empty string selects the Node fallback, and undefined means auto-detect.
    */
   readonly reader?: string | undefined
   /** The private key. Absent if encryption is off. */
   readonly wireguardKey?: Uint8Array | undefined
 }
 
-/** Longer than any answer to a route write, which is a single error or acknowledgement. */
+/** A buffer size that fits any response to a route write, which is a single error or acknowledgement. */
 const writeAnswerBytes = 512
-/** The kernel's limit on one part of a dump. */
+/** The maximum size of one datagram of a netlink dump. */
 const dumpPartBytes = 32_768
 
 export class NetlinkKernel implements Kernel {
@@ -80,7 +80,7 @@ export class NetlinkKernel implements Kernel {
     this.#wireguardKey = wireguardKey
     this.#scope = scope
     let seeds: readonly Address[] = []
-    // A name server that fails must not move the uplink to another interface.
+    // Keep the last known addresses if resolution fails, so that a DNS outage cannot change the uplink.
     const seedAddresses = async () => {
       const found = await uplink.seedAddresses()
       if (found.length > 0) seeds = found
@@ -134,7 +134,8 @@ export class NetlinkKernel implements Kernel {
   apply: Kernel['apply'] = (changes) => {
     if (changes.length === 0) return Promise.resolve([])
     return this.#turns.take(async () => {
-      // The monitor also reads our own writes, but more slowly than they are made. Many at once would overrun it.
+      // The monitor is also notified of our own writes, and reads more slowly than we write. Pause it if a bulk write
+      // would overrun its buffer.
       const bulk = changes.length + this.#ledger.unseen > this.#monitor.capacity
       const paused = bulk && (await this.#monitor.pause())
       const written = await this.#writer.write(changes)
@@ -160,7 +161,7 @@ export class NetlinkKernel implements Kernel {
   configureTunnel: Kernel['configureTunnel'] = (tunnel) => configureTunnel(this.#editor, tunnel)
 
   configureWireguard: Kernel['configureWireguard'] = async (wanted) => {
-    // Most agents never need this code.
+    // Loaded lazily, because most agents never use WireGuard.
     const { WireguardDevice } = await import('./wireguard/device.ts')
     this.#wireguard ??= new WireguardDevice(this.#editor, this.#wireguardKey)
     return this.#wireguard.configure(wanted)
@@ -177,7 +178,10 @@ export class NetlinkKernel implements Kernel {
     return this.#deleteStaleNeighbours()
   }
 
-  /** Leases can come faster than the socket takes single requests, and routes would wait behind their queue. */
+  /**
+   * Deletes stale neighbour entries in batches. Leases can arrive faster than single requests complete, and route
+   * requests would queue behind them.
+   */
   readonly #deleteStaleNeighbours = sharedRun(() => {
     const ifindex = this.#ports.bridge
     const addresses = ifindex === 0 ? [] : [...this.#staleNeighbours.values()]
@@ -188,7 +192,7 @@ export class NetlinkKernel implements Kernel {
   })
 
   async probeNeighbours(questions: readonly NeighbourQuestion[]): Promise<NeighbourAnswers> {
-    // Forgets old entries first, because a neighbour may have gone a moment ago.
+    // Delete cached entries first, because a neighbour may have disappeared a moment ago.
     await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
   }
@@ -239,7 +243,10 @@ export class NetlinkKernel implements Kernel {
     if (lost) this.#overrun('more changes than can wait')
   }
 
-  /** The monitor works again from our own write `seq` or a later one. Earlier notifications may be missing. */
+  /**
+   * Called when the monitor is receiving again, starting at or after our write `seq`. Earlier notifications may have
+   * been lost.
+   */
   #trust(seq: number, missed: string | undefined): void {
     this.#ledger.seen(seq)
     this.#ledger.distrust()
@@ -252,8 +259,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Watches alien routes that blocked a write outside the scope. They may have gone before the watch started, so they
-   * are read once more.
+   * Starts watching foreign routes outside our scope that blocked a write. They are then read again, in case they were
+   * removed before the watch began.
    */
   #watchAliens({ results, failures }: WriteOutcome): void {
     let isNew = false
@@ -303,12 +310,12 @@ export const hostAddressOf = ({ ifindex, address, length, owned }: KernelAddress
   owned ? { ifindex, address, length, owned } : { ifindex, address, length }
 
 /**
- * Runs reads, writes and deliveries one after the other, so that notifications delivered after an answer are newer than
- * it.
+ * Serializes kernel reads, writes and event delivery, so that a notification delivered after a response is never older
+ * than that response.
  */
 export class Turns {
   #taken = false
-  /** Bounded by the callers, each of which waits for its turn. */
+  /** The queue needs no limit, because each caller waits for its turn before adding more. */
   readonly #waiting: (() => void)[] = []
 
   async take<T>(work: () => Promise<T>): Promise<T> {
@@ -317,7 +324,7 @@ export class Turns {
     try {
       return await work()
     } finally {
-      // Runs after the promise callbacks, so that the caller has the answer before the next delivery.
+      // Release after the promise callbacks have run, so that the caller sees its result before the next event.
       setImmediate(() => this.#pass())
     }
   }

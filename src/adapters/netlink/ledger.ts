@@ -4,21 +4,24 @@ import { keyText } from '../../core/kernel/kernel-routes.ts'
 import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { WriteOutcome } from './route-writer.ts'
 
-/** Reached only while the monitor is paused. The oldest writes are then forgotten, which `knowsSince` reports. */
+/**
+ * The most writes that are remembered. Beyond it, which happens only while the monitor is paused, the oldest are
+ * dropped and `knowsSince` returns false.
+ */
 const resultsMax = 65_536
 
 type Writes = Pick<WriteOutcome, 'firstSeq' | 'results'>
 
 interface Entry extends Writes {
   readonly lastSeq: number
-  /** The last successful write of each key. Created on first use, which is rare. */
+  /** The last successful write for each route key. Built lazily, because it is rarely needed. */
   index: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
 }
 
 export class Ledger {
   #entries: Entry[] = []
   #count = 0
-  /** Number of the last write that was forgotten too early. */
+  /** The sequence number of the last write that was dropped before the monitor saw it. */
   #forgotten: number | undefined
 
   record({ firstSeq, results }: Writes): void {
@@ -35,7 +38,7 @@ export class Ledger {
       this.#forgotten = undefined
   }
 
-  /** Forgets everything, because the monitor may have missed some of it. */
+  /** Drops all remembered writes, because the monitor may have missed their notifications. */
   distrust(): void {
     while (this.#entries.length > 0) this.#forget()
   }
@@ -50,8 +53,8 @@ export class Ledger {
   }
 
   /**
-   * True if the notification is outdated by one of our writes after `seq`. A successful add found the key free, and a
-   * removal ends only owned routes.
+   * True if one of our writes after `seq` makes a notification about `route` obsolete. A successful add supersedes any
+   * route, since the key must have been free. A removal supersedes only our own routes.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {
@@ -83,5 +86,5 @@ function indexOf({ firstSeq, results }: Writes): Exclude<Entry['index'], undefin
   return index
 }
 
-/** Sequence numbers wrap around. */
+/** Compares 32-bit sequence numbers, allowing for wraparound. */
 const isBefore = (a: number, b: number): boolean => ((a - b) | 0) < 0

@@ -25,7 +25,7 @@ export interface LinkEditor extends Pick<Reader, 'links' | 'addresses' | 'proxie
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
   readonly settings: Settings
-  /** Rejects with a NetlinkError that begins with `failure`, or with a MissingModule. */
+  /** Applies an edit. Rejects with a NetlinkError whose message starts with `failure`, or with a `MissingModule`. */
   write(failure: string, edit: LinkEdit): Promise<void>
 }
 
@@ -44,12 +44,12 @@ export type LinkEdit =
         | { readonly type: 'prompt-proxy'; readonly family: 4 | 6 }
       ))
   | { readonly type: 'forget-route'; readonly route: Parameters<typeof writeLearnedRemoval>[1] }
-  /** Never fails: most kernels have no such route. */
+  /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
 
 type Action = 'add' | 'remove'
 
-/** The kernel does not know a type of link, although it has tried to load its module. */
+/** Thrown if the kernel does not support a link type, even after trying to load its module. */
 export class MissingModule extends Error {
   constructor(module: string) {
     super(lackText({ release: release(), modules: [module] }))
@@ -72,7 +72,7 @@ export const kernelEditor = (
     if (edit.type === 'forget-broadcast') await socket.ask(message)
     else
       await socket.perform(failure, message).catch((thrown) => {
-        // Only new links have a name, and their types are those of their modules.
+        // Only edits that create a link have a `name`, and their `type` is also the name of the kernel module.
         throw 'name' in edit && codeOf(thrown) === 'ENOTSUP' ? new MissingModule(edit.type) : thrown
       })
   },

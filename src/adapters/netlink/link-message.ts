@@ -7,16 +7,18 @@ import * as rt from './rtnetlink.ts'
 const linkHeaderBytes = 16
 
 /**
- * `up` is only the administrative state, which decides whether the kernel keeps a link's routes. They stay without a
- * carrier, which a bridge without ports never has. The kernel treats them as dead once both carrier flags are gone, but
- * may report the link when only one is.
+ * Decodes a link message.
+ *
+ * `up` is the administrative state, which decides whether the kernel keeps the link's routes. Routes survive without
+ * carrier, as on a bridge without ports. `carrier` is true while either IFF_RUNNING or IFF_LOWER_UP is set: the kernel
+ * treats routes as dead only once both are clear, but may send a notification in between.
  */
 export function readLink(message: Message): LinkFacts | undefined {
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)
     return undefined
   const { view, data } = message
   const at = message.start + rt.headerBytes
-  // Bridges report their ports in messages of another family. A port that leaves still exists as a link.
+  // Ignore the AF_BRIDGE messages about bridge ports: a port that leaves its bridge still exists as a link.
   if (at + linkHeaderBytes > message.end || view.getUint8(at) !== rt.familyNumber.any) {
     return undefined
   }
@@ -73,7 +75,7 @@ export function readLink(message: Message): LinkFacts | undefined {
 
 const noBytes = new Uint8Array()
 
-/** `ifindex` 0 requests all links. `namespaceId`: asks about another network namespace. */
+/** Writes a link query. `ifindex` 0 requests all links, and `namespaceId` selects another network namespace. */
 export function writeLinkQuestion(
   writer: MessageWriter,
   { ifindex, namespaceId }: { ifindex: number; namespaceId?: number } = { ifindex: 0 },
@@ -85,9 +87,9 @@ export function writeLinkQuestion(
 }
 
 export type NewLink =
-  /** Without its own hardware address, a bridge would take that of a port and change with every container. */
+  /** Without an explicit MAC address, a bridge takes a port's address, which changes as containers come and go. */
   | { readonly type: 'bridge'; readonly name: string; readonly mac: Uint8Array }
-  /** Routes and packets contain all addresses, so it has no neighbours. */
+  /** The VXLAN device needs no neighbour entries, because routes and packets carry all addresses. */
   | { readonly type: 'vxlan'; readonly name: string; readonly port: number }
   | { readonly type: 'wireguard'; readonly name: string }
 
@@ -117,9 +119,12 @@ export function writeLinkRemoval(writer: MessageWriter, ifindex: number): void {
 /** Changes to a link. Absent properties stay as they are. */
 export interface LinkChange {
   readonly up?: true
-  /** Setting it fixes the address, even to the same value, so that ports no longer change it. */
+  /**
+   * Setting the MAC address pins it, even if the value is unchanged, so that a bridge stops adopting its ports'
+   * addresses.
+   */
   readonly mac?: Uint8Array
-  /** Index of the bridge to attach it to. */
+  /** The index of the bridge to attach the link to. */
   readonly master?: number
   readonly mtu?: number
   readonly isFiltered?: boolean

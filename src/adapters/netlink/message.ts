@@ -30,7 +30,7 @@ export class MessageWriter {
     this.#length = 0
   }
 
-  /** Starts a message. All that is written until the next one belongs to it. */
+  /** Starts a message, which extends until the next call of `begin`. */
   begin(type: number, flags = 0): void {
     this.#start = this.#length
     this.#reserve(headerBytes)

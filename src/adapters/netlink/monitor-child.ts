@@ -1,6 +1,6 @@
 /**
- * Replaces native/starling-monitor.c on platforms without it, with the same protocol. A receive overrun aborts the
- * process, so this one keeps no other state and can be lost cheaply.
+ * The Node fallback for native/starling-monitor.c, with the same protocol. The netlink library aborts the process on a
+ * receive overrun, so this runs as a child process that is cheap to restart.
  */
 
 import { writeSync } from 'node:fs'
@@ -17,7 +17,10 @@ import {
 } from './rtnetlink.ts'
 
 const receiveBytes = 4 * 1024 * 1024
-/** The maximum length of a notification. Only those of links may be longer, and their head is enough. */
+/**
+ * The buffer size for one notification. Only link notifications can be longer, and their beginning is all that is
+ * needed.
+ */
 const messageBytes = 4_096
 /** Changes of unrelated routes are counted and reported together. */
 const foreignDelayMs = 25
@@ -35,7 +38,7 @@ const otherGroups = [
   multicastGroup.nexthop,
 ]
 
-// Ctrl-C in a terminal reaches all processes. This one must run until the agent ends.
+// Ignore signals: Ctrl-C reaches the whole process group, but the monitor must run until the agent exits.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined)
 process.stdin.on('close', () => process.exit(0))
 
@@ -57,7 +60,7 @@ function followNftables(): void {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
     send(isAcknowledgement ? bareMessage(messageType.done) : data)
   })
-  // The kernel's acknowledgement arrives after all earlier notifications.
+  // A no-op request serves as a barrier: its acknowledgement arrives after all earlier notifications.
   const request = new MessageWriter(16)
   request.begin(messageType.noop, messageFlag.ack)
   process.stdin.on('data', (order: Buffer) => {

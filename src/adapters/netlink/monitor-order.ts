@@ -1,16 +1,16 @@
-/** Encodes orders to the monitor process, in a format that is easy to read in C. */
+/** Encodes the monitor process's configuration, in a format that is easy to parse in C. */
 
 import { familyNumber, familyOf } from './rtnetlink.ts'
 import { type BytePrefix, type ByteScope, prefixWatched, watchKeyFrom } from './scope.ts'
 
-/** Everything that the monitor must know. Each order replaces the previous one. */
+/** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
 export interface Order {
-  /** The port that the agent writes routes from. Its own changes are not reported. */
+  /** The netlink port from which the agent writes routes. Changes from this port are not reported. */
   readonly ownPort: number
   /** False while the agent writes more routes than the receive buffer can hold. */
   readonly readsRoutes: boolean
   readonly scope: ByteScope
-  /** Keys of `ScopeFilter.watch`. */
+  /** Additional prefixes to report, as keys of `ScopeFilter.watch`. */
   readonly watched: readonly string[]
 }
 
@@ -33,7 +33,7 @@ export function encodeOrder({ ownPort, readsRoutes, scope, watched }: Order): Bu
   return bytes
 }
 
-/** Returns the first order and its length, or undefined if it is incomplete. */
+/** Decodes the first configuration in `bytes` and returns it with its length, or undefined if it is incomplete. */
 export function decodeOrder(bytes: Buffer): { order: Order; length: number } | undefined {
   if (bytes.length < headerBytes) return undefined
   const [ownPort, readsRoutes, protocol, table, wide, exact] = [0, 4, 8, 12, 16, 20].map((at) =>

@@ -7,12 +7,12 @@ import { type Message, walkMessages } from './message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 
 export interface ProcessHandlers {
-  /** Returns the latest order. Called when one is sent. */
+  /** Returns the current encoded configuration. Called just before it is sent. */
   readonly order: () => Buffer
-  /** Messages were lost, and this process delivers no more. */
+  /** Called when the monitor's receive buffer overran and notifications were lost. */
   readonly overrun: () => void
   readonly message: (message: Message) => void
-  /** All messages of one read were delivered. */
+  /** Called after all messages from one read have been delivered. */
   readonly rest: () => void
   readonly ended: (end: End) => void
 }
@@ -20,7 +20,7 @@ export interface ProcessHandlers {
 export interface End {
   readonly code: number | null
   readonly signal: string | null
-  /** The end of its standard error, which may explain an abort. */
+  /** The tail of the process's stderr, which may explain an abort. */
   readonly stderr: string
 }
 
@@ -44,11 +44,11 @@ export class MonitorProcess {
   readonly #process: ChildProcess
   /** The start of an incomplete message. */
   #part: Buffer = Buffer.alloc(0)
-  /** The order in progress and the one to send next. */
+  /** The configuration update that awaits acknowledgement, and the update queued after it. */
   #pending: Obeyed | undefined
   #next: Obeyed | undefined
 
-  /** `program`: the native monitor. Empty to use Node instead. */
+  /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
   constructor(program: string, handlers: ProcessHandlers, subject: Subject = 'routes') {
     this.#handlers = handlers
     const [file, ...words] = program ? [program] : [process.execPath, ...childFlags, child]
@@ -57,8 +57,8 @@ export class MonitorProcess {
   }
 
   /**
-   * Resolves with the size of the receive buffer once the monitor follows the latest order, or with undefined if it has
-   * ended. Only one order is sent at a time, so a suspended monitor gets just one and then the latest.
+   * Sends the current configuration. Resolves with the receive buffer's size once the monitor has applied it, or with
+   * undefined if the monitor has exited. Only one update is in flight at a time, and later calls are coalesced.
    */
   order(): Promise<number | undefined> {
     this.#next ??= Promise.withResolvers()
@@ -67,7 +67,10 @@ export class MonitorProcess {
     return promise
   }
 
-  /** Resolves at its end. It has nothing to lose, and a suspended process reacts to no other signal. */
+  /**
+   * Kills the monitor and waits for it to exit. Uses SIGKILL, because the monitor has no state to save and a stopped
+   * process reacts to no other signal.
+   */
   kill(): Promise<void> {
     this.#process.kill('SIGKILL')
     return new Promise((resolve) => this.#process.once('close', () => resolve()))
@@ -76,13 +79,14 @@ export class MonitorProcess {
   #listen(): void {
     const { stdin, stdout, stderr } = this.#process
     let tail = ''
-    // The process is ending. `close` follows, and the next monitor gets everything again.
+    // A write error means that the process is exiting. `close` follows, and the next monitor gets the full
+    // configuration.
     stdin?.on('error', () => undefined)
     stdout?.on('data', (bytes: Buffer) => this.#receive(bytes))
     stderr?.setEncoding('utf8').on('data', (text: string) => {
       tail = `${tail}${text}`.slice(-stderrMax)
     })
-    // `close` follows every end, including a failed start, but only `error` has the reason.
+    // `close` is always emitted, even after a failed spawn, but only `error` carries the reason.
     this.#process.on('error', (error) => {
       tail = error.message
     })

@@ -7,13 +7,13 @@ import { readRoute } from './route-message.ts'
 import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
 
 /**
- * About 2 MiB. At this limit all notifications are dropped and reported as lost, because a dump is cheaper than so many
- * events.
+ * The queue's limit, about 2 MiB. When it is reached, all notifications are dropped and reported as lost, because a
+ * dump is cheaper than processing them.
  */
 const waitingMax = 16_384
 
 export interface Notification {
-  /** Number of our last write before it. */
+  /** The sequence number of our last write before this notification. */
   readonly seq: number
   readonly bytes: Buffer
 }
@@ -21,7 +21,7 @@ export interface Notification {
 export interface News {
   /** Some notifications before these were lost. */
   readonly lost: boolean
-  /** Number of our last write that was seen. */
+  /** The sequence number of the latest of our writes that the monitor has seen. */
   readonly seq: number
   /** The number of unrelated routes that changed. */
   readonly foreign: number
@@ -30,7 +30,7 @@ export interface News {
 }
 
 export class MonitorQueue {
-  /** By object, in the order of their latest notification. */
+  /** The pending notification for each kernel object, oldest first. */
   readonly #waiting = new Map<string, Notification>()
   /** The last known state of each link. */
   readonly #links = new Map<number, string>()
@@ -39,13 +39,15 @@ export class MonitorQueue {
   #seq = 0
   #seqTaken = 0
 
-  /** Called when notifications of our writes up to `seq` will not come any more. */
+  /** Advances to our write `seq`, when the notifications of our writes up to it will never arrive. */
   skipOwn(seq: number): void {
     // Sequence numbers wrap around.
     if (((seq - this.#seq) | 0) > 0) this.#seq = seq
   }
 
-  /** Called when messages were lost. Everything that is waiting is outdated, and so are the known states of links. */
+  /**
+   * Discards the pending notifications and the known link states, which are unreliable after notifications were lost.
+   */
   clear(): void {
     this.#waiting.clear()
     this.#links.clear()
@@ -68,7 +70,7 @@ export class MonitorQueue {
       case messageType.delNexthop:
       case messageType.newNetconf:
       case messageType.delNetconf:
-        // Only the fact that there was one matters.
+        // The contents of these messages do not matter, so keep one per type.
         return this.#keep(`type ${message.type}`, message)
       case messageType.noop:
         this.#foreign += message.seq
@@ -95,7 +97,7 @@ export class MonitorQueue {
   }
 
   #offerRoute(message: Message): void {
-    // The monitor sends only the header of our latest write.
+    // A message with only a header marks our own latest write.
     if (message.end - message.start === headerBytes) {
       this.#seq = message.seq
       return
@@ -107,7 +109,8 @@ export class MonitorQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // A replaced route gets no notification of its own, so a later removal must not hide the replacement.
+    // Store a replacement under its own key, so that a later removal does not overwrite it. It is the only sign that
+    // the replaced route is gone.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }
@@ -130,7 +133,7 @@ export class MonitorQueue {
     if (facts === undefined) return
     const { ifindex, length, family, addressAt, removed } = facts
     const text = message.data.toString('hex', addressAt, addressAt + (family === 4 ? 4 : 16))
-    // As with links, a removal may have removed routes.
+    // Keep removals and additions separately, because removing an address may also have removed routes.
     this.#keep(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 
@@ -142,7 +145,7 @@ export class MonitorQueue {
       this.#lost = true
       return
     }
-    // Copied, because the buffer of the datagram is much larger.
+    // Copy the message, so that it does not keep the much larger datagram buffer alive.
     this.#waiting.set(identity, { seq: this.#seq, bytes: Buffer.from(data.subarray(start, end)) })
   }
 }

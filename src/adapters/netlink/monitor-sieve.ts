@@ -6,7 +6,7 @@ import { type RouteFacts, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'
 
-/** The agent learns about its own writes after this many, or before the next other notification. */
+/** Our own writes are reported only once per this many, or just before any other notification. */
 const ownHeldMax = 64
 
 export class MonitorSieve {
@@ -32,7 +32,10 @@ export class MonitorSieve {
     return foreign
   }
 
-  /** Returns what to send for `message`: nothing, the message, or also what was held back before it. */
+  /**
+   * Returns the messages to send to the agent for `message`, preceded by the marker for any of our own writes that were
+   * held back.
+   */
   offer(message: Message): readonly Buffer[] {
     const { data, type, start, end } = message
     const isRoute = type === messageType.newRoute || type === messageType.delRoute
@@ -61,7 +64,7 @@ export class MonitorSieve {
   }
 }
 
-/** A message from the monitor itself, which consists only of a header. */
+/** Builds a control message from the monitor, which consists only of a netlink header. */
 export function bareMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
   const bytes = Buffer.alloc(headerBytes)
   bytes.writeUInt32LE(headerBytes, 0)
@@ -81,7 +84,10 @@ function whole(message: Buffer): Buffer {
   return bytes
 }
 
-/** Every container's link has such a route. On links that matter, an address changes at the same time. */
+/**
+ * True for an IPv6 link-local route. These are ignored, because every container's link has one, and on the links that
+ * matter an address change is reported too.
+ */
 const isLinkLocal = ({ family, destinationAt, message }: RouteFacts): boolean =>
   family === 6 &&
   destinationAt !== 0 &&

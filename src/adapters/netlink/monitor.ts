@@ -11,16 +11,19 @@ import { type End, MonitorProcess, type ProcessHandlers } from './monitor-proces
 import { MonitorQueue, type News } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
-  /** The present order, and the number of our last write. */
+  /** Returns the current configuration and the sequence number of our last write. */
   readonly setup: () => { readonly order: Omit<Order, 'readsRoutes'>; readonly seq: number }
-  /** Called once when there is news, and again only after it was taken. */
+  /** Called when notifications are pending. It is not called again until `take` has been called. */
   readonly news: (take: () => News) => void
-  /** The monitor works for everything after our write `seq`. `missed`: why earlier notifications may be missing. */
+  /**
+   * Called once the monitor reports all changes after our write `seq`. If earlier notifications may have been lost,
+   * `missed` gives the reason.
+   */
   readonly ready: (seq: number, missed: string | undefined) => void
   readonly report: (report: ProblemReport) => void
 }
 
-/** Returns the path of the native monitor next to the code, or an empty text if there is none for this machine. */
+/** Returns the path of the bundled native monitor, or an empty string if there is none for this architecture. */
 export function nativeReader(): string {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const folder = join(import.meta.dirname, dist, 'native', `linux-${process.arch}`)
@@ -29,26 +32,26 @@ export function nativeReader(): string {
 }
 
 /**
- * A notification about a route takes 0.8 KiB of the receive buffer. Half of the buffer is left for other programs'
- * changes.
+ * The receive buffer space to budget per route notification: twice the actual 0.8 KiB, which leaves half for other
+ * programs' changes.
  */
 const bytesPerNotification = 1_664
 
-/** After this time, the end of a monitor has nothing to do with the previous one. */
+/** A monitor that runs for this long resets the crash count. */
 const lastingMs = 10_000
-/** More quick ends than this are reported as a problem until a monitor lasts. */
+/** After more crashes in a row than this, a problem is reported until a monitor keeps running. */
 const deathsTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
 const pauseMsMax = 100
 
 export class Monitor {
   #program: string
-  /** A monitor has worked before. */
+  /** True once any monitor process has started successfully. */
   #hasRead = false
   readonly #handlers: MonitorHandlers
   readonly #queue = new MonitorQueue()
   #reader: MonitorProcess | undefined
-  /** The latest order that will end with `ready`. */
+  /** The latest configuration update whose acknowledgement triggers `ready`. */
   #beginning: Promise<unknown> | undefined
   #isAnnounced = false
   #readsRoutes = true
@@ -60,7 +63,7 @@ export class Monitor {
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
-  /** `program`: the native monitor. Empty to use Node instead. */
+  /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
   constructor(program: string, handlers: MonitorHandlers) {
     this.#program = program
     this.#handlers = handlers
@@ -75,14 +78,18 @@ export class Monitor {
     return this.#spawn(undefined)
   }
 
-  /** Resolves when the monitor knows what to watch, or when a dump will follow. */
+  /**
+   * Sends the updated watch list. Resolves when the monitor has applied it, or has exited, in which case a dump
+   * follows.
+   */
   async watch(): Promise<void> {
     await this.#reader?.order()
   }
 
   /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
   async pause(): Promise<boolean> {
-    // A suspended monitor does not answer. Its buffer then overruns, which costs a dump. Only one call waits for it.
+    // A stopped monitor process never acknowledges, so only the first call waits for it. Its buffer then overruns,
+    // which triggers a dump.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false
@@ -95,7 +102,7 @@ export class Monitor {
 
   resume(reason: string): void {
     this.#readsRoutes = true
-    // If the monitor has ended meanwhile, the next one reads routes from the start.
+    // If the monitor has exited in the meantime, its replacement reads routes from the start.
     if (this.#capacity > 0) void this.#begin(reason)
   }
 
@@ -121,17 +128,20 @@ export class Monitor {
     try {
       this.#reader = new MonitorProcess(this.#program, handlers)
     } catch (thrown) {
-      // Node throws some errors of a failed start and reports others later.
+      // `spawn` throws some errors synchronously and emits others later.
       this.#readerEnded({ code: null, signal: null, stderr: reasonOf(thrown) })
     }
     return this.#begin(missed)
   }
 
-  /** Sends an order and reports when the monitor follows it. `missed`: why a dump is needed then. */
+  /**
+   * Sends the configuration, and calls `ready` once the monitor has applied it. `missed` is the reason why a dump is
+   * needed, if it is.
+   */
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()
     const order = this.#reader?.order()
-    // One order, and so one dump, may serve several losses.
+    // Several overruns may share one coalesced update, and then need only one dump.
     if (order === this.#beginning) return void (await order)
     this.#beginning = order
     const receiveBytes = await order
@@ -164,7 +174,7 @@ export class Monitor {
     clearTimeout(this.#timer)
     if (this.#isStopped) return
     if (!this.#hasRead && this.#program !== '') {
-      // The native monitor cannot run here, for example because its disk does not allow programs.
+      // Fall back to Node: the native monitor cannot run here, for example on a `noexec` mount.
       this.#program = ''
       void this.#spawn(causeOf(end))
       return

@@ -14,9 +14,9 @@ export interface NeighbourFacts {
   /** The link or, in a forwarding table, the port. */
   readonly ifindex: number
   readonly state: number
-  /** In hex. Empty if unknown. */
+  /** The MAC address in hex, or an empty string if unknown. */
   readonly mac: string
-  /** The program that added the entry. 0 if the kernel does not report it. */
+  /** The protocol number of the program that added the entry, or 0 if the kernel does not report it. */
   readonly protocol: number
 }
 
@@ -48,11 +48,11 @@ export function readNeighbour(message: Message, table: NeighbourTable): Neighbou
   return { ...facts, ifindex: view.getInt32(at + 4, true), state: view.getUint16(at + 8, true) }
 }
 
-/** Index of the setting in struct in_device (linux/ip.h), from 1. */
+/** The 1-based index of `proxy_arp` among the IPv4 device settings (linux/ip.h). */
 const settingProxyArp = 3
 const inetConfiguration = 1
 
-/** Uses netlink, because /proc/sys may be read-only in a container. */
+/** Switches proxy ARP on or off. Uses netlink, because /proc/sys may be read-only in a container. */
 export function writeProxyArp(
   writer: MessageWriter,
   { ifindex, on }: { ifindex: number; on: boolean },
@@ -68,7 +68,7 @@ export function writeProxyArp(
   })
 }
 
-/** By default the kernel waits up to 0.8 s before it answers for another address. */
+/** Sets a link's proxy delay to zero. By default, the kernel delays proxy ARP and NDP replies by up to 0.8 s. */
 export function writePromptProxy(
   writer: MessageWriter,
   { family, ifindex }: { family: 4 | 6; ifindex: number },
@@ -92,11 +92,12 @@ export function writeProxiedNeighbour(
     adding ? rt.messageType.newNeighbour : rt.messageType.delNeighbour,
     adding ? rt.messageFlag.create | rt.messageFlag.replace : 0,
   )
-  // Permanent, because other entries go with the carrier, which a bridge loses with its last container.
+  // Make the entry permanent. Other entries are flushed on carrier loss, which happens when the bridge's last container
+  // stops.
   writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyWord)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
 }
 
-/** The proxy flag within the last word of the header, above the state. */
+/** NTF_PROXY, shifted to its position in the last 32-bit word of struct ndmsg. */
 export const proxyWord = rt.neighbourFlagProxy << 16

@@ -7,24 +7,24 @@ import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core
 import type { Reader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
-/** The kernel trusts an old entry for 5 s after its use and then asks three times. */
+/** The probe timeout. The kernel waits 5 s after a stale entry is used, and then sends three solicitations. */
 const patienceMs = 12_000
 const everyMs = 1_000
 /**
- * The kernel gives up on a neighbour after 3 s. While other packets go there, it starts again at once, so that its entry is
- * hardly ever seen to have failed.
+ * A neighbour that stays unresolved for this long counts as silent. The kernel gives up after 3 s, but other traffic
+ * restarts resolution immediately, so the FAILED state is rarely visible.
  */
 const unresolvedMsMax = 4_000
-/** The discard port. The kernel finds the neighbour before the packet is sent, and the receiver drops it. */
+/** The discard port. The packet only serves to make the kernel resolve the neighbour. */
 const port = 9
 /**
- * Packets wait in the kernel until their neighbour has answered or failed, and a full buffer blocks all others. The
- * kernel doubles this value, which is enough for about 500 packets.
+ * Packets occupy the send buffer until their neighbour is resolved or fails, and a full buffer blocks all further
+ * packets. The kernel doubles this value, which then holds about 500 packets.
  */
 const sendBufferBytes = 212_992
 /**
- * Waits after each round of a scan. A container's kernel answers at once, but fixing the bridge's hardware address at
- * the start wipes the answers of one round. A virtual machine may take longer.
+ * How long to wait after each round of a scan. Containers reply immediately, but pinning the bridge's MAC address at
+ * start-up flushes one round's results. Virtual machines may reply more slowly.
  */
 const scanWaitsMs = [5, 10, 500]
 
@@ -55,7 +55,7 @@ export function scanBridge(
         open.delete(question)
         silentPorts.delete(port)
       }
-      // The kernel would wait a second before it asks again, and unanswered entries fill its table.
+      // Delete the unresolved entries: the kernel would wait a second before retrying them, and they fill its table.
       await bridge.forget([...open].map(({ address }) => address))
     }
     await read()
@@ -71,7 +71,10 @@ export function scanBridge(
   })
 }
 
-/** Makes the kernel look for these neighbours of one family. Only its neighbour table shows the result. */
+/**
+ * Makes the kernel resolve these neighbours, which must all be of one family. The result appears in the neighbour
+ * table.
+ */
 export async function solicit(addresses: readonly Address[], waitMs: number): Promise<void> {
   const socket = createSocket(addresses[0]?.family === 6 ? 'udp6' : 'udp4').on('error', () => {})
   for (const { text } of addresses) socket.send(Buffer.alloc(1), port, text)
@@ -79,7 +82,10 @@ export async function solicit(addresses: readonly Address[], waitMs: number): Pr
   socket.close()
 }
 
-/** Leaves out questions whose source address is on no link or cannot be used yet. */
+/**
+ * Binds a socket to each source address and calls `use`. Skips probes whose source address is not configured or not
+ * usable yet.
+ */
 async function withSenders<T>(
   questions: readonly NeighbourQuestion[],
   reader: Reader,
@@ -106,7 +112,7 @@ async function withSenders<T>(
 
 interface Sender {
   readonly socket: Socket
-  /** The link of the address that questions are sent from. */
+  /** The interface that has the source address. */
   readonly ifindex: number
 }
 
@@ -142,7 +148,7 @@ async function ask(questions: readonly Solicitation[], reader: Reader): Promise<
   return { silent: found.silent, answering: found.answers }
 }
 
-/** Resolves with undefined if the address cannot be used. */
+/** Binds a UDP socket to an address. Resolves with undefined if the address is not available. */
 function bound({ family, text }: Address): Promise<Socket | undefined> {
   return new Promise((resolve, reject) => {
     const socket = createSocket(family === 4 ? 'udp4' : 'udp6')
@@ -155,7 +161,7 @@ function bound({ family, text }: Address): Promise<Socket | undefined> {
     socket.bind({ address: text }, () => {
       socket.off('error', failed)
       socket.setSendBufferSize(sendBufferBytes)
-      // An error means that nobody answered, which the neighbour table shows as well.
+      // Ignore send errors: they mean that the neighbour did not respond, which the neighbour table shows too.
       socket.on('error', () => {})
       resolve(socket)
     })
@@ -168,14 +174,14 @@ function provoke({ socket, address }: Solicitation): Promise<void> {
   })
 }
 
-/** `asking`: the kernel is looking for the neighbour. `idle`: it will, once it has a packet. */
+/** A neighbour's state. `asking`: resolution is in progress. `idle`: resolution starts with the next packet. */
 type Verdict = 'answers' | 'silent' | 'asking' | 'idle'
 
 const askingStates = neighbourState.incomplete | neighbourState.delay | neighbourState.probe
 
 interface Neighbour {
   readonly state: number
-  /** The port of a bridge that has recently seen its hardware address. */
+  /** The bridge port on which the neighbour's MAC address was recently seen. */
   readonly port: number | undefined
 }
 

@@ -1,6 +1,6 @@
 /**
- * Reports the transactions of nftables from the kernel's notifications. The kernel numbers them as generations, so the
- * number of lost ones is known.
+ * Reports nftables transactions from the kernel's notifications. Each transaction has a consecutive generation number,
+ * so missed transactions can be counted.
  */
 
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
@@ -25,10 +25,16 @@ const familyNames: ReadonlyMap<number, string> = new Map([
   [10, 'ip6'],
 ])
 
-/** Holds a transaction of 100,000 prefixes. The kernel uses this memory only until they are read. */
+/**
+ * Large enough for the notifications of a transaction with 100,000 prefixes. The kernel uses the memory only until they
+ * are read.
+ */
 const receiveBytesDefault = 32 * 1024 * 1024
 const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
-/** A monitor that takes longer to answer is replaced. Node needs longer to start on a busy host. */
+/**
+ * A monitor that does not respond within this time is replaced. The first timeout is longer, because Node starts slowly
+ * on a busy host.
+ */
 const patienceMs = { running: 1_000, starting: 5_000 } as const
 
 export class NftablesListener implements NftListener {
@@ -37,11 +43,14 @@ export class NftablesListener implements NftListener {
   #program: string
   #monitor: MonitorProcess | undefined
   #socket: RequestSocket | undefined
-  /** The changes of the transaction that is being read, each once. */
+  /** The deduplicated changes of the transaction that is being read. */
   readonly #changes = new Map<string, NftChange>()
-  /** The last transaction that was reported. */
+  /** The generation number of the last transaction that was reported. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
-  /** Set from a loss of notifications until it has been counted. Each loss has its own object. */
+  /**
+   * Set when notifications are lost, and cleared once the missed transactions are counted. Each loss is a new object,
+   * so that a further loss can be detected by identity.
+   */
   #loss: object | undefined = {}
   #hasAnswered = false
   #hasWorked = false
@@ -49,7 +58,7 @@ export class NftablesListener implements NftListener {
   #timer: NodeJS.Timeout | undefined
   #isStopped = false
 
-  /** `program`: the native monitor. Empty to use Node instead. */
+  /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
   constructor(
     handlers: NftHandlers,
     { program = nativeReader(), receiveBytes = receiveBytesDefault } = {},
@@ -93,16 +102,16 @@ export class NftablesListener implements NftListener {
     try {
       this.#monitor = new MonitorProcess(this.#program, handlers, 'nftables')
     } catch {
-      // Node throws some errors of a failed start and reports others later.
+      // `spawn` throws some errors synchronously and emits others later.
       return this.#ended()
     }
     this.#lose()
   }
 
-  /** Returns false if the monitor has ended. */
+  /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
   async #drain(monitor: MonitorProcess): Promise<boolean> {
     let isWaiting = true
-    // After a stall of this process, the timer fires before a waiting answer is read.
+    // Defer the kill: after this process has stalled, the timer fires before a pending response is read.
     const timer = setTimeout(
       () => setImmediate(() => isWaiting && void monitor.kill()),
       patienceMs[this.#hasAnswered ? 'running' : 'starting'],
@@ -121,7 +130,7 @@ export class NftablesListener implements NftListener {
     this.#monitor = undefined
     this.#loss = {}
     if (this.#isStopped) return
-    // The native monitor may be unable to run here, for example because its disk does not allow programs.
+    // Fall back to Node if the native monitor has never worked, for example on a `noexec` mount.
     if (!this.#hasWorked) this.#program = ''
     this.#deaths += 1
     this.#timer = setTimeout(() => this.#spawn(), backoffMs(restartBackoff, this.#deaths))
@@ -148,17 +157,18 @@ export class NftablesListener implements NftListener {
     this.#handlers.committed(changes)
   }
 
-  /** Reports the transactions up to this one as missed. */
+  /** Reports all unreported transactions up to `generation` as missed. */
   #advance(generation: number): void {
     const last = this.#generation
-    // The number wraps, and the kernel raises it before it sends the notifications.
+    // The generation wraps around. `count` can be zero or negative, because the kernel increments the generation before
+    // it sends the notifications.
     const count = typeof last === 'number' ? (generation - last) | 0 : Number.POSITIVE_INFINITY
     if (count <= 0) return
     this.#generation = generation
     if (last !== 'none yet') this.#handlers.missed(count)
   }
 
-  /** Undefined if the kernel has no nftables, or this process may not use them. */
+  /** Reads the current generation number. Returns undefined if the kernel has no nftables or access is denied. */
   async #readGeneration(): Promise<number | undefined> {
     if (this.#isStopped) return undefined
     let generation: number | undefined

@@ -13,7 +13,7 @@ import type { ScopeFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
-  /** Number of our last write before it. */
+  /** The sequence number of our last write before this change. */
   readonly seq: number
 }
 

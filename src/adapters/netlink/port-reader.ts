@@ -1,4 +1,7 @@
-/** Reads a bridge's ports, and the hardware addresses of the containers behind them. Only new ports cost time. */
+/**
+ * Reads a bridge's ports and the MAC addresses of the containers behind them. Results are cached, so only new ports are
+ * queried.
+ */
 
 import type { Clock } from '../../ports/clock.ts'
 import type { LinkFacts, LinkMirror } from '../../ports/links.ts'
@@ -6,9 +9,9 @@ import { readLink, writeLinkQuestion } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
 import type { RequestSocket } from './socket.ts'
 
-/** Containers seldom change their hardware addresses, and reading a hundred takes 10 ms. */
+/** How long MAC addresses are cached. They seldom change, and reading a hundred takes 10 ms. */
 const rereadMs = 60_000
-/** A dump of this many links takes about a millisecond. */
+/** Up to this many links, a full dump takes only about a millisecond and is always used. */
 const dumpedMax = 64
 
 export interface Ports {
@@ -16,15 +19,20 @@ export interface Ports {
   readonly links: readonly LinkFacts[]
   readonly bridge: LinkFacts | undefined
   readonly ports: readonly LinkFacts[]
-  /** By the index of a port. Lacks the containers that have gone meanwhile. */
+  /** The container's MAC address for each port index. Containers that have exited in the meantime are missing. */
   readonly macs: ReadonlyMap<number, string>
 }
 
 export interface PortQuestion {
   readonly bridge: string
-  /** True for a port that belongs to a lease. A runtime may still change any other. */
+  /**
+   * True if a port belongs to a lease and can be cached. The container runtime may still be configuring any other port.
+   */
   isSettled(port: LinkFacts, mac: string): boolean
-  /** Containers that should have a port by now. If one has none, the kernel may be ahead of its notifications. */
+  /**
+   * The MAC addresses of containers that should already have a port. If any is missing, the cached links may be stale
+   * and a dump is taken.
+   */
   readonly expectedMacs: readonly string[]
 }
 
@@ -56,7 +64,10 @@ export class PortReader {
     return this.#portsAmong(await dumpLinks(this.#socket), question)
   }
 
-  /** Returns undefined if a dump is needed, or costs no more. */
+  /**
+   * Returns the cached links, after refreshing those that may have changed. Returns undefined if a full dump is needed
+   * or just as cheap.
+   */
   async #knownLinks(question: PortQuestion): Promise<LinkFacts[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
@@ -90,7 +101,7 @@ export class PortReader {
     return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
   }
 
-  /** Returns the answers by the index of each link. */
+  /** Sends one link query for each of `links`. The results are keyed by those links' indexes. */
   async #ask(
     links: readonly LinkFacts[],
     subjectOf: (link: LinkFacts) => Parameters<typeof writeLinkQuestion>[1],

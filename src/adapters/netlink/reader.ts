@@ -38,11 +38,11 @@ import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
-  /** It is not temporary, deprecated, tentative or a duplicate. */
+  /** True unless the address is temporary, deprecated, tentative or a duplicate. */
   readonly lasting: boolean
-  /** It comes from a router advertisement. */
+  /** True if the address comes from a router advertisement. */
   readonly isLearned: boolean
-  /** The program that added the address. 0 if the kernel does not report it. */
+  /** The protocol number of the program that added the address, or 0 if the kernel does not report it. */
   readonly protocol: number
 }
 
@@ -76,7 +76,7 @@ export class Reader {
     this.#protocol = protocol
   }
 
-  /** Covers all tables that policy rules lead to now. */
+  /** Dumps the routes in scope, from every table that a policy rule currently refers to. */
   async routes(): Promise<KernelRoute[]> {
     this.#filter.tables = new Set(
       await this.#dumpBoth(rt.messageType.getRule, [0, 0], readRuleTable),
@@ -119,13 +119,13 @@ export class Reader {
     return dump(this.#socket, allOf(rt.messageType.getRoute, 6, 0, 0), readLearned)
   }
 
-  /** Returns the IPv6 addresses that links answer for. */
+  /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<NeighbourFacts[]> {
     const proxies = allOf(rt.messageType.getNeighbour, 6, 0, proxyWord)
     return dump(this.#socket, proxies, (message) => readNeighbour(message, 6))
   }
 
-  /** Returns one answer per destination, in order. */
+  /** Looks up the route to each destination. The results are in the same order. */
   async lookUp(destinations: readonly Address[]): Promise<Lookup[]> {
     const asked = destinations.map((destination) => ({ destination }))
     return this.#ask(asked, 'route', nowhere, (message) => this.#readLookup(message))
@@ -154,7 +154,7 @@ export class Reader {
     }))
   }
 
-  /** Returns one answer per question, in order. `none`: the answer if the kernel gives none that `read` understands. */
+  /** Performs route lookups, and returns the results in order. Uses `none` where `read` cannot decode the response. */
   async #ask<T>(
     questions: readonly Omit<RouteQuestion, 'answer'>[],
     answer: RouteQuestion['answer'],
@@ -173,12 +173,12 @@ export class Reader {
         if (one !== undefined) found[place] = one
       },
     )
-    // These errors prove nothing about the route.
+    // Out-of-memory errors must not be mistaken for "no route".
     if (shortage) throw new NetlinkError(shortage, 'the kernel cannot look up a route')
     return found
   }
 
-  /** An error means that there is no route, which is the default answer. */
+  /** Decodes a lookup result. Returns undefined for an error, which the caller treats as "no route". */
   #readLookup(message: Message): Lookup | undefined {
     const facts = readLookup(message)
     if (facts === undefined) return undefined
@@ -208,7 +208,7 @@ export class Reader {
     return this.#names.get(ifindex) ?? `if${ifindex}`
   }
 
-  /** `rest`: the request's header after the family. */
+  /** Dumps IPv4 and then IPv6. `rest` holds the request header's words after the family. */
   async #dumpBoth<T>(
     type: number,
     rest: readonly number[],
@@ -223,7 +223,7 @@ export class Reader {
 export const dumpLinks = (socket: RequestSocket): Promise<LinkFacts[]> =>
   dump(socket, writeLinkQuestion, readLink)
 
-/** Leaves out permanent entries, such as a bridge's own addresses. */
+/** Dumps a neighbour table, without permanent entries such as a bridge's own addresses. */
 export const dumpNeighbours = (
   socket: RequestSocket,
   table: NeighbourTable,
@@ -252,7 +252,9 @@ function scopeOf(scope: number): KernelAddress['scope'] {
   return scope === rt.routeScope.link ? 'link' : 'other'
 }
 
-/** For IPv4 the "temporary" bit means "secondary", which does not matter. */
+/**
+ * The flags that mark an address as unstable. For IPv4, the "temporary" bit means "secondary", so it is not included.
+ */
 const unlasting = {
   4: rt.addressFlag.deprecated,
   6:

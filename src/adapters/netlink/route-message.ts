@@ -29,7 +29,7 @@ export interface RouteFacts {
   readonly plain: boolean
   /** RTNH_F_* flags of the link. */
   readonly flags: number
-  /** The nexthop object that it uses, or 0. */
+  /** The id of the route's nexthop object, or 0 for none. */
   readonly nextHopId: number
   /** Position and family of the encapsulation. */
   readonly wrapping: { readonly from: number; readonly end: number } | undefined
@@ -39,8 +39,8 @@ export interface RouteFacts {
 }
 
 /**
- * Returns undefined for other messages and for routes that cannot conflict with ours: cloned, local and broadcast
- * routes, and those limited to a TOS or a source.
+ * Decodes a route message. Returns undefined for other messages, and for routes that cannot conflict with ours: cloned,
+ * local, broadcast, TOS-specific and source-specific routes.
  */
 export function readRoute(message: Message): RouteFacts | undefined {
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)
@@ -56,7 +56,7 @@ export function readRoute(message: Message): RouteFacts | undefined {
   return readFacts(message, family)
 }
 
-/** Reads the answer to a lookup, which may have any type and is marked as cloned. */
+/** Decodes the response to a route lookup. Unlike `readRoute`, it accepts cloned routes and every route type. */
 export function readLookup(message: Message): RouteFacts | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.headerBytes
@@ -147,7 +147,10 @@ export interface LearnedRoute {
   readonly attributes: readonly { readonly type: number; readonly value: Uint8Array }[]
 }
 
-/** Recognized by its expiry time. Other IPv6 routes have one only if a person set it. */
+/**
+ * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
+ * IPv6 routes have only if it was set by hand.
+ */
 export function readLearned(message: Message): LearnedRoute | undefined {
   const facts = readRoute(message)
   if (facts?.family !== 6) return undefined
@@ -289,9 +292,12 @@ export interface RouteQuestion {
   readonly destination: Address
   /** The interface to use. Absent or 0 for any. */
   readonly oif?: number
-  /** `entry`: the matching table entry. `route`: the result for this destination. */
+  /** What to return: `entry` for the matching table entry, or `route` for the resolved route to this destination. */
   readonly answer: 'route' | 'entry'
-  /** Treats it as a packet that arrives on this interface, including the kernel's checks. */
+  /**
+   * Looks the route up as for a packet that arrives from this address on this interface, including the kernel's input
+   * checks.
+   */
   readonly input?: { readonly from: Address; readonly ifindex: number }
 }
 

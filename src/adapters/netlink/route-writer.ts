@@ -1,4 +1,4 @@
-/** Writes many route changes in a few exchanges, and returns a result for each. */
+/** Writes route changes in batches, and returns a result for each change. */
 
 import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
@@ -6,8 +6,9 @@ import { isWritable, writeChange } from './route-message.ts'
 import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
- * Only the last message of a chunk is acknowledged. The others are answered only if they fail. Each error takes 0.8 KiB
- * of the receive buffer, which must never overrun, so a chunk can fill at most half of it.
+ * The receive buffer space to budget per change. Each failed change produces a 0.8 KiB error, and the buffer must never
+ * overrun, so a chunk may fill at most half of it. Successful changes produce no response, except for the last in a
+ * chunk.
  */
 const bufferBytesPerChange = 1_664
 const chunkSizeMax = 256
@@ -17,7 +18,7 @@ const messageBytesMax = 204
 export interface WriteOutcome {
   readonly firstSeq: number
   readonly results: readonly RouteResult[]
-  /** The kernel's error by the index of each failed change. */
+  /** Maps the index of each failed change to the kernel's error. */
   readonly failures: ReadonlyMap<number, string>
 }
 
@@ -111,7 +112,7 @@ function outcomeOf(change: RouteChange, error: string): RouteResult['outcome'] {
   return change.target.type === 'via' && offLink.has(error) ? 'not-on-link' : 'failed'
 }
 
-/** IPv4 returns EINVAL if the gateway is one of the host's own addresses or a broadcast address. */
+/** The errors that mean that a gateway is not on-link. IPv4 returns EINVAL for a local or broadcast address. */
 const offLink: ReadonlySet<string> = new Set([
   'ENETUNREACH',
   'EHOSTUNREACH',

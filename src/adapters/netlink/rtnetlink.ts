@@ -99,14 +99,14 @@ export const routeAttribute = {
   nextHopId: 30,
 } as const
 
-/** `lock` has one bit for each of the others. */
+/** Route metric attributes. `lock` is a bitmask of the metrics that are locked. */
 export const routeMetric = { lock: 1, mtu: 2 } as const
 
 /** The same for IPv4 and IPv6 tunnels, except for the length of addresses. */
 export const encapsulationAttribute = { id: 1, far: 2, near: 3, ttl: 4, flags: 6 } as const
-/** By the family of the outer packet. */
+/** The encapsulation type for each address family of the outer packet. */
 export const encapsulationType = { 4: 2, 6: 4 } as const
-/** Without a checksum, IPv6 drops the packets. In network byte order. */
+/** The flag that enables UDP checksums, in network byte order. IPv6 drops UDP packets without a checksum. */
 export const encapsulationFlagChecksum = 0x0100
 
 export const linkAttribute = {
@@ -133,7 +133,7 @@ export const linkFlagUp = 0x1
 export const linkFlagRunning = 0x40
 /** The driver reports a carrier. */
 export const linkFlagLowerUp = 0x1_0000
-/** Without it, each link comes with 1 KiB of counters. */
+/** Omits statistics from link messages, which saves 1 KiB per link. */
 export const linkFilterSkipStatistics = 0x8
 
 /** `protocol` identifies the program that added the address. Since Linux 5.18. */
@@ -162,7 +162,7 @@ export const neighbourState = {
   permanent: 0x80,
 } as const
 export const addressFlag = {
-  /** For IPv4 it means "secondary". */
+  /** For IPv4, this flag means "secondary". */
   temporary: 0x01,
   noDuplicateDetection: 0x02,
   duplicate: 0x08,

@@ -8,7 +8,7 @@ import type { RouteFacts } from './route-message.ts'
 export interface BytePrefix {
   readonly family: 4 | 6
   readonly length: number
-  /** All bytes of an address of the family. */
+  /** The full address: 4 bytes for IPv4, 16 for IPv6. */
   readonly bytes: readonly number[]
 }
 
@@ -29,7 +29,9 @@ const watchedMax = 4_096
 
 export class ScopeFilter {
   readonly #scope: ByteScope
-  /** The tables that rules lead to. Undefined before the rules were read, when every table counts. */
+  /**
+   * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
+   */
   #tables: ReadonlySet<number> | undefined
   /** Prefixes outside the scope at which an alien route blocked a write. */
   readonly #watched = new Set<string>()
@@ -63,7 +65,7 @@ export class ScopeFilter {
     return table === this.#scope.table ? undefined : table
   }
 
-  /** Returns true if it was not watched before. */
+  /** Adds a prefix to the watch list. Returns true if it is new. */
   watch(key: string): boolean {
     if (this.#watched.has(key)) return false
     const [oldest] = this.#watched
@@ -98,7 +100,7 @@ function watchKeyOf({ message, family, length, destinationAt }: RouteFacts): str
 
 const textOf = (address: Buffer, length: number): string => `${address.toString('hex')}/${length}`
 
-/** True also if both are equal. */
+/** Whether the prefix at offset `at` of `data` lies inside `outer` or equals it. */
 function isInside(outer: BytePrefix, data: Buffer, at: number, length: number): boolean {
   if (length < outer.length) return false
   if (at === 0) return outer.length === 0

@@ -1,4 +1,7 @@
-/** Reads the elements of an nftables set, without the cost of a run of nft. Needs a socket of `protocolNetfilter`. */
+/**
+ * Reads the elements of an nftables set over netlink, which is cheaper than spawning nft. Needs a `protocolNetfilter`
+ * socket.
+ */
 
 import { dump } from './dump.ts'
 import { type Message, walkAttributes } from './message.ts'
@@ -12,7 +15,7 @@ const attribute = { table: 1, set: 2, elements: 3, key: 1, expiration: 5 } as co
 
 interface SetElement {
   readonly key: Buffer
-  /** The time until it expires. */
+  /** The time until the element expires. */
   readonly leftMs: number
 }
 

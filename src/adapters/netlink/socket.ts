@@ -9,13 +9,16 @@ import { messageType, protocolRoute } from './rtnetlink.ts'
 /** The kernel silently limits this to twice net.core.rmem_max. */
 const receiveBytesWanted = 4 * 1024 * 1024
 
-/** An answer may take two pages of the receive buffer, which has 52 by default. */
+/** The batch size. Each response may take two pages of the receive buffer, which has 52 pages by default. */
 const requestsPerExchange = 16
 
-/** The kernel answers immediately, so only a lost answer takes longer. */
+/** The response timeout. The kernel responds immediately, so it expires only if a response was lost. */
 const patienceMsDefault = 2_500
 
-/** `code`: the kernel's error name, such as EPERM. ETIMEDOUT without an answer, ECANCELED after `close`. */
+/**
+ * A failed netlink request. `code` is the kernel's error name such as EPERM, ETIMEDOUT if there was no response, or
+ * ECANCELED after `close`.
+ */
 export class NetlinkError extends CodedError<string> {
   constructor(code: string, message: string) {
     super(code, `${message}: ${code}`)
@@ -38,9 +41,10 @@ interface Pending extends Exchange {
 }
 
 /**
- * Works around two problems of the netlink library, which aborts the process if a listener throws or closes the socket.
- * Listeners therefore catch everything, and sockets are closed from a timer. A receive overrun aborts the process too,
- * so there is only one exchange at a time, and callers keep its answers well below the smallest receive buffer.
+ * A netlink socket for requests, which avoids the cases in which the netlink library aborts the process:
+ * - A listener throws or closes the socket. So listeners catch all errors, and closing is deferred.
+ * - The receive buffer overruns. So only one exchange runs at a time, and callers keep its responses well below the
+ *   smallest buffer size.
  */
 export class RequestSocket {
   readonly #messageBytes: number
@@ -49,7 +53,7 @@ export class RequestSocket {
   #socket: RawNetlinkSocket
   #seq = 0
   #current: Pending | undefined
-  /** Bounded by the callers, each of which waits for its exchange. */
+  /** The queue needs no limit, because each caller waits for its exchange before adding another. */
   readonly #waiting: Pending[] = []
   #timer: NodeJS.Timeout | undefined
   #answered = false
@@ -67,7 +71,7 @@ export class RequestSocket {
     this.port = this.#socket.address().port
   }
 
-  /** Sends one request. If the kernel refuses it, rejects with a NetlinkError that names `failing`. */
+  /** Sends one request. If the kernel rejects it, rejects with a NetlinkError whose message starts with `failing`. */
   async perform(failing: string, write: Write): Promise<void> {
     let failure: string | undefined
     await this.ask(write, (message) => {
@@ -76,7 +80,10 @@ export class RequestSocket {
     if (failure !== undefined) throw new NetlinkError(failure, failing)
   }
 
-  /** Never changes, even if the socket is opened again, because notifications of our own writes contain it. */
+  /**
+   * The socket's netlink port. It is kept when the socket is reopened, because it identifies our own writes in
+   * notifications.
+   */
   readonly port: number
 
   get receiveBytes(): number {
@@ -98,7 +105,7 @@ export class RequestSocket {
     return this.askEach([undefined], write, visit)
   }
 
-  /** Sends one request for each item, and calls `visit` with each answer. A change may be answered only if it fails. */
+  /** Sends one request per item, and calls `visit` with each response. A successful write may get no response. */
   async askEach<T>(
     items: readonly T[],
     write: (writer: MessageWriter, item: T) => void,
@@ -184,7 +191,7 @@ export class RequestSocket {
     let ended = false
     try {
       walkMessages(data, (message) => {
-        // The answer belongs to an exchange that has already failed.
+        // Skip late responses to an earlier exchange that has already failed.
         if (offset(pending, message.seq) > offset(pending, pending.lastSeq)) return
         pending.visit(message)
         const closing = message.type === messageType.error || message.type === messageType.done
@@ -205,7 +212,10 @@ export class RequestSocket {
     if (!this.#closed) this.#next()
   }
 
-  /** Waits for two intervals. After a suspension of this process, the timer fires before waiting answers are read. */
+  /**
+   * Starts the timeout. It takes two intervals, because after this process was suspended the first timer fires before
+   * pending responses are read.
+   */
   #wait(): void {
     this.#answered = false
     clearTimeout(this.#timer)
@@ -219,8 +229,8 @@ export class RequestSocket {
   }
 
   /**
-   * A failed exchange may still be in progress in the kernel, which would refuse a new dump on the same socket. The
-   * next exchange therefore uses a new socket with the same port.
+   * Fails the current exchange and reopens the socket with the same port. The kernel may still be serving the failed
+   * dump, and would refuse another dump on the old socket.
    */
   #renew(error: Error): void {
     if (this.#renewing) return

@@ -1,5 +1,6 @@
 /**
- * Manages the VXLAN interface that wraps packets for hosts behind routers. The routes contain the tunnel's addresses.
+ * Manages the VXLAN interface that tunnels packets to hosts behind routers. The tunnel endpoints are set on the routes,
+ * not on the interface.
  */
 
 import { type Address, bitsOf, isAmong } from '../../core/ip/address.ts'
@@ -36,7 +37,10 @@ export async function configureTunnel(
   }
 }
 
-/** Gives a VXLAN or WireGuard device its MTU and addresses. A taken port shows only here. */
+/**
+ * Brings a VXLAN or WireGuard device up, with its MTU and addresses. This is the step that fails if the UDP port is in
+ * use.
+ */
 export async function bringUp(
   editor: LinkEditor,
   device: Link,
@@ -54,7 +58,10 @@ export async function bringUp(
   await readdress(editor, ifindex, wanted)
 }
 
-/** New addresses come first, because a link that loses its last IPv4 address also loses all its routes. */
+/**
+ * Updates the device's addresses. Adds before it removes, because a link that loses its last IPv4 address also loses
+ * all its routes.
+ */
 async function readdress(
   editor: LinkEditor,
   ifindex: number,
@@ -76,8 +83,8 @@ async function readdress(
   }
   const wanted = [...gateways, ...trialAddresses]
   for (const address of wanted) if (!isAmong(held, address)) await write('add', address)
-  // Before 5.14, Linux makes the first address of the bridge's subnet a broadcast address, which nothing can send from.
-  // Later versions answer that there is no such route.
+  // Before 5.14, Linux treats the first address of the bridge's subnet as a broadcast address, which cannot be used as
+  // a source. Remove that broadcast route. On later kernels it does not exist.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }

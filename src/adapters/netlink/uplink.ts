@@ -18,7 +18,7 @@ import { loopback } from './rtnetlink.ts'
 export interface UplinkOptions {
   /** The interface's name or an alternative name. Undefined to search for it. */
   readonly interface?: string
-  /** Used as configured, whether or not this host has them. */
+  /** The configured next hops. They are used even if this host does not have these addresses. */
   readonly nextHops: readonly Address[]
   /** The container bridge. May be empty. */
   readonly bridge: string
@@ -35,11 +35,11 @@ interface Surroundings {
 
 interface Found {
   readonly ifindex: number
-  /** The right address of its family, if known. */
+  /** The preferred source address on this interface, if known. */
   readonly source: Address | undefined
 }
 
-/** Documentation addresses (RFC 5737, 3849). The route to them is the default route. */
+/** Documentation addresses (RFC 5737, 3849), which are looked up to find the default route. */
 const anywhere: readonly Address[] = [
   address(4, 0xc0000201n),
   address(6, 0x20010db8000000000000000000000001n),
@@ -66,7 +66,9 @@ const virtualKinds: ReadonlySet<string> = new Set([
   'wireguard',
 ])
 
-/** `subnets`: this node's own. */
+/**
+ * Finds the uplink and this host's next hops. Addresses inside `subnets`, the node's container subnets, are ignored.
+ */
 export async function locateUplink(
   options: UplinkOptions,
   reader: Reader,
@@ -74,7 +76,7 @@ export async function locateUplink(
 ): Promise<Uplink> {
   const seeds = await options.seedAddresses().catch((): readonly Address[] => [])
   const links = await reader.links()
-  // Excludes addresses that containers are behind: the agent's gateways and all of its subnets.
+  // Exclude container-side addresses: the agent's gateways, and anything inside its subnets.
   const addresses = (await reader.addresses()).filter(
     ({ address: own, owned }) => !owned && !subnets.some((subnet) => holds(subnet, own)),
   )
@@ -91,7 +93,8 @@ export async function locateUplink(
     if (nextHop) nextHops.push(nextHop)
   }
   const { name = '', mtu = 0, kind = '' } = links.find((link) => link.ifindex === ifindex) ?? {}
-  // Traffic must not leave a network that the operator chose, least of all an encrypted one.
+  // Offer no alternate addresses if the operator chose the network or it is a VPN, because traffic must stay on that
+  // network.
   const isChosen = options.interface !== undefined || options.nextHops.length > 0 || isVpn(kind)
   const uplink = {
     ifindex,
@@ -105,8 +108,9 @@ export async function locateUplink(
 }
 
 /**
- * Leaves out container networks, and single addresses, which usually float between hosts or belong to services. One that
- * is the only address of its interface is how some clouds attach a private network.
+ * Returns further addresses at which peers may reach this host. Excludes container networks, and /32 and /128
+ * addresses, which are usually floating or service addresses. Such an address is kept if its interface has no other,
+ * because some clouds attach private networks that way.
  */
 function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Address[]): Address[] {
   const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
@@ -130,7 +134,10 @@ function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Add
 
 const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
 
-/** Tries the most reliable sources first. */
+/**
+ * Picks the uplink by the first rule that applies: a configured next hop, the configured interface, the route to a
+ * seed, the default route, or the only candidate.
+ */
 async function find(
   options: UplinkOptions,
   host: Surroundings,
@@ -164,7 +171,8 @@ async function towards(
   const lookups = await host.reader.lookUp(sought)
   for (const [index, { type, ifindex, source }] of lookups.entries()) {
     const leads = type === 'link' || type === 'gateway'
-    // The seed is behind the container bridge, for example. Other hosts do not reach this one there.
+    // Skip an interface without a usable address, such as the container bridge. Other hosts cannot reach this host
+    // there.
     if (leads && !hasAddress(ifindex, host)) continue
     if (leads) return { ifindex, source }
     // The seed is this host itself, so others reach it at that address.
@@ -177,8 +185,8 @@ async function towards(
 }
 
 /**
- * Prefers the host's permanent address in that network, because a seed may have a floating one that moves to another
- * host.
+ * Returns the host's first stable address in the same network as `named`. A seed address may be a floating address that
+ * moves to another host.
  */
 const firstOfNetwork = (named: KernelAddress, { addresses }: Surroundings): KernelAddress =>
   addresses.find(
@@ -213,17 +221,17 @@ function onlyOne(options: UplinkOptions, host: Surroundings): Found | UplinkLack
     : { type: 'several', names: candidates.map(({ name }) => name) }
 }
 
-/** True if a LAN interface is a port of the bridge. One with only containers does not lead to a LAN. */
+/** True for a bridge that has a LAN interface as a port, rather than only containers. */
 export const isLanBridge = ({ ifindex, kind }: LinkFacts, links: readonly LinkFacts[]): boolean =>
   kind === 'bridge' && links.some((port) => port.master === ifindex && isLanLink(port))
 
-/** The other end of a veth may be a container, or a switch if this host is itself in a container. */
+/** True for an interface that leads to a LAN. A veth does not count, because its other end may be a container. */
 const isLanLink = ({ ifindex, kind }: LinkFacts): boolean =>
   ifindex !== loopback && kind !== 'veth' && !virtualKinds.has(kind)
 
 /**
- * Returns interfaces that may lead to routers, not to containers. `located`: the interface at which peers reach this
- * host.
+ * Returns the interfaces that may lead to routers rather than containers. Always includes `located`, the index of the
+ * uplink.
  */
 export const uplinkNames = (links: readonly LinkFacts[], located: number): readonly string[] =>
   links

@@ -1,4 +1,4 @@
-/** Collects what admission needs from keys, files and a join token. */
+/** Builds the node's admission configuration from its keys, certificate file and join token. */
 
 import { readFile } from 'node:fs/promises'
 import type { AdmissionConfig } from '../../core/config.ts'
@@ -27,7 +27,7 @@ interface Settings {
   readonly listen: readonly Address[]
 }
 
-/** Returns a text if a file is invalid. */
+/** Returns the configuration, or an error message if the certificate or the join token is invalid. */
 export async function openAdmission({
   config,
   keys,
@@ -56,7 +56,7 @@ async function certificateIn({
   )
 }
 
-/** An existing certificate takes precedence over one made from a token. */
+/** Creates a certificate from the join token, unless the node has already stored a certificate. */
 async function selfCertified(
   { joinToken, joinTokenFile, name, cluster }: Settings,
   keys: KeyPair,

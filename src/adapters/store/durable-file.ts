@@ -17,7 +17,7 @@ export class DurableFile {
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
   readonly #writeNewest = sharedRun(() => this.#write(this.#encodeNewest()))
 
-  /** `reserve`: space to use when the disk is full. */
+  /** `reserve` is disk space that is released to retry a failed write. */
   constructor(place: FileLocation, reserve?: Reserve) {
     this.#place = place
     this.#reserve = reserve
@@ -78,7 +78,7 @@ export async function removeLeftovers(directory: string): Promise<void> {
   }
 }
 
-/** Returns the names of the files, or none if the directory is missing. Rejects with a StoreError. */
+/** Lists a directory. A missing directory counts as empty. Rejects with a StoreError. */
 export const namesIn = async (directory: string): Promise<readonly string[]> =>
   (await ifPresent(directory, (path) => readdir(path))) ?? []
 
@@ -111,15 +111,18 @@ async function writeDurably(path: string, contents: Uint8Array): Promise<void> {
   await handle.datasync()
 }
 
-// The name is random because two agents with the same directory must not share a temporary file, and in containers both
-// may have the same process id.
+// Returns a temporary path for a file. It has a random part, because two agents in different containers may share both
+// the directory and their pid.
 export const temporaryOf = (place: FileLocation): string =>
   `${pathOf(place)}.${randomBytes(4).toString('hex')}.${process.pid}.tmp`
 
-/** A remaining temporary file is removed at a later start. */
+/** Removes a file and ignores errors. A leftover temporary file is removed at a later start. */
 const discard = (path: string): Promise<void> => rm(path, { force: true }).catch(() => undefined)
 
-/** Our own id counts as dead, because nothing has been written yet and in containers every agent has the same one. */
+/**
+ * Whether a temporary file's writer is still running. Our own pid counts as dead: we have written nothing yet, and in a
+ * container the previous agent had the same pid.
+ */
 function isRunning(pid: number): boolean {
   if (pid === process.pid) return false
   try {
@@ -132,7 +135,7 @@ function isRunning(pid: number): boolean {
 /** Twice the maximum size of a node's own state. */
 const reserveBytes = 262_144
 
-/** Space on the disk that is released when it is full, for data that must still be written. */
+/** A placeholder file that is deleted when the disk is full, to make room for essential writes. */
 export class Reserve {
   readonly #path: string
   #isThere = false
@@ -141,12 +144,12 @@ export class Reserve {
     this.#path = join(directory, 'reserve')
   }
 
-  /** Without space now, `make` can be tried again later. */
+  /** Creates the placeholder file. If there is no space, does nothing, and can be called again later. */
   async make(): Promise<void> {
     if (this.#isThere) return
     const before = await stat(this.#path).catch(() => undefined)
     try {
-      // Some file systems store zeros without using space.
+      // Write random bytes, because some file systems store zeros without allocating space.
       if (before?.size !== reserveBytes)
         await writeFile(this.#path, randomBytes(reserveBytes), { mode: 0o600 })
       this.#isThere = true

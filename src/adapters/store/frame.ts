@@ -30,7 +30,7 @@ export type Unframed =
   | {
       readonly ok: false
       readonly code: 'damaged' | 'newer-version' | 'foreign-key'
-      /** The fault, the version, or the owner. */
+      /** The detail for `code`: the kind of damage, the format version or the file's owner. */
       readonly fact: string
     }
 
@@ -89,16 +89,20 @@ const checksum = (framed: Buffer): number =>
 const damaged = (fact: string): Unframed => ({ ok: false, code: 'damaged', fact })
 
 /**
- * Nodes, tombstones and fences with the highest `nodesMax`. More are neither written nor read, since this is a cache.
+ * The most cached entries: enough for the nodes, tombstones and fences at the highest `nodesMax`. Any excess is
+ * dropped, which is harmless for a cache.
  */
 export const knownMax = 81_920
 
-/** One per family on the present bridge and on earlier ones that could not be cleaned up. */
+/**
+ * The most stored gateway addresses: one per family on the current bridge, and on each earlier bridge that could not be
+ * cleaned up.
+ */
 const gatewaysMax = 64
 /** The maximum length of an interface name. */
 const nameMax = 15
 
-/** Converts to plain values and back. Decoding throws if no agent can have written them. */
+/** Converts the node's own state to plain values. `ownFrom` is the inverse, and throws on invalid contents. */
 export const packOwn = (own: OwnState): unknown => ({
   entry: own.entry?.envelope ?? null,
   incarnation: own.incarnation,
@@ -147,7 +151,7 @@ function rotationFrom(value: unknown): RotationProgress {
 
 const shortText = (value: unknown): string => text(value, 64, 'a name')
 
-/** Versions without certificates wrote neither field. */
+/** Decodes the stored credentials. Both fields are missing in files from versions without certificates. */
 function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array
   credentials?: readonly Uint8Array[]
@@ -184,7 +188,7 @@ function gatewayFrom(value: unknown): LinkAddress {
 export const packKnown = (known: readonly Carried[]): unknown =>
   known.slice(0, knownMax).map(packCarried)
 
-/** Skips entries that this version cannot read. This is a cache, and their origins will send them again. */
+/** Decodes the cached entries, skipping any that this version cannot read. Their nodes will send them again. */
 export function knownFrom(contents: unknown): Carried[] {
   const verified = new Verified()
   const first = Array.isArray(contents) ? contents.slice(0, knownMax) : contents

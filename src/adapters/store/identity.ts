@@ -20,7 +20,8 @@ import { contentError, StoreError, unwritable } from './store-error.ts'
  */
 export async function openIdentity(directory: string, random: () => Uint8Array): Promise<KeyPair> {
   const place: FileLocation = { directory, name: 'identity' }
-  // Must be read before the identity, because another process creates its identity before any state.
+  // List the state before reading the identity. A concurrent process writes its identity first, so this order never
+  // sees its state without its identity.
   const state = (await namesIn(directory)).filter((name) => name === 'own' || name === 'known')
   const stored = await readPresent(place)
   if (stored) return parse(stored.toString('latin1'), pathOf(place))
@@ -44,7 +45,7 @@ export async function readIdentity(directory: string): Promise<KeyPair | undefin
 
 const version = 1
 
-/** The id repeats the information in the seed, so any altered byte is noticed. */
+/** Formats the identity file. The id is derived from the seed, so it doubles as a checksum. */
 const print = (keys: KeyPair): string =>
   [
     `starling identity ${version}`,

@@ -17,7 +17,7 @@ import { temporaryOf } from './durable-file.ts'
 import { type DetailTexts, detailKinds, detailTexts, withDetails } from './lease-details.ts'
 import { LeaseFileError, leaseFileError, shortReasonOf } from './store-error.ts'
 
-/** "STLG" */
+/** The SQLite application id: "STLG" in ASCII. */
 const application = 0x53_54_4c_47
 const format = 1
 /** Fail at once if another process uses the file. */
@@ -64,7 +64,7 @@ export class LeaseDatabase {
     try {
       if (!isThere) create(setup)
       database = connect(file)
-      // Version 0.1 left an empty file if it was killed, or the disk was full, while it created it.
+      // Recreate an empty file. Version 0.1 left one behind if it was killed, or the disk was full, during creation.
       if (!mustExist && isEmpty(database)) {
         database.close()
         database = undefined
@@ -136,7 +136,7 @@ export class LeaseDatabase {
     try {
       this.#database.close()
     } catch {
-      // The end of the process will close it.
+      // Ignore the error: the file is closed when the process exits.
     }
   }
 
@@ -195,7 +195,7 @@ function connect(file: string): DatabaseSync {
   }
 }
 
-/** A crash leaves either the complete file or none. */
+/** Creates the database atomically: a crash leaves either the complete file or none. */
 function create({ file, owner }: LeaseSetup): void {
   const directory = dirname(file)
   const temporary = temporaryOf({ directory, name: basename(file) })
@@ -255,7 +255,7 @@ const texts = [
   ...['boot_id', 'netns_path', 'netns_inode', 'seen_by', 'mac'],
 ] as const
 
-/** Returns undefined if no agent can have written the row. */
+/** Converts a database row to a lease. Returns undefined if the row is invalid. */
 export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefined {
   if (texts.some((column) => typeof row[column] !== 'string')) return undefined
   const text = (column: (typeof texts)[number]) => row[column] as string
@@ -280,7 +280,7 @@ export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefin
   }
 }
 
-/** SQLite's codes for wrong contents, as opposed to a faulty disk: CORRUPT and NOTADB. */
+/** The SQLite codes that mean bad contents rather than a faulty disk: CORRUPT and NOTADB. */
 const corrupt = [11, 26]
 
 function sqliteError(file: string, error: unknown): LeaseFileError {
@@ -292,7 +292,7 @@ function sqliteError(file: string, error: unknown): LeaseFileError {
 export interface LeaseSetup {
   readonly file: string
   readonly owner: string
-  /** Leases were granted before, so a missing file is a loss. */
+  /** True if leases were granted before, in which case a missing file means data loss. */
   readonly mustExist: boolean
 }
 
@@ -304,7 +304,7 @@ export type ToLeaseWorker = {
 
 export type FromLeaseWorker =
   | { readonly type: 'opened'; readonly stored: StoredLeases }
-  /** The file is left as it is. */
+  /** The file could not be read, and was left untouched. */
   | { readonly type: 'unreadable'; readonly reason: string }
   /** `error` is empty if the last commit is durable. */
   | { readonly type: 'committed'; readonly error: string }

@@ -1,4 +1,7 @@
-/** Converts what a lease has beyond its row. It is in the table `meta`, so that earlier versions can still write the file. */
+/**
+ * Serializes the lease fields that have no column in the `leases` table. They are stored in the `meta` table, so that
+ * older versions can still write the file.
+ */
 
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import { jobNaming, type Naming, namingOf } from '../../core/addresses/naming.ts'
@@ -11,12 +14,15 @@ import {
 import { isEqual } from '../../core/step/equal.ts'
 import { objectIn } from '../../wire/files/foreign-json.ts'
 
-/** The key of each in `meta` is its name, a space and the address. */
+/** The kinds of `meta` entries. An entry's key is its kind, a space, and the lease's address. */
 export const detailKinds = ['names', 'details'] as const
 
 export type DetailTexts = Readonly<Record<(typeof detailKinds)[number], string | undefined>>
 
-/** An earlier version leaves the texts in place when it grants the address again, which the time shows. */
+/**
+ * Serializes a lease's details, prefixed with the lease's start time. The prefix exposes stale entries, which an older
+ * version leaves behind when it grants the address again.
+ */
 export function detailTexts({ sinceMs, naming, workload, port, former }: Lease): DetailTexts {
   return {
     names: naming && [sinceMs, naming.project, ...naming.names].join(' '),
@@ -44,8 +50,8 @@ export function withDetails(lease: Lease, { names = '', details = '' }: DetailTe
 }
 
 /**
- * Some builds of 0.2.0 stored a container's project only as a DNS name. Those without isolation stored no workload for
- * CNI's containers.
+ * Reconstructs a workload that 0.2.0 stored incompletely. Some builds stored a container's project only in its DNS
+ * names, and builds without isolation stored no workload for CNI containers.
  */
 function completed(lease: Lease, stored: Workload | undefined): Workload | undefined {
   const { naming, attachment } = lease
@@ -54,7 +60,10 @@ function completed(lease: Lease, stored: Workload | undefined): Workload | undef
   return { ...stored, ...((isCni && jobOf(lease)) || (naming && containerOf(naming))) }
 }
 
-/** The lease of a Nomad group is called NAMESPACE/JOB/GROUP, where job and group may have slashes too. */
+/**
+ * Recovers a Nomad workload from the lease name, NAMESPACE/JOB/GROUP. Job and group may contain slashes, so each split
+ * is checked against the DNS names.
+ */
 function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | undefined {
   const [namespace = '', ...parts] = name.split('/').slice(0, ifname === 'eth0' ? undefined : -1)
   const readings = parts.slice(1).map((_, at) => {

@@ -70,7 +70,7 @@ async function readBatch(cause: unknown): Promise<number> {
   }
 }
 
-/** Uses a new name and moves SQLite's log along. */
+/** Renames an unreadable database to an unused name, together with its WAL and shared-memory files. */
 function putAside(file: string): void {
   let number = 1
   while (existsSync(`${file}.unreadable-${number}`)) number += 1

@@ -20,15 +20,18 @@ const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 
 const closeMs = 2_000
 
 export interface OpenedLeases {
-  /** A text explains why they cannot be read and what to do. */
+  /** The stored leases, or an error message with advice if they cannot be read. */
   readonly stored: StoredLeases | string
   readonly store: LeaseStore
-  /** Troubles are delivered from now on. */
+  /** Sets the callback that receives storage problems. */
   report(deliver: (report: ProblemReport) => void): void
   close(): Promise<void>
 }
 
-/** `mustExist`: leases were granted before, so a missing file is a loss. */
+/**
+ * Opens the lease store. `mustExist` is true if leases were granted before, in which case a missing file means data
+ * loss.
+ */
 export async function openLeases(
   directory: string,
   owner: NodeId,
@@ -36,7 +39,7 @@ export async function openLeases(
 ): Promise<OpenedLeases> {
   const setup: LeaseSetup = { file: join(directory, 'leases'), owner, mustExist }
   const thread = new LeaseThread(setup)
-  // Without any lease there is nothing to read, and a thread would take 20 MB.
+  // Without a file there is nothing to read, so delay starting the worker, which takes 20 MB.
   const isNew = !mustExist && !existsSync(setup.file)
   return {
     stored: isNew ? { leases: [], resting: [] } : await thread.start(),
@@ -61,7 +64,7 @@ class LeaseThread {
     this.#setup = setup
   }
 
-  /** Resolves with the stored leases, or with a text that explains why they cannot be read. */
+  /** Starts the worker. Resolves with the stored leases, or with an error message if they cannot be read. */
   start(): Promise<StoredLeases | string> {
     const worker = new Worker(program, {
       workerData: this.#setup,
@@ -89,7 +92,7 @@ class LeaseThread {
   }
 
   write(message: ToLeaseWorker): Promise<void> {
-    // The answer to the message below shows whether this worked.
+    // No need to await the start: a failure shows up in the reply to the message below.
     if (!this.#worker) void this.start()
     return new Promise((resolve, reject) => {
       this.#waiting = { resolve, reject }

@@ -1,4 +1,4 @@
-/** Keeps the lists of each node in a file of its own, so that a change rewrites only that. */
+/** Stores each node's lists in a separate file, so that a change rewrites only one file. */
 
 import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -34,8 +34,8 @@ export async function writeLists(
 }
 
 /**
- * A file that is damaged, too new or another identity's counts as empty, because the lists follow from the leases and
- * from other nodes. Rejects with a StoreError.
+ * Reads the lists of all nodes. A file that is damaged, too new or from another identity counts as empty, because the
+ * lists can be rebuilt from the leases and from peers. Rejects with a StoreError.
  */
 export async function readLists(stateDirectory: string, owner: NodeId): Promise<StoredLists[]> {
   const directory = listsDirectory(stateDirectory)
@@ -52,7 +52,7 @@ function listsFrom(contents: unknown): StoredLists['lists'] {
   try {
     return list(contents, listLimits.lists, 'lists', listFrom)
   } catch {
-    // The checksum is right, so a later version wrote it.
+    // The checksum was valid, so the contents come from a newer version.
     return []
   }
 }

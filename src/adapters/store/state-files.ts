@@ -1,4 +1,4 @@
-/** Tells the files that this and earlier versions write into the state directory from an operator's. */
+/** Distinguishes the files that any version of the agent writes to the state directory from the operator's files. */
 
 const names =
   /identity|wireguard-secret|own|known|lists|leases|lock|reserve|docker-network|docker-labels|firewall|kubernetes\.yaml/
@@ -19,5 +19,5 @@ const ofList = new RegExp(`^${nodeId}(?:\\.[0-9a-f.]+\\.tmp)?$`)
 
 export const isListFile = (name: string): boolean => ofList.test(name)
 
-/** Returns the id of the process that has created this temporary file, or NaN for any other file. */
+/** Returns the pid of the process that created a temporary file, or NaN for any other file. */
 export const writerOf = (name: string): number => Number(temporary.exec(name)?.[1])

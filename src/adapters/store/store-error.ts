@@ -5,11 +5,11 @@ import { CodedError, codeOf, reasonOf } from '../../ports/thrown.ts'
 export type StoreErrorCode =
   /** The file is truncated, altered, or not from an agent. */
   | 'damaged'
-  /** A newer version wrote it. */
+  /** A newer version wrote the file. */
   | 'newer-version'
-  /** An agent with another identity wrote it. */
+  /** An agent with another identity wrote the file. */
   | 'foreign-key'
-  /** There is state, but not the identity that wrote it. */
+  /** State files exist, but the identity file is missing. */
   | 'missing-identity'
   | 'unreadable'
   | 'unwritable'
@@ -25,7 +25,10 @@ export class StoreError extends CodedError<StoreErrorCode> {
 
 type ContentFault = 'damaged' | 'newer-version' | 'foreign-key'
 
-/** `fact`: the fault, the version, or the owner. */
+/**
+ * Builds the error for a file with unusable contents. `fact` is the kind of damage, the format version or the file's
+ * owner.
+ */
 export const contentError = (code: ContentFault, file: string, fact: string): StoreError =>
   new StoreError(code, {
     file,
@@ -51,7 +54,10 @@ export const unreadable = (file: string, thrown: unknown): StoreError =>
 export const unwritable = (file: string, thrown: unknown): StoreError =>
   systemError('unwritable', file, thrown)
 
-/** Describes a problem with the lease file. No address is granted then, so that none is granted twice. */
+/**
+ * Builds the error for an unusable lease file. While it lasts, the agent grants no addresses, to avoid granting one
+ * twice.
+ */
 export function leaseFileError(code: LeaseFileCode, file: string, fact: string): LeaseFileError {
   return new LeaseFileError(`${file} ${leaseProblems[code](fact)}: ${leaseFixes[code]}`)
 }

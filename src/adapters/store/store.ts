@@ -21,7 +21,10 @@ import { type FileKind, frame, knownFrom, ownFrom, packKnown, packOwn, unframe }
 import { listsDirectory, readLists, writeLists } from './list-files.ts'
 import { contentError } from './store-error.ts'
 
-/** `self`: the owner of the state, from `openIdentity`, which creates the directory. Rejects with a StoreError. */
+/**
+ * Opens the store of the node `self`. Call `openIdentity` first, which creates the directory. Rejects with a
+ * StoreError.
+ */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
   await removeLeftovers(directory)
   await removeLeftovers(listsDirectory(directory))
@@ -60,7 +63,8 @@ export function storedPools(directory: string): readonly Pool[] {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = unframe(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordIn(ownFrom(unframed.contents).entry) : undefined
-    // Without a bridge, containers get their addresses elsewhere.
+    // `probePort` is set only with a managed bridge. Without one, containers get their addresses elsewhere, so `used`
+    // proves nothing.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

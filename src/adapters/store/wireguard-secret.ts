@@ -6,7 +6,7 @@ import { StoreError } from './store-error.ts'
 
 const name = 'wireguard-secret'
 
-/** Rejects with a StoreError. */
+/** Reads the secret, and creates it if it does not exist. Rejects with a StoreError. */
 export async function openWireguardSecret(directory: string): Promise<Uint8Array> {
   const stored = await readWireguardSecret(directory)
   if (stored) return stored
@@ -14,7 +14,7 @@ export async function openWireguardSecret(directory: string): Promise<Uint8Array
   return openWireguardSecret(directory)
 }
 
-/** Never creates one. Rejects with a StoreError. */
+/** Reads the secret, or returns undefined if it does not exist. Rejects with a StoreError. */
 export async function readWireguardSecret(directory: string): Promise<Uint8Array | undefined> {
   const text = (await readPresent({ directory, name }))?.toString('latin1').trim()
   if (text === undefined) return undefined

@@ -18,9 +18,9 @@ export interface Bursts {
 }
 
 /**
- * Within a time window, each code has a limit per subject and one for all subjects together. The end of the window
- * reports how many notes exceeded them. Memory is bounded: one window per code, and subjects only while notes are still
- * logged.
+ * Creates a rate limiter for log lines. In each time window, a code has one limit per subject and one overall limit.
+ * When the window ends, `summarise` reports how many notes were suppressed. Memory is bounded, because there is one
+ * window per code and only logged notes add subjects.
  */
 export function limitBursts(clock: Clock, summarise: (summary: Summary) => void): Bursts {
   const windows = new Map<Note['code'], Window>()
@@ -89,7 +89,7 @@ class Window {
   }
 }
 
-/** Returns what a note is about. Notes without a subject count together. */
+/** Returns the prefix, node or other subject of a note. Notes without a subject share one limit. */
 function subjectOf(note: Note): string {
   for (const fact of ['prefix', 'subject', 'node', 'peer', 'from', 'name', 'pool'] as const) {
     const value: unknown = fact in note ? note[fact as keyof Note] : undefined

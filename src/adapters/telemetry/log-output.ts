@@ -1,4 +1,4 @@
-/** Writes the log without blocking. If its reader stops, lines are lost, but the agent goes on. */
+/** Writes the log without blocking. If the reader stalls, lines are dropped and the agent keeps running. */
 
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
@@ -42,7 +42,7 @@ export function logOutputTo(fd: number): LogOutput {
   }
 }
 
-/** Returns 0 if there is no room, the disk is full, or nobody reads. */
+/** Returns the number of bytes written, which is 0 if the pipe or disk is full or the reader is gone. */
 function put(fd: number, bytes: Buffer): number {
   try {
     return writeSync(fd, bytes)
@@ -52,8 +52,8 @@ function put(fd: number, bytes: Buffer): number {
 }
 
 /**
- * Opens the same file again for non-blocking writes. Pipes and terminals are opened anew, because other processes may
- * share the inherited descriptor. A socket cannot be opened again, and a regular file never blocks.
+ * Returns a non-blocking descriptor for the same output. Pipes and terminals are reopened, because other processes may
+ * share the inherited descriptor's flags. A socket cannot be reopened, and a regular file never blocks.
  */
 function withoutWaiting(fd: number): number {
   const kind = fstatSync(fd)

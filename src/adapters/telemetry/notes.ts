@@ -6,7 +6,10 @@ import type { Noted, Telemetry } from '../../ports/telemetry.ts'
 
 export type FanOut = Telemetry & Pick<Operator, 'watch'>
 
-/** `lost`: called if a listener throws. The others still get the note. */
+/**
+ * Forwards each note to all sinks and listeners. If a listener throws, `lost` is called and the other listeners still
+ * get the note.
+ */
 export function fanOut(sinks: readonly Telemetry[], lost: (thrown: unknown) => void): FanOut {
   const listeners = new Set<(note: Note) => void>()
   return {

@@ -1,7 +1,4 @@
-/**
- * An HTTP server for browsers and scrapers. It only allows reading, requires the host's own name, and limits
- * connections.
- */
+/** A read-only HTTP server for browsers and scrapers. It validates the Host header and limits connections. */
 
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -34,8 +31,8 @@ export class WebError extends CodedError<'listener-unusable'> {
 }
 
 /**
- * `answer` gets only GET and HEAD requests. `flag`: the setting to mention in errors. Rejects with a WebError if it
- * cannot listen.
+ * Starts the server, which passes only GET and HEAD requests to `answer`. `flag` is the setting to mention in errors.
+ * Rejects with a WebError if it cannot listen.
  */
 export async function listenOnWeb(
   { host, port, names, tls }: WebEndpoint,
@@ -68,7 +65,7 @@ export async function listenOnWeb(
   await once(server.listen({ host, port }), 'listening').catch((thrown) => {
     throw new WebError(...unusable(thrown, { host, port }, flag))
   })
-  // After `listen` has succeeded, errors concern single callers.
+  // Once the server is listening, errors affect only single clients and can be ignored.
   server.on('error', () => {})
   return {
     close: () =>
@@ -86,7 +83,7 @@ export function reply(response: ServerResponse, status: number, text: string): v
 
 const plain = { 'content-type': 'text/plain; charset=utf-8' }
 
-/** Pages that need more permissions override these headers. */
+/** The default security headers. Pages that need more permissions override them. */
 const cautions: Readonly<Record<string, string>> = {
   'cache-control': 'no-store',
   'content-security-policy': "default-src 'none'; frame-ancestors 'none'",
@@ -96,8 +93,8 @@ const cautions: Readonly<Record<string, string>> = {
 }
 
 /**
- * Prevents DNS rebinding: a foreign page could make its own name resolve to this host and then read the answers. That
- * does not work with an address.
+ * Validates the Host header against DNS rebinding, in which a malicious page points its own name at this host to read
+ * the responses. IP addresses cannot be rebound, so they are always accepted.
  */
 function isOwnHost(host: string, names: readonly string[]): boolean {
   const name = (/^(.*?)(?::[0-9]{1,5})?$/.exec(host)?.[1] ?? '').toLowerCase()

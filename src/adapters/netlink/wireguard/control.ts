@@ -15,7 +15,7 @@ export interface DeviceContents extends DeviceSettings {
   readonly peers: readonly DevicePeer[]
 }
 
-/** No error contains a key. */
+/** Reads and configures a WireGuard device. Error messages never contain keys. */
 export interface WireguardControl {
   read(): Promise<DeviceContents>
   writeSettings(settings: DeviceSettings): Promise<void>

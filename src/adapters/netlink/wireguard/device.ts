@@ -1,4 +1,4 @@
-/** Keeps the WireGuard device in its wanted state: the kernel's if it has one, otherwise that of wireguard-go. */
+/** Keeps the WireGuard device in its desired state. Uses kernel WireGuard if available, and wireguard-go otherwise. */
 
 import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
 import { countersOf, PeerChanges } from '../../../core/paths/encryption/wireguard-peers.ts'
@@ -31,7 +31,8 @@ export class WireguardDevice {
     let link = await this.#find()
     if (link && link.kind !== 'wireguard' && link.kind !== 'tun')
       return { error: `${this.#name} exists and is not a WireGuard device` }
-    // wireguard-go ends with its device. One without a socket can never be configured again.
+    // Removing the device also stops wireguard-go. Remove it too if its control socket is gone, since it can never be
+    // configured again.
     if (link && (!wanted || (link.kind === 'tun' && !this.#userspace.hasSocket))) {
       await this.#editor.write(`cannot remove ${this.#name}`, {
         type: 'remove',
@@ -47,7 +48,7 @@ export class WireguardDevice {
     const control = this.#controlOf(link)
     const found = await control.read()
     const { port } = wanted
-    // The device clamps the first and the last byte.
+    // Compare without the key's first and last byte, which the device clamps.
     const hasKey =
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
@@ -70,7 +71,7 @@ export class WireguardDevice {
     return this.#kernel
   }
 
-  /** Returns what the kernel lacks if there is no WireGuard at all. */
+  /** Creates the device. Returns an error message if neither kernel WireGuard nor wireguard-go is available. */
   async #create(): Promise<string | undefined> {
     const name = this.#name
     try {
@@ -78,7 +79,8 @@ export class WireguardDevice {
     } catch (thrown) {
       if (!(thrown instanceof MissingModule)) throw thrown
       if (!(await this.#userspace.start())) return thrown.message
-      // The kernel's device does the same, because a relay sends packets back into it. Redirects are only a waste.
+      // Disable ICMP redirects, as kernel WireGuard does. A relay sends packets back out of the same device, which
+      // would cause useless redirects.
       await Promise.allSettled(
         ['all', name].map((link) =>
           ensure(kernelSettings, `net/ipv4/conf/${link}/send_redirects`, '0'),

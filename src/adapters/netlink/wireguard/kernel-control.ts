@@ -29,7 +29,7 @@ const ofPeer = {
 const ofAllowed = { family: 1, address: 2, length: 3 } as const
 const flagRemove = 1
 const nested = 0x8000
-/** An error repeats its request, and must fit the 32 KiB of one answer. */
+/** Limits on the size of a request. An error response echoes the request, and must fit in the 32 KiB buffer. */
 const batch = { peers: 32, prefixes: 16 } as const
 
 export class KernelControl implements WireguardControl {
@@ -42,7 +42,7 @@ export class KernelControl implements WireguardControl {
   }
 
   async read(): Promise<DeviceContents> {
-    // The id changes when the module is loaded again.
+    // Resolve the generic netlink family id each time, because it changes when the module is reloaded.
     const [family] = await this.#ask((writer) => {
       writer.begin(controller.id)
       writer.u8(controller.getFamily, version, 0, 0)
@@ -52,7 +52,7 @@ export class KernelControl implements WireguardControl {
     const parts = await this.#ask((writer) => this.#begin(writer, 'get'))
     const peers = new Map<string, DevicePeer>()
     for (const peer of parts.flatMap((part) => listIn(part.get(ofDevice.peers))).map(peerFrom)) {
-      // A peer with many prefixes continues in the next part.
+      // A peer with many allowed IPs is split across several messages.
       const first = peers.get(peer.publicKey)
       peers.set(
         peer.publicKey,

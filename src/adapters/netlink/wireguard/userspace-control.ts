@@ -28,15 +28,21 @@ export class UserspaceControl implements WireguardControl {
     this.#socket = `/var/run/wireguard/${name}.sock`
   }
 
-  /** Throws if that is unknown, because a device without a socket is removed. */
+  /**
+   * Whether the control socket exists. Throws if that cannot be determined, because a wrong `false` would get the
+   * device removed.
+   */
   get hasSocket(): boolean {
     return statSync(this.#socket, { throwIfNoEntry: false }) !== undefined
   }
 
-  /** The program forks once device and socket exist, and outlives the agent. Returns false if it is not installed. */
+  /**
+   * Starts wireguard-go, which daemonizes once its device and socket exist and outlives the agent. Returns false if it
+   * is not installed.
+   */
   async start(): Promise<boolean> {
     const child = spawn('wireguard-go', [this.#name], {
-      // The agent's environment may hold the cluster key.
+      // Pass only PATH, because the agent's environment may hold the cluster key.
       env: { PATH: process.env.PATH },
       stdio: ['ignore', 'pipe', 'ignore'],
       detached: true,
