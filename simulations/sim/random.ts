@@ -52,7 +52,7 @@ export class Random {
     while (rest.length > 0 && drawn.length < count) {
       const at = this.below(rest.length)
       const item = rest[at] as T
-      const last = rest.pop()
+      const last = rest.pop() as T
       drawn.push(item)
       if (at < rest.length) rest[at] = last
     }
