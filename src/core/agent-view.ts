@@ -131,7 +131,7 @@ function problems(context: Context, world: Parts): Problem[] {
     ...kernel.router.states.problems,
     ...refusedAnnouncements(context, world),
     ...leaks.problems(),
-    ...world.offChecks.flatMap((check) => check(world)),
+    ...world.offChecks.flatMap((check) => check(world.base)),
   ]
 }
 

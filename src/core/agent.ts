@@ -3,6 +3,7 @@
 import { viewOf } from './agent-view.ts'
 import type { Effect, StoredState } from './effect.ts'
 import type { Event } from './event.ts'
+import type { JoinProgress } from './gossip/joining.ts'
 import { ownHealth } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
@@ -58,6 +59,10 @@ export class Agent {
 
   view(): AgentView {
     return this.#view
+  }
+
+  get joinProgress(): JoinProgress {
+    return this.#parts.joining.progress
   }
 
   // Events and the parts that handle them
@@ -134,7 +139,7 @@ export class Agent {
       case 'firewall-changed':
         return kernel.handle(event)
       case 'activity-read':
-        return kernel.activity.read(event)
+        return kernel.resources.activity.read(event)
       case 'probe-echoed':
         return finder.prober.echoed(event)
       case 'probes-blocked':
@@ -312,6 +317,9 @@ export class Agent {
       case 'leases':
         addresses.flush()
         for (const feature of this.#parts.features) feature.flush()
+        return
+      case 'features':
+        for (const feature of this.#parts.features) feature.conditionsChanged?.()
         return
       case 'kernel':
         return this.#parts.kernel.flush()

@@ -85,7 +85,7 @@ export class Commands {
     const isAwaited = this.#pending.length > 0 || isLeaving
     if (!isAwaited || !kernel.isSettled || farewell.isUnanswered) return
     this.answer('settled')
-    if (isLeaving && kernel.isBridgeSettled && store.isStored) this.#end()
+    if (isLeaving && kernel.resources.isBridgeSettled && store.isStored) this.#end()
   }
 
   /** Called when a leaving node has waited long enough for its kernel and disk. */

@@ -1,4 +1,4 @@
-/** Everything that the agent can request. Effects are performed in order, except that notes come last. */
+/** Everything that the agent can request. Effects are performed in order, except that feature effects and notes come last. */
 
 import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
 import type { RotationProgress } from './admission/keyring.ts'
@@ -91,6 +91,16 @@ export interface WantedPeer {
   readonly mustDial?: true
 }
 
+/** The effects that the adapters of features handle. Each feature's `core/` extends this interface with its own. */
+export interface FeatureEffects {
+  base:
+    | { readonly type: 'lease-granted'; readonly lease: Lease }
+    | { readonly type: 'lease-released'; readonly lease: Lease }
+    | { readonly type: 'bridge-configured' }
+}
+
+export type FeatureEffect = FeatureEffects[keyof FeatureEffects]
+
 export type Effect =
   /** Only one at a time: the next one follows `own-persisted`. Nothing else waits for it. */
   | { readonly type: 'persist-own'; readonly own: OwnState }
@@ -158,6 +168,7 @@ export type Effect =
   /** Answered by `activity-read`. */
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
+  | { readonly type: 'feature'; readonly effect: FeatureEffect }
   | { readonly type: 'note'; readonly note: Note }
   /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note gives the reason. */
   | { readonly type: 'stop'; readonly exitCode: number }

@@ -3,13 +3,15 @@
 import type { Ipam } from './addresses/ipam.ts'
 import type { Cluster } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
-import type { HostKernel } from './host/kernel.ts'
+import type { FeatureKernel } from './host/feature-kernel.ts'
+import type { Family } from './ip/address.ts'
 import type { Lists } from './lists/lists.ts'
 import type { LivenessJudge } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
-import type { Paths } from './paths/paths.ts'
+import type { Path } from './paths/path.ts'
 import type { OwnRecord } from './records/own-record.ts'
-import type { RecordChange } from './records/record-map.ts'
+import type { NodeId } from './records/record.ts'
+import type { RecordChange, RecordMap } from './records/record-map.ts'
 import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
@@ -19,16 +21,25 @@ export type CreatePart = (context: Context, base: Base) => FeaturePart
 /** Finds what is wrong because a feature is off. It runs only when somebody asks for the problems. */
 export type OffCheck = (base: Base) => Problem[]
 
-/** The parts of the base that a feature may use. */
+/** Picks members of a class, and forbids assignments to them. */
+type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
+
+/** Everything that a feature may use of the routing agent. State is read-only, and changes go through named methods. */
 export interface Base {
-  readonly cluster: Cluster
-  readonly liveness: LivenessJudge
-  readonly ipam: Ipam
-  readonly kernel: HostKernel
-  readonly lists: Pick<Lists, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
-  readonly own: OwnRecord
-  readonly paths: Pick<Paths, 'get'>
-  readonly staged: Pick<StagedSettings, 'add' | 'isWaiting'>
+  readonly cluster: Narrow<Cluster, 'subnetOf' | 'holder' | 'ownerOf'> & {
+    readonly records: Narrow<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
+    readonly keepers: Narrow<Cluster['keepers'], 'isEmpty'>
+  }
+  readonly liveness: Narrow<LivenessJudge, 'of' | 'missed'>
+  readonly ipam: Narrow<
+    Ipam,
+    'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
+  >
+  readonly kernel: FeatureKernel
+  readonly lists: Narrow<Lists, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
+  readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
+  readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
+  readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>
   /** The views of the features that are on. Complete once all parts have been created. */
   readonly offered: Partial<AgentView>
 }
@@ -44,6 +55,14 @@ export interface FeaturePart {
   touched(): void
   /** Called when a path to another host may have fallen silent, or works again. */
   pathsChanged?(): void
+  /**
+   * Called after any of these changes:
+   * - the kernel has been read for the first time, or the host's routable addresses have changed;
+   * - a purge has begun or ended;
+   * - the lists of the other nodes have been received after a start;
+   * - a node has stopped responding, or responds again.
+   */
+  conditionsChanged?(): void
   /**
    * Called when this host's leases may have changed, its lists were cut, the cluster's lists have come in sync, or a
    * command begins to wait for the kernel.

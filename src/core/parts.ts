@@ -20,6 +20,7 @@ import { Overlay } from './gossip/overlay.ts'
 import { Publisher } from './gossip/publisher.ts'
 import { Receiver } from './gossip/receiver.ts'
 import { Sponsor } from './gossip/sponsor.ts'
+import { FeatureKernel } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -75,7 +76,7 @@ export function createParts(
     const { detours } = finder.paths
     return {
       ...own.state,
-      gateways: kernel.gateways,
+      gateways: kernel.resources.bridge.gateways,
       ...(detours.length > 0 && { detours }),
       ...rotation.stored,
       ...staged.stored,
@@ -155,30 +156,48 @@ export function createParts(
     ...judged,
     host,
     routes: () => kernel.router,
-    readiness: (path, candidate) => kernel.readiness(path, candidate),
+    readiness: (path, candidate) => kernel.resources.readiness(path, candidate),
     isBusy: () => kernel.isBusy,
   })
-  stageEncryption({ staged, own, liveness, finder, hasDevice: () => kernel.hasWireguardDevice })
+  stageEncryption({
+    staged,
+    own,
+    liveness,
+    finder,
+    hasDevice: () => kernel.resources.hasWireguardDevice,
+  })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
   const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)
   const offered: Base['offered'] = {}
-  const base = {
-    ...gossip,
-    ...addresses,
-    comparison,
-    survey,
+  const parts = { ...gossip, ...addresses, comparison, survey, staged, finder, kernel, offered }
+  const base: Base = {
+    cluster,
+    liveness,
+    lists,
+    own,
     staged,
-    finder,
-    paths: finder.paths,
-    kernel,
     offered,
+    ipam: addresses.ipam,
+    paths: finder.paths,
+    kernel: new FeatureKernel(context, kernel),
   }
 
   const features = (config.parts ?? []).map((create) => create(context, base))
   Object.assign(offered, ...features.map(({ view }) => view))
-  const commands: Commands = new Commands(context, base)
+  const commands: Commands = new Commands(context, parts)
   const { offChecks = [] } = config
-  return { ...base, context, reports, receiver, addresses, features, offChecks, commands, contents }
+  return {
+    ...parts,
+    base,
+    context,
+    reports,
+    receiver,
+    addresses,
+    features,
+    offChecks,
+    commands,
+    contents,
+  }
 }
 
 const limitsOf = ({ limits: { nodes }, pools }: CoreConfig): RecordMapLimits => ({

@@ -43,6 +43,7 @@ import type { Transport } from '../ports/transport.ts'
 import { AgentOperator } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
+import { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import { wireguardKeyOf } from '../wire/wireguard-key.ts'
 import { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
@@ -134,6 +135,7 @@ class Daemon {
   readonly #probes: UdpProbes
   readonly #transport: Transport & Remote
   readonly #discovery: Discovery | undefined
+  readonly #featureEffects: FeatureEffectDispatcher
   readonly #runner: EffectRunner
   readonly #loop: EventLoop
   readonly #operator: AgentOperator
@@ -170,6 +172,9 @@ class Daemon {
       push: this.#deliver,
     })
     leases.report(this.#reportProblem)
+    this.#featureEffects = new FeatureEffectDispatcher((thrown) =>
+      log.warn(`a feature failed to perform an effect: ${String(thrown)}`),
+    )
     this.#runner = new EffectRunner({
       clock: systemClock,
       kernel: this.#kernel,
@@ -180,6 +185,7 @@ class Daemon {
       firewall: this.#firewall,
       transport: this.#transport,
       ...(this.#discovery && { discovery: this.#discovery }),
+      features: this.#featureEffects,
       telemetry: this.#telemetry,
       deliver: this.#deliver,
       reply: this.#operator.reply,
@@ -238,6 +244,7 @@ class Daemon {
       log,
       bootId,
       settings,
+      effects: this.#featureEffects,
       explain: api.explain,
       metrics: features.hooks.flatMap(({ metrics = [] }) => metrics),
       deliver: this.#deliver,

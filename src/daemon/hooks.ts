@@ -21,6 +21,7 @@ import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { Traffic } from '../ports/traffic.ts'
+import type { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import type * as api from '../wire/proto/starling.ts'
 
 /** The exports of a feature's `agent.ts`, in the order of their use. */
@@ -69,6 +70,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly log: Log
   readonly bootId: string
   readonly operator: Operator
+  readonly effects: Pick<FeatureEffectDispatcher, 'subscribe'>
   readonly remote: Remote
   readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkMirror
   readonly traffic: Traffic

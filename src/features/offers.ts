@@ -40,8 +40,8 @@ export const mayServe = ({ labels = [], imageLabels = [] }: Workload = {}): bool
   labels.some(([key]) => !labelKeys.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeys.services.includes(key))
 
-/** Waits for the rules of the container with these new leases. Returns why it must not start, or an empty text. */
-export type StartGate = (leases: readonly Lease[]) => Promise<string>
+/** Waits for the rules of the container with these new leases. Returns why it must not start, or undefined. */
+export type StartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
 export interface DnsServer {
   /** Returns the resolver settings for the container that has these leases, or undefined if no query would arrive. */

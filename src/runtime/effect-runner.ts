@@ -17,6 +17,7 @@ import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
 import { reasonOf } from '../ports/thrown.ts'
 import type { Transport } from '../ports/transport.ts'
+import type { FeatureEffectDispatcher } from './feature-effects.ts'
 
 export interface RunnerOptions {
   readonly clock: Pick<Clock, 'now'>
@@ -29,6 +30,8 @@ export interface RunnerOptions {
   readonly transport: Omit<Transport, 'start' | 'stop'>
   /** Absent if discovery is off. */
   readonly discovery?: Pick<Discovery, 'follow'>
+  /** Absent if no feature adapters run, as in a dry run. */
+  readonly features?: Pick<FeatureEffectDispatcher, 'dispatch'>
   readonly telemetry: Telemetry
   readonly deliver: (event: Event) => void
   readonly reply: (id: number, result: CommandResult) => void
@@ -51,10 +54,10 @@ export class EffectRunner {
     return this.#kernelSince === undefined ? 0 : this.#options.clock.now() - this.#kernelSince
   }
 
-  /** Notes come last, so that neither the kernel nor a peer waits for a log. */
+  /** Performs feature effects and notes last, so that they delay neither routes nor messages to peers. */
   readonly perform = (effects: readonly Effect[]): void => {
-    for (const effect of effects) if (!isForPeople(effect)) this.#perform(effect)
-    for (const effect of effects) if (isForPeople(effect)) this.#perform(effect)
+    for (const effect of effects) if (!isDeferred(effect)) this.#perform(effect)
+    for (const effect of effects) if (isDeferred(effect)) this.#perform(effect)
   }
 
   #perform(effect: Effect): void {
@@ -155,6 +158,8 @@ export class EffectRunner {
         )
       case 'reply':
         return this.#options.reply(effect.id, effect.result)
+      case 'feature':
+        return this.#options.features?.dispatch(effect.effect)
       case 'note':
         return this.#options.telemetry.note(effect.note)
       case 'stop':
@@ -267,7 +272,8 @@ const unwritable = (reason: string): Event => ({
   report: { code: 'store-unwritable', subject: 'known nodes', reason, active: reason !== '' },
 })
 
-/** An end must be announced before it happens. */
-const isForPeople = ({ type }: Effect): boolean => type === 'note' || type === 'stop'
+/** `stop` is deferred too, so that the note with its reason is logged first. */
+const isDeferred = ({ type }: Effect): boolean =>
+  type === 'feature' || type === 'note' || type === 'stop'
 
 const ignore = (): void => undefined

@@ -43,8 +43,8 @@ export class Addresses {
     const claimed = this.#world.identity.isYielding ? [] : this.#world.claimant.confirmed
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
     const searched = this.#context.phase === 'left' ? [] : this.unleased.subnets
-    this.#world.kernel.serve({ subnets, searched })
-    this.ipam.allocator.serve(this.#world.kernel.withholdsAddresses ? [] : subnets)
+    this.#world.kernel.resources.serve({ subnets, searched })
+    this.ipam.allocator.serve(this.#world.kernel.resources.withholdsAddresses ? [] : subnets)
     this.#context.wake('leases')
   }
 

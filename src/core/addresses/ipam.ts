@@ -42,12 +42,13 @@ const restMs = 60_000
 /** A runtime asks an agent that is not ready for nothing, so only the agent can find that its disk has recovered. */
 const retryMs = 10_000
 
+type FindFormerHolder = (
+  address: Address,
+  rest: RestingAddress | undefined,
+) => FormerHolder | undefined
+
 export class Ipam {
   readonly allocator: Allocator
-  /** Set by network policy. The result is stored with the grant, so that no crash can separate the two. */
-  formerOf:
-    | ((address: Address, rest: RestingAddress | undefined) => FormerHolder | undefined)
-    | undefined
   readonly #context: Context
   /** Why the stored leases cannot be read. Empty if they can. */
   #unreadable: string
@@ -55,6 +56,7 @@ export class Ipam {
   readonly #writes: LeaseWrites
   readonly #retryTimer: Timer
   #granted: Lease[] = []
+  #findFormerHolder: FindFormerHolder | undefined
   #reusedEarly = 0
   #hasStored: boolean
   readonly #view = this.#makeView()
@@ -259,6 +261,15 @@ export class Ipam {
   }
 
   /** Always returns the same object. */
+  isReserved(address: Address): boolean {
+    return this.allocator.free(address)?.isReserved(address) ?? false
+  }
+
+  /** Records the previous holder of an address in each new lease. One write stores both, so no crash can separate them. */
+  trackFormerHolders(find: FindFormerHolder): void {
+    this.#findFormerHolder = find
+  }
+
   view(): IpamView {
     return this.#view
   }
@@ -295,7 +306,7 @@ export class Ipam {
       const subnet = this.allocator.free(address)?.subnet
       if (!subnet) return []
       const lease = { attachment, address, subnet, name, sinceMs, witness, seenBy: '', mac }
-      const former = this.formerOf?.(address, rest)
+      const former = this.#findFormerHolder?.(address, rest)
       return [
         {
           ...lease,
@@ -328,7 +339,10 @@ export class Ipam {
     this.#granted.push(...held)
     const addresses = held.map(({ address }) => address)
     if (held.length > 0) this.#context.emit({ type: 'forget-neighbours', addresses })
-    for (const lease of leases) this.#context.note({ code: 'lease-granted', ...factsOf(lease) })
+    for (const lease of leases) {
+      this.#context.emitToFeatures({ type: 'lease-granted', lease })
+      this.#context.note({ code: 'lease-granted', ...factsOf(lease) })
+    }
   }
 
   #cancelGrant(takes: readonly TakenAddress[]): void {
@@ -354,6 +368,7 @@ export class Ipam {
       for (const lease of leases) {
         this.#book.endRelease(lease)
         this.allocator.rest({ lease, releasedAtMs })
+        this.#context.emitToFeatures({ type: 'lease-released', lease })
         this.#context.note({ code: 'lease-released', ...factsOf(lease) })
       }
     }

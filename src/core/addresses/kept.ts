@@ -102,7 +102,7 @@ export class KeptAddresses {
     this.#keep(isDue)
     this.#award()
     if (isDue || this.#kept !== kept || this.#awarded !== awarded) {
-      kernel.keep(subnetsOf(this.#kept), this.#answers())
+      kernel.resources.keep(subnetsOf(this.#kept), this.#answers())
     }
   }
 

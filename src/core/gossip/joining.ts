@@ -29,7 +29,14 @@ export interface JoiningWorld {
   readonly rotation: KeyRotation
 }
 
+export type JoinProgress =
+  | { readonly state: 'waiting' }
+  /** Other hosts are known to exist, so the node keeps waiting beyond its timeout rather than start alone. */
+  | { readonly state: 'held' }
+  | { readonly state: 'in-sync'; readonly by: InSyncBy; readonly at: Millis }
+
 export class Joining {
+  progress: JoinProgress = { state: 'waiting' }
   readonly #context: Context
   readonly #world: JoiningWorld
   readonly #joinTimer: Timer
@@ -124,6 +131,7 @@ export class Joining {
   enter(by: InSyncBy): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
+    this.progress = { state: 'in-sync', by, at: this.#context.now }
     this.#context.markMet('cluster')
     this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
@@ -251,6 +259,7 @@ export class Joining {
       const isFirst = !config.seeded && this.#sought.length === 0
       return this.enter(isFirst ? 'nobody-heard' : 'timeout')
     }
+    this.progress = { state: 'held' }
     this.#context.report('join-held', { code: 'join-held', seeds })
     this.#joinTimer.dueIn(config.timing.joinTimeoutMs)
   }

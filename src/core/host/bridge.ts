@@ -139,7 +139,10 @@ export class Bridge implements Resource<BridgeState> {
     const stays = (held: LinkAddress) => !isAmong(former, held) || isAmong(this.#wanted, held)
     if (former.length > 0 && this.isInKernel(state)) this.#remember(this.gateways.filter(stays))
     const addresses = state.addresses.map(({ address, length }) => `${address.text}/${length}`)
-    if (name) this.#context.note({ code: 'bridge-configured', name, addresses })
+    if (name) {
+      this.#context.emitToFeatures({ type: 'bridge-configured' })
+      this.#context.note({ code: 'bridge-configured', name, addresses })
+    }
     // Without addresses there is no bridge to attach ports to.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })

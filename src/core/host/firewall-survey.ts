@@ -19,7 +19,7 @@ import type { Router } from './router.ts'
 /** The time that `--open-forward` gets to undo a drop before it is reported. */
 const openingMs = 3_000
 
-interface InboundSurvey {
+export interface InboundSurvey {
   flows(): readonly Inbound[]
   judged(blockage: SurveyFindings['inboundBlockage']): void
 }

@@ -157,6 +157,7 @@ export class Router {
   }
 
   set mode(mode: RouterMode) {
+    if (mode === 'purged' || this.mode === 'purged') this.#context.wake('features')
     this.wanted.mode = mode
     this.writer.markOwned()
     this.touchAll()

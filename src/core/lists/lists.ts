@@ -306,6 +306,6 @@ export class Lists {
     if (awaited.length > 0 && !isHopeless) return this.#timer.dueBy(joining.progressAt + awaitedMs)
     this.#joining = undefined
     this.#isInSync = true
-    this.#context.wake('leases', 'host')
+    this.#context.wake('leases', 'features', 'host')
   }
 }

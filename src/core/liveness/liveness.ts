@@ -331,6 +331,7 @@ export class LivenessJudge {
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
+    if (is === 'alive' || was === 'alive') context.wake('features')
     if (isDown(is) || isDown(was)) this.#world.reclaimSoon()
     if (record) this.#report(record, is, was)
     else context.report(`missed/${node}`)

@@ -1,7 +1,7 @@
 /** Shared by all parts of the agent: the time of the step, requested effects, timers, and lasting problems. */
 
 import type { CoreConfig } from '../config.ts'
-import type { Effect } from '../effect.ts'
+import type { Effect, FeatureEffect } from '../effect.ts'
 import type { Note, Problem } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 import type { SyncMessage } from '../sync-message.ts'
@@ -21,6 +21,7 @@ export const parts = [
   'subnets',
   'lists',
   'leases',
+  'features',
   'kernel',
   'host',
   'paths',
@@ -93,6 +94,10 @@ export class Context {
   /** Emits the effect after all others of this step. Used for work that may wait for the kernel's routes. */
   emitLast(effect: Effect): void {
     this.#afterwards.push(effect)
+  }
+
+  emitToFeatures(effect: FeatureEffect): void {
+    this.emit({ type: 'feature', effect })
   }
 
   send(peer: NodeId, message: SyncMessage): void {

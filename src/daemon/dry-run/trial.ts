@@ -46,8 +46,6 @@ export async function runTrial(
   const asks = admission.mode !== 'signed'
   const commands = new Map<string, string>()
   let changedAt = systemClock.now()
-  let inSyncAt: number | undefined
-  let metPeer = false
   let failure: unknown
   let ended = false
   const record = (key: string, command: string): void => {
@@ -103,13 +101,7 @@ export async function runTrial(
     leases: { commit: async () => {}, replace: async () => {} },
     containers: { inspect: async () => [] },
     probes: { send: (probes) => deliver({ type: 'probes-blocked', probes, error: '' }) },
-    telemetry: {
-      note: (note) => {
-        if (note.code !== 'in-sync') return
-        inSyncAt = systemClock.now()
-        metPeer = note.by === 'peer'
-      },
-    },
+    telemetry: { note: () => undefined },
     deliver,
     reply: () => undefined,
     stop: () => {
@@ -127,11 +119,12 @@ export async function runTrial(
 
   const isOver = (): boolean => {
     const now = systemClock.now()
-    const { convergence, problems } = agent.view()
+    const { convergence } = agent.view()
+    const join = agent.joinProgress
     if (ended || failure !== undefined || stop.aborted) return true
-    // The agent would wait for as long as this problem lasts.
-    if (inSyncAt === undefined) return problems.some(({ code }) => code === 'join-held')
-    if (now - inSyncAt >= patienceMs) return true
+    // An agent whose join is held would wait indefinitely.
+    if (join.state !== 'in-sync') return join.state === 'held'
+    if (now - join.at >= patienceMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
   }
   try {
@@ -146,6 +139,8 @@ export async function runTrial(
     await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])
   }
   if (failure !== undefined) throw failure
+  const join = agent.joinProgress
+  const metPeer = join.state === 'in-sync' && join.by === 'peer'
   const heard = !asks ? 'not-asked' : metPeer ? 'peers' : 'nobody'
   return { view: agent.view(), heard, commands: [...commands.values()] }
 }

@@ -27,7 +27,8 @@ const states = new Map<unknown, ContainerState | 'running'>([
 export function followPodman({
   operator,
   clock,
-}: Pick<DaemonContext, 'operator' | 'clock'>): Listener {
+  effects,
+}: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): Listener {
   const { ipam } = operator.view()
   /** The settings of the followed containers, by id. They are empty for those of other runtimes. */
   const configs = new Map<string, JsonObject>()
@@ -89,10 +90,10 @@ export function followPodman({
     polling ??= repeat(clock, () => Promise.resolve().then(poll))
   }
   start()
-  const stopWatching = operator.watch(({ code }) => code === 'lease-granted' && start())
+  const unsubscribe = effects.subscribe({ 'lease-granted': start })
   return {
     async close() {
-      stopWatching()
+      unsubscribe()
       await polling?.stop()
     },
   }

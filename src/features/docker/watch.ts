@@ -17,7 +17,7 @@ import { DockerHealth } from './health.ts'
 import { releaseStale } from './stale-leases.ts'
 
 export interface DockerWatchParts
-  extends Pick<DaemonContext, 'operator' | 'clock' | 'reportProblem'> {
+  extends Pick<DaemonContext, 'operator' | 'effects' | 'clock' | 'reportProblem'> {
   readonly engine: Engine
   /** Identifies the dockerd that runs on this host. Empty if none does. */
   readonly instance: () => Promise<string>
@@ -44,7 +44,7 @@ export class DockerWatch implements Listener, DockerContainers {
   readonly #index: ContainerIndex
   readonly #health: DockerHealth
   readonly #reportProblem: (thrown: unknown) => void
-  readonly #stopWatching: () => void
+  readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof repeat>
   /** The leases that Docker has not described, by address: until when their lookups wait. */
   readonly #unnamed = new Map<string, Millis>()
@@ -73,10 +73,10 @@ export class DockerWatch implements Listener, DockerContainers {
       code: 'docker-names-missing',
       subject: 'Docker',
     })
-    this.#stopWatching = operator.watch((note) => {
-      if (note.code === 'lease-released') this.#unnamed.delete(note.address)
-      if (note.code === 'bridge-configured') this.#health.judgeNetwork()
-      if (note.code === 'lease-granted' && mayBeDockers({ attachment: note })) this.#granted(note)
+    this.#unsubscribe = parts.effects.subscribe({
+      'lease-granted': ({ lease }) => this.#granted(lease),
+      'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),
+      'bridge-configured': () => this.#health.judgeNetwork(),
     })
     const leases = operator.view().ipam.leases().filter(mayBeDockers)
     for (const lease of leases) if (!lease.naming) this.#expect(lease)
@@ -108,17 +108,17 @@ export class DockerWatch implements Listener, DockerContainers {
 
   async close(): Promise<void> {
     this.#isClosed = true
-    this.#stopWatching()
+    this.#unsubscribe()
     this.#connection?.abort()
     await this.#checking.stop()
     await this.#descriptions.close()
   }
 
-  #granted({ address: text, door }: Record<'address' | 'door', string>): void {
-    const address = parseAddress(text)
-    const lease = address && this.#parts.operator.view().ipam.at(address)
+  #granted({ address, attachment }: Lease): void {
+    if (!mayBeDockers({ attachment })) return
+    const lease = this.#parts.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
-    if (door === 'docker') this.#isExpected ||= !this.#isConnected
+    if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
     // No event reports a container that the agent has found on its bridge.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0

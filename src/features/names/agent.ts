@@ -61,9 +61,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
     return listening
   }
 
-  const stopWatching = operator.watch(({ code }) => {
-    if (code === 'bridge-configured') void follow()
-  })
+  const unsubscribe = context.effects.subscribe({ 'bridge-configured': () => void follow() })
   let reportedRevision = 0
   const following = repeat(clock, async () => {
     const own = gateways()
@@ -87,7 +85,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   }
   return {
     async close() {
-      stopWatching()
+      unsubscribe()
       await following.stop()
       await follow(() => new Map())
       forwarder.close()

@@ -19,18 +19,24 @@ interface Removal {
   readonly which: 'all' | 'unanswered'
 }
 
+interface ConntrackCallbacks {
+  warn(message: string): void
+  /** Called when all requested removals have finished. */
+  idle(): void
+}
+
 export class Conntrack {
   /** By leased address: why its earlier connections could not be removed. */
   readonly #errors = new Map<string, string>()
-  readonly #warn: (message: string) => void
+  readonly #callbacks: ConntrackCallbacks
   #opened: RequestSocket | undefined
   readonly #pools: readonly Pool[]
   /** The removals that have not begun. An address is there once, so leases that come faster than that do not pile up. */
   readonly #waiting = new Map<string, Removal>()
   #isBusy = false
 
-  constructor(pools: readonly Pool[], warn: (message: string) => void) {
-    this.#warn = warn
+  constructor(pools: readonly Pool[], callbacks: ConntrackCallbacks) {
+    this.#callbacks = callbacks
     this.#pools = pools
   }
 
@@ -38,9 +44,9 @@ export class Conntrack {
     return this.#isBusy
   }
 
-  /** Returns why one of these addresses may still have connections of its last holder, or an empty text. */
-  errorOf(addresses: readonly Address[]): string {
-    return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean) ?? ''
+  /** Returns why one of these addresses may still have connections of its last holder, or undefined. */
+  errorOf(addresses: readonly Address[]): string | undefined {
+    return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean)
   }
 
   /** Names the module if the kernel does not know these requests. Otherwise empty, also after any other failure. */
@@ -82,12 +88,13 @@ export class Conntrack {
     for (const [key, removal] of this.#waiting) {
       this.#waiting.delete(key)
       const { from, which } = removal
-      const error = await this.#remove(removal).then(() => '', reasonOf)
-      if (error) this.#warn(`cannot end the old connections of ${from.text}: ${error}`)
+      const error = await this.#remove(removal).then(() => undefined, reasonOf)
+      if (error) this.#callbacks.warn(`cannot end the old connections of ${from.text}: ${error}`)
       if (which === 'all' && error) this.#errors.set(from.text, error)
       else if (which === 'all') this.#errors.delete(from.text)
     }
     this.#isBusy = false
+    this.#callbacks.idle()
   }
 
   async #remove({ from, which }: Removal): Promise<void> {

@@ -12,20 +12,21 @@ export async function listen(context: DaemonContext): Promise<Running> {
   const load = (): void => {
     running ??= import('./running.ts').then(({ run }) => run(context))
   }
-  const stopWatching = operator.watch(({ code }) => code === 'services-found' && load())
+  const unsubscribe = context.effects.subscribe({ 'load-services': load })
+  // The stored state may already contain a service, and the core emits no effects before it has started.
   if (view.needsServices?.()) load()
   await running
   offers.services = {
     own() {
-      const own = view.servicesWork?.()?.own
+      const own = view.localServices?.()?.titles
       return own?.size ? [...(view.services?.all() ?? [])].filter(({ name }) => own.has(name)) : []
     },
-    held: () => view.servicesWork?.()?.held.map(({ text }) => text) ?? [],
+    held: () => view.localServices?.()?.lanAddresses.map(({ text }) => text) ?? [],
     forget: (name) => deliver({ type: 'service-forgotten', name }),
   }
   return {
     async close() {
-      stopWatching()
+      unsubscribe()
       await (await running)?.close()
     },
   }

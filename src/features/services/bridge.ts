@@ -6,7 +6,7 @@ import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { BridgeFacts } from './core/services.ts'
+import type { BridgeFacts } from './core/container-observations.ts'
 
 // From linux/if_link.h.
 const portData = 5

@@ -9,9 +9,8 @@ const pauseMs = { open: 500, closed: 200 }
 
 export function checkPorts(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
-  wanted: () => readonly Check[],
   closing: AbortSignal,
-): { wake(): void; close(): Promise<void> } {
+): { update(wanted: readonly Check[]): void; close(): Promise<void> } {
   const running = new Map<string, ReturnType<typeof repeat>>()
   const open = new Map<string, boolean>()
   const follow = (check: Check) => {
@@ -26,8 +25,8 @@ export function checkPorts(
     })
   }
   return {
-    wake() {
-      const checks = new Map(wanted().map((check) => [check.key, check]))
+    update(wanted) {
+      const checks = new Map(wanted.map((check) => [check.key, check]))
       for (const [key, checking] of running) {
         if (checks.has(key)) continue
         void checking.stop()

@@ -18,7 +18,13 @@ import type { LeaseChange } from '../../../src/core/addresses/lease.ts'
 import { Agent } from '../../../src/core/agent.ts'
 import type { CoreLimits, CoreTiming } from '../../../src/core/config.ts'
 import { defaultLimits, defaultTiming } from '../../../src/core/config.ts'
-import type { CommandResult, Effect, StoredState, Verdict } from '../../../src/core/effect.ts'
+import type {
+  CommandResult,
+  Effect,
+  FeatureEffect,
+  StoredState,
+  Verdict,
+} from '../../../src/core/effect.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
@@ -233,6 +239,12 @@ export class Host {
 
   #drain(): void {
     for (const callback of this.#soon.splice(0)) callback()
+  }
+
+  featureEffects<T extends FeatureEffect['type']>(type: T): Extract<FeatureEffect, { type: T }>[] {
+    return this.effects
+      .flatMap((each) => (each.type === 'feature' ? each.effect : []))
+      .filter((effect) => effect.type === type) as Extract<FeatureEffect, { type: T }>[]
   }
 
   notes<C extends Note['code']>(code: C): Extract<Note, { code: C }>[] {

@@ -75,6 +75,8 @@ function effectText(effect: Effect): string {
       )
       return `reconcile bridge ${effect.desired.name} ${addresses.join(', ')}`
     }
+    case 'feature':
+      return `feature ${effect.effect.type}`
     case 'note':
       return `note ${Object.values(effect.note).map(String).join(' ')}`
     default:

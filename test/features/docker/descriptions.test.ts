@@ -6,6 +6,7 @@ import { until } from '../../../simulations/lab/poll.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { engineAt } from '../../../src/features/docker/engine.ts'
 import { DockerWatch } from '../../../src/features/docker/watch.ts'
+import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeEngine } from '../../cli/fake-engine.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
@@ -44,6 +45,7 @@ async function workloadFrom(
   const watch = new DockerWatch({
     operator,
     clock,
+    effects: new FeatureEffectDispatcher(assert.ifError),
     reportProblem: () => undefined,
     engine: engineAt(engine.host),
     driver: 'starling',

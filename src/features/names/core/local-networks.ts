@@ -3,9 +3,9 @@
  * listing the interfaces of a host with a thousand containers would hold up all lookups.
  */
 
+import type { InterfacesView } from '../../../core/host/feature-kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { holds, prefix } from '../../../core/ip/prefix.ts'
-import type { Host } from '../../../core/kernel/networks.ts'
 import type { Inbound } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -16,11 +16,11 @@ export type ClientNetwork = Pick<Inbound, 'bridge' | 'from'>
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
 
 /** True for the host's own addresses, and for those on the other bridges of its runtimes. */
-export const isLocalClient = (host: Host, client: Address): boolean =>
+export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
   host.has(client) || networksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
 
 /** Returns the host's networks that contain one of the clients. */
-export function networksOf(host: Host, clients: readonly Address[]): ClientNetwork[] {
+export function networksOf(host: InterfacesView, clients: readonly Address[]): ClientNetwork[] {
   return host.routableAddresses().flatMap((held) => {
     const link = host.link(held.ifindex)
     const from = networkOf(held)

@@ -37,7 +37,7 @@ export const createPart = (context: Context, base: Base): FeaturePart => new Nam
 class Names implements FeaturePart, NamesView {
   readonly view = { names: this }
   readonly #context: Context
-  readonly #world: Base
+  readonly #base: Base
   readonly #redirect: Redirect
   readonly #list: OwnList
   readonly #index = new WordIndex(wordsIn)
@@ -46,19 +46,19 @@ class Names implements FeaturePart, NamesView {
   #revision = 0
   #listed: readonly ContainerLeases[] | undefined
 
-  constructor(context: Context, world: Base) {
+  constructor(context: Context, base: Base) {
     this.#context = context
-    this.#world = world
-    this.#redirect = new Redirect(context, world.kernel)
-    this.#list = world.lists.own(namesKind)
-    world.lists.follow(namesKind, ({ node, after }) => {
+    this.#base = base
+    this.#redirect = new Redirect(context, base.kernel)
+    this.#list = base.lists.own(namesKind)
+    base.lists.follow(namesKind, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
   }
 
   get isInSync(): boolean {
-    return this.#world.lists.isInSync
+    return this.#base.lists.isInSync
   }
 
   get revision(): number {
@@ -83,7 +83,7 @@ class Names implements FeaturePart, NamesView {
   }
 
   flush(): void {
-    const { ipam } = this.#world
+    const { ipam } = this.#base
     if (ipam.containers !== this.#listed) this.#listOwnNames()
     this.#listed = ipam.containers
     const containers = this.#list.leftOut
@@ -91,7 +91,7 @@ class Names implements FeaturePart, NamesView {
   }
 
   isLocalClient(address: Address): boolean {
-    return isLocalClient(this.#world.kernel.router.host, address)
+    return isLocalClient(this.#base.kernel.interfaces, address)
   }
 
   resolve(asked: NameQuery, turn: number): Address[] {
@@ -128,7 +128,7 @@ class Names implements FeaturePart, NamesView {
 
   ownerOf(address: Address): NodeId | undefined {
     const pool = this.#context.config.pools.find(({ prefix }) => holds(prefix, address))
-    return pool && this.#world.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
+    return pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
   }
 
   *all(): Generator<NameView> {
@@ -170,7 +170,7 @@ class Names implements FeaturePart, NamesView {
     const index = subnetIndex(pool, value)
     const known = this.#holders[family].get(index)
     if (known) return known
-    const holder = this.#world.cluster.holder(subnetAt(pool, index))?.origin
+    const holder = this.#base.cluster.holder(subnetAt(pool, index))?.origin
     if (holder) this.#holders[family].set(index, holder)
     return holder
   }
@@ -181,11 +181,11 @@ class Names implements FeaturePart, NamesView {
   }
 
   /** Containers outlive their agent, so only the end of the host counts. */
-  readonly #isGone = (node: NodeId): boolean => isGone(this.#world.liveness.of(node))
+  readonly #isGone = (node: NodeId): boolean => isGone(this.#base.liveness.of(node))
 
   #listOwnNames(): void {
     // A new container must never push an older one out of a list that is cut.
-    const { added } = this.#list.set(gathered(oldestFirst(this.#world.ipam.containers), nameLines))
+    const { added } = this.#list.set(gathered(oldestFirst(this.#base.ipam.containers), nameLines))
     // Clients wait for a new name, so containers that end must not use up its turn.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
     this.#index.update(this.#context.config.self, this.#list.current)

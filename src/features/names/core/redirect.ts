@@ -1,8 +1,8 @@
 /** Keeps the rules that lead containers' DNS queries to the agent, and checks that the host's firewall lets them in. */
 
 import type { FeatureEvent } from '../../../core/event.ts'
+import type { FeatureKernel } from '../../../core/host/feature-kernel.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
-import type { HostKernel } from '../../../core/host/kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import type { Inbound } from '../../../core/kernel/resources.ts'
@@ -28,17 +28,17 @@ export class Redirect {
   /** True if the rules are known to be missing, so that no query reaches the agent. */
   isMissing = false
   readonly #bridge: string
-  readonly #kernel: HostKernel
+  readonly #kernel: FeatureKernel
   #fallbacks: readonly Address[] = []
   /** Returns the other networks that have clients, and remembers them for each list of the host's addresses. */
   #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
 
-  constructor(context: Context, kernel: HostKernel) {
+  constructor(context: Context, kernel: FeatureKernel) {
     const { bridge } = context.config
     this.#bridge = bridge
     this.#kernel = kernel
     const resource = tableResource(context, dnsTable, () => {
-      if (kernel.router.mode === 'purged') return undefined
+      if (kernel.isPurged) return undefined
       const gateways = kernel.subnets.map(gatewayOf)
       return gateways.length > 0 ? { gateways, bridge, fallbacks: this.#fallbacks } : 'undecided'
     })
@@ -50,21 +50,21 @@ export class Redirect {
         resource.applied?.(undefined, outcome)
       },
     })
-    kernel.survey.inbound = {
+    kernel.surveyInboundTraffic({
       flows: () => this.#queries(),
       judged: (blockage) => context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
-    }
+    })
   }
 
   handle(event: FeatureEvent): void {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
     if (event.type === 'dns-clients-changed')
-      this.#clientNetworks = memoized(() => networksOf(this.#kernel.router.host, event.addresses))
+      this.#clientNetworks = memoized(() => networksOf(this.#kernel.interfaces, event.addresses))
     this.#kernel.wake()
   }
 
   #queries(): Inbound[] {
-    const others = this.#clientNetworks(this.#kernel.router.host.routableAddresses())
+    const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...others]
         .filter(({ from }) => from.family === subnet.family)

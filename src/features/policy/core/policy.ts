@@ -4,6 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
+import type { Address } from '../../../core/ip/address.ts'
 import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -33,6 +34,15 @@ declare module '../../../core/event.ts' {
       | { readonly type: 'links-unreadable'; readonly error: string }
       /** `lack` is empty unless the kernel lacks a module. */
       | { readonly type: 'conntrack-checked'; readonly lack: string }
+  }
+}
+
+declare module '../../../core/effect.ts' {
+  interface FeatureEffects {
+    policy: /** Containers that are waiting for their rules may be able to start. */
+      | { readonly type: 'recheck-starts' }
+      /** The kernel's rules have begun to cover these addresses, which containers have on other networks. */
+      | { readonly type: 'other-addresses-covered'; readonly addresses: readonly Address[] }
   }
 }
 
@@ -99,6 +109,7 @@ export class Policy implements FeaturePart, PolicyView {
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
   #links: Links | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
+  #coveredOtherAddresses = new Set<string>()
   #readError = ''
   /** True if the bridge may lack its flags, and nobody has been asked to set them. */
   #needsFlags = true
@@ -188,12 +199,15 @@ export class Policy implements FeaturePart, PolicyView {
     if (event.type === 'conntrack-checked') this.#conntrackLack = event.lack
     this.#reportObstacle()
     if (this.source.handle?.(event)) this.#reclassify()
+    this.#recheckStarts()
     this.#context.wake('host')
   }
 
   changed(change: RecordChange): void {
     this.#gateways.isStale ||= hasMoved(change)
     if (this.source.changed(change)) this.#reclassify()
+    // A new Pod waits until this node has published its address.
+    if (change.node === this.#context.config.self) this.#recheckStarts()
     this.#context.wake('host')
   }
 
@@ -218,6 +232,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#classified = attached
     placement.update(attached, this.source.classify(attached))
     this.#problems.report({ isKnown: this.source.isKnown, isEnforced: this.written !== undefined })
+    this.#recheckStarts()
     this.#context.wake('host')
   }
 
@@ -250,24 +265,27 @@ export class Policy implements FeaturePart, PolicyView {
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
     const hasSides = hasSideAddresses(containers)
-    const reachable = hasSides && this.#base.kernel.router.reachableRevision
+    const reachable = hasSides && this.#base.kernel.reachableRevision
     // A claim is in the record before it serves addresses, also after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
     const gateways = this.#placement.hasBlocks ? this.gateways : undefined
-    const { wanted, host } = this.#base.kernel.router
+    const { reserved, interfaces } = this.#base.kernel
     const { bridge, pools } = this.#context.config
-    const hostAddresses = (source.mode === 'projects' ? host.routableAddresses() : [])
+    const hostAddresses = (source.mode === 'projects' ? interfaces.routableAddresses() : [])
       .map(({ address }) => address)
       .filter((address) => pools.some(({ prefix }) => holds(prefix, address)))
     const trusted = this.#placement.otherPorts.flatMap(({ name, isVeth }) => (isVeth ? [] : name))
     const inputs = [
-      ...[containers, source.groups.revision, uplink, reachable, claimed, gateways],
-      ...[
-        hasSides && wanted.reserved,
-        hostAddresses.map(({ text }) => text).join(),
-        trusted.join(),
-      ],
+      containers,
+      source.groups.revision,
+      uplink,
+      reachable,
+      claimed,
+      gateways,
+      hasSides && reserved,
+      hostAddresses.map(({ text }) => text).join(),
+      trusted.join(),
     ]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
     const contents = contentsOf({
@@ -282,7 +300,7 @@ export class Policy implements FeaturePart, PolicyView {
       pools: pools.map(({ prefix }) => prefix),
       trusted,
       remote: hasSides ? this.#remoteSubnets() : [],
-      reserved: hasSides ? wanted.reserved : [],
+      reserved: hasSides ? reserved : [],
     })
     const value = { revision: (this.#state?.value.revision ?? 0) + 1, contents }
     this.#state = { value, inputs }
@@ -292,7 +310,7 @@ export class Policy implements FeaturePart, PolicyView {
 
   #remoteSubnets(): Prefix[] {
     const { pools } = this.#context.config
-    const { reachable } = this.#base.kernel.router
+    const { reachable } = this.#base.kernel
     return outermost(reachable.filter((each) => pools.some(({ prefix }) => contains(prefix, each))))
   }
 
@@ -303,11 +321,24 @@ export class Policy implements FeaturePart, PolicyView {
       : { why: 'nft-failed', error }
     this.#failure = state && error !== '' ? failure : undefined
     this.written = state && error === '' ? this.#containersOf.get(state) : undefined
-    if (this.written && this.written !== before)
-      this.#context.note({ code: 'policy-written', containers: this.written.length })
+    if (this.written && this.written !== before) this.#rulesWritten(this.written)
     // Only rules in the kernel cut containers off.
     if (!this.written !== !before) this.#reclassify()
     this.#reportObstacle()
+    this.#recheckStarts()
+  }
+
+  #rulesWritten(containers: readonly LocalContainer[]): void {
+    const covered = containers.flatMap(({ side }) => side.addresses)
+    const addresses = covered.filter(({ text }) => !this.#coveredOtherAddresses.has(text))
+    this.#coveredOtherAddresses = new Set(covered.map(({ text }) => text))
+    if (addresses.length > 0)
+      this.#context.emitToFeatures({ type: 'other-addresses-covered', addresses })
+    this.#context.note({ code: 'policy-written', containers: containers.length })
+  }
+
+  #recheckStarts(): void {
+    this.#context.emitToFeatures({ type: 'recheck-starts' })
   }
 
   #reportObstacle(): void {
@@ -335,6 +366,6 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   get #isPurged(): boolean {
-    return this.#base.kernel.router.mode === 'purged'
+    return this.#base.kernel.isPurged
   }
 }

@@ -44,7 +44,7 @@ export class Reuse {
       leases.map((lease) => [lease.address.text, { lease, identity: identityOf(lease) }]),
     )
     this.#restored = [...this.#holders.keys()]
-    base.ipam.formerOf = (address, rest) => this.#formerOf(address, rest)
+    base.ipam.trackFormerHolders((address, rest) => this.#formerOf(address, rest))
   }
 
   /** Called whenever the agent may have joined the cluster. */
@@ -102,7 +102,7 @@ export class Reuse {
     const { lease, releasedAtMs = 0 } = known ?? rest ?? {}
     if (this.#hasSpread(releasedAtMs)) return undefined
     if (!lease) {
-      const isReserved = this.#base.ipam.allocator.free(address)?.isReserved(address)
+      const isReserved = this.#base.ipam.isReserved(address)
       return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
     }
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined

@@ -9,14 +9,18 @@ import type { PolicyView } from './policy.ts'
 export interface Start {
   /** False while waiting may still change the answer, or spare the container lost packets. */
   readonly isFinal: boolean
-  /** Empty if it may start. */
-  readonly refusal: string
+  /** Why the container must not start. Absent if it may start. */
+  readonly refusal?: string
 }
 
 /** `conntrackError`: why the connections of the address's last holder could not be ended. */
-export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: string): Start {
+export function judgeStart(
+  policy: PolicyView,
+  lease: Lease,
+  conntrackError: string | undefined,
+): Start {
   const { containers, written, obstacle, source } = policy
-  if (policy.isStaged) return { isFinal: true, refusal: '' }
+  if (policy.isStaged) return { isFinal: true }
   const hasLease = ({ leases }: LocalContainer): boolean =>
     leases.some(
       ({ address, sinceMs }) => address.text === lease.address.text && sinceMs === lease.sinceMs,
@@ -37,13 +41,13 @@ export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: str
     return waiting(
       `network policy cannot end the old connections of this address (${conntrackError}): run modprobe nf_conntrack_netlink`,
     )
-  if (obstacle && !written) return { isFinal: true, refusal: '' }
+  if (obstacle && !written) return { isFinal: true }
   if (!written) {
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
   // Docker creates the port and describes the container only after the answer. Until then it can only call out.
-  if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined, refusal: '' }
+  if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
     return waiting(
       `network policy cannot place the container: ${wanted?.ingress.reason ?? 'its lease is gone'}`,
@@ -54,7 +58,7 @@ export function judgeStart(policy: PolicyView, lease: Lease, conntrackError: str
       "network policy finds the container on no port of starling's bridge: use the network of starling cni install",
     )
   const isWritten = inKernel?.identity !== undefined && inKernel.port?.name === wanted.port?.name
-  return { isFinal: isWritten, refusal: '' }
+  return { isFinal: isWritten }
 }
 
 const waiting = (refusal: string): Start => ({ isFinal: false, refusal })

@@ -19,6 +19,13 @@ declare module '../../../core/event.ts' {
   }
 }
 
+declare module '../../../core/effect.ts' {
+  interface FeatureEffects {
+    /** Answered by `services-loaded`. */
+    dormant: { readonly type: 'load-services' }
+  }
+}
+
 declare module '../../../core/view.ts' {
   interface AgentView {
     /** True once a service has been seen. */
@@ -43,7 +50,7 @@ class Dormant implements FeaturePart {
     this.view = {
       needsServices: () => this.#isNeeded,
       translationOf: (address) => this.#part?.view.translationOf?.(address),
-      servicesWork: () => this.#part?.view.servicesWork?.(),
+      localServices: () => this.#part?.view.localServices?.(),
       services: {
         get revision() {
           return loaded()?.revision ?? 0
@@ -89,6 +96,10 @@ class Dormant implements FeaturePart {
     this.#part?.pathsChanged?.()
   }
 
+  conditionsChanged(): void {
+    this.#part?.conditionsChanged?.()
+  }
+
   flush(): void {
     const { ipam } = this.#base
     this.#part?.flush()
@@ -101,7 +112,8 @@ class Dormant implements FeaturePart {
   #need(): void {
     if (this.#isNeeded) return
     this.#isNeeded = true
-    this.#base.kernel.router.wanted.awaitsReserved = true
+    this.#base.kernel.holdReservedRoutes()
+    this.#context.emitToFeatures({ type: 'load-services' })
     this.#context.note({ code: 'services-found' })
   }
 }

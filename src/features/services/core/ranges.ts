@@ -108,11 +108,12 @@ export class Ranges {
   /** This host's networks, and the routes that nodes announce or keep. */
   #ownUses({ prefix: pool }: Pool): Prefix[] {
     const { kernel, own } = this.#base
-    const { locals, announced } = kernel.router
-    const routed = announced.all().flatMap((each) => (each.kind === 'claim' ? [] : each.prefix))
-    return [...locals.inside(pool), ...routed, ...kernel.subnets, ...own.extras].filter(
-      (each) => overlaps(each, pool) && !contains(each, pool),
-    )
+    return [
+      ...kernel.localNetworks(pool),
+      ...kernel.additionalRoutes,
+      ...kernel.subnets,
+      ...own.extras,
+    ].filter((each) => overlaps(each, pool) && !contains(each, pool))
   }
 }
 

@@ -12,6 +12,8 @@ import { type Flow, type HostLayout, isStale } from './stale-flows.ts'
 import { servicesTable, type TableState } from './table.ts'
 
 interface Written {
+  /** The revision of this host's own layout that the rules implement. */
+  readonly ownRevision: number
   /** Increases when translated connections may have become stale. */
   readonly removals: number
   /** Increases when the rules begin to apply to other addresses, whose earlier connections have no translation. */
@@ -35,15 +37,12 @@ export class Ruleset {
   #isStale = true
   #hasFailed = false
 
-  /** `checking` is called whenever the host may have changed. */
-  constructor(context: Context, base: Base, backends: Backends, checking: () => void) {
+  /** `onApplied` is called when a write has changed `written`, or has failed. */
+  constructor(context: Context, base: Base, backends: Backends, onApplied: () => void) {
     this.#context = context
     this.#base = base
     this.#backends = backends
-    const resource = tableResource(context, servicesTable, () => {
-      checking()
-      return this.#desired()
-    })
+    const resource = tableResource(context, servicesTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
       spacingMs: 20,
@@ -51,7 +50,9 @@ export class Ruleset {
         const before = this.written
         this.#hasFailed = outcome.error !== ''
         this.written = state && !this.#hasFailed ? this.#writtenBy.get(state) : undefined
-        if (!isEqual(before, this.written)) context.note({ code: 'services-written' })
+        const hasChanged = !isEqual(before, this.written)
+        if (hasChanged) context.note({ code: 'services-written' })
+        if (hasChanged || this.#hasFailed) onApplied()
         resource.applied?.(state, outcome)
       },
     })
@@ -61,9 +62,15 @@ export class Ruleset {
     return this.#isWanted && !this.written && !this.#hasFailed
   }
 
+  /** True while a change of this host's own layout is about to be written. */
+  get isLayoutPending(): boolean {
+    const canWrite = this.#isWanted && !this.#hasFailed && this.#base.lists.isInSync
+    return canWrite && this.written?.ownRevision !== this.#ownRevision
+  }
+
   /** True if the kernel is not going to have the rules. */
   get isAway(): boolean {
-    return this.#hasFailed || this.#base.kernel.router.mode === 'purged'
+    return this.#hasFailed || this.#base.kernel.isPurged
   }
 
   spreadsChanged(): void {
@@ -87,7 +94,7 @@ export class Ruleset {
   }
 
   get #isWanted(): boolean {
-    const isOff = this.#base.kernel.router.mode === 'purged'
+    const isOff = this.#base.kernel.isPurged
     const { ranges = [], lan = [], backends = [] } = this.#layout ?? {}
     return !isOff && ranges.length + lan.length + backends.length > 0
   }
@@ -97,7 +104,7 @@ export class Ruleset {
     const { config } = this.#context
     const { isInSync } = this.#base.lists
     // Stored lists may be older than the rules of the last run.
-    if (!layout || (!isInSync && this.#base.kernel.router.mode !== 'purged')) return 'undecided'
+    if (!layout || (!isInSync && !this.#base.kernel.isPurged)) return 'undecided'
     if (!this.#isWanted) return undefined
     const removals = this.#backends.removals + this.#ownRevision
     if (!this.#isStale && this.#state && this.#writtenBy.get(this.#state)?.removals === removals)
@@ -112,6 +119,7 @@ export class Ruleset {
     this.#isStale = false
     this.#state = { revision: this.#revision, contents }
     this.#writtenBy.set(this.#state, {
+      ownRevision: this.#ownRevision,
       removals,
       coverage: this.#coverage,
       lan: layout.lan.flatMap(({ address, forwards }) => (forwards.length > 0 ? address : [])),

@@ -11,17 +11,23 @@ const pauseMs = 5_000
 
 export function checkAnswers(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
-  wanted: () => readonly AnswerCheck[],
   closing: AbortSignal,
-): { stop(): Promise<void> } {
+): { update(checks: readonly AnswerCheck[]): void; stop(): Promise<void> } {
+  let wanted: readonly AnswerCheck[] = []
   let reported: readonly Address[] = []
-  return repeat(clock, async () => {
-    const dropped = await findUnanswering(wanted(), closing)
+  const { stop } = repeat(clock, async () => {
+    const dropped = await findUnanswering(wanted, closing)
     if (!closing.aborted && !isEqual(dropped, reported))
       deliver({ type: 'lan-answers-checked', dropped })
     reported = dropped
     return pauseMs
   })
+  return {
+    update(checks) {
+      wanted = checks
+    },
+    stop,
+  }
 }
 
 async function findUnanswering(

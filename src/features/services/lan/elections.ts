@@ -12,8 +12,6 @@ import type { LanKernel } from './kernel.ts'
 
 interface ElectionDeps {
   readonly kernel: LanKernel
-  /** Undefined until the kernel has been read. */
-  contests(): readonly Contest[] | undefined
   guarded(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 
@@ -33,9 +31,10 @@ const readMs = 30_000
 
 export function runElections(
   { operator, clock, deliver, wallMs, log }: DaemonContext,
-  { kernel, contests, guarded }: ElectionDeps,
-): { wake(): void; close(): Promise<void> } {
+  { kernel, guarded }: ElectionDeps,
+): { update(contests: readonly Contest[]): void; close(): Promise<void> } {
   const running = new Map<string, Running>()
+  let contests: readonly Contest[] = []
   let reported: unknown
   let read = { places: '', at: 0 }
   let stepping: ReturnType<typeof repeat> | undefined
@@ -74,8 +73,7 @@ export function runElections(
   }
 
   const step = guarded('hold a LAN address', async () => {
-    const all = contests()
-    if (!all) return
+    const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
       const election = new Election({ ...earlier, wallMs: wallMs() }, now)
@@ -103,10 +101,11 @@ export function runElections(
   })
 
   return {
-    wake() {
+    update(latest) {
+      contests = latest
       stepping ??= repeat(clock, async () => {
         await step()
-        if (running.size > 0 || !reported) return stepMs
+        if (running.size > 0 || contests.length > 0) return stepMs
         stepping = undefined
         return undefined
       })

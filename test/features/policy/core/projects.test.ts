@@ -202,5 +202,5 @@ test('only an open container starts if old connections of its address cannot be 
     return judgeStart(policy, lease, 'EINVAL').refusal
   })
   assert.match(isolated ?? '', /EINVAL.*modprobe/)
-  assert.equal(open, '')
+  assert.equal(open, undefined)
 })

@@ -12,7 +12,7 @@ const prelude = `
   import { parseAddress } from '${source('core/ip/address.ts')}'
   import { Conntrack } from '${source('features/policy/conntrack.ts')}'
   const [four, six] = ['10.0.0.2', 'fd00::2'].map(parseAddress)
-  const conntrack = new Conntrack([], console.error)`
+  const conntrack = new Conntrack([], { warn: console.error, idle() {} })`
 
 const script = `${prelude}
   for (const [user, address] of [[65534, four], [0, six], [0, four]]) {

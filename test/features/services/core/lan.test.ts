@@ -9,7 +9,8 @@ import { cluster, problemsOf, run } from './hosts.ts'
 
 const lanOf = ({ place }: Host): string => addressOf(4, place.value | 0xfff0n).text
 const on = (host: Host, ports: string) => ({ lan: `${lanOf(host)}:${ports}` })
-const candidacyOf = (host: Host) => host.agent.view().servicesWork?.()?.contests?.[0]?.candidacy
+const candidacyOf = (host: Host) =>
+  host.featureEffects('run-elections').at(-1)?.contests[0]?.candidacy
 const causesOf = (host: Host): string =>
   problemsOf(host)
     .flatMap((each) => (each.code === 'lan-address-refused' ? each.cause : []))

@@ -242,7 +242,7 @@ describe('the containers of a service', () => {
       JSON.stringify(problemsOf(b)),
       /shop-api-1 on .* \(it accepts no connections on port 8080\)/,
     )
-    const [check] = a.agent.view().servicesWork?.()?.checks ?? []
+    const [check] = a.featureEffects('check-ports').at(-1)?.checks ?? []
     a.push({ type: 'ports-checked', open: new Map([[check?.key ?? '', true]]) })
     table.pass(1_000)
     assert.deepEqual(targets(), [own.address])
@@ -276,9 +276,9 @@ describe('the containers of a service', () => {
     const own = run(table, b, 'api.shop')
     const address = addressOf(addressIn(a, 'api.shop') ?? '')
     const isStale = (more: object) =>
-      a.agent
-        .view()
-        .servicesWork?.()
+      a
+        .featureEffects('remove-stale-flows')
+        .at(-1)
         ?.isStale(4, {
           protocol: 6,
           isAnswered: true,
@@ -402,6 +402,7 @@ describe('an agent', () => {
     assert.deepEqual([a.notes('services-found'), a.desired(servicesTable)], [[], [undefined]])
     const own = run(table, a, 'api.shop')
     assert.equal(a.notes('services-found').length, 1)
+    assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createPart })
     table.pass(1_000)
     assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])

@@ -77,8 +77,7 @@ export class Lan {
       if (tenure) this.#added.set(address.text, address)
     base.kernel.keepTable({
       ...tableResource(context, lanTable, () => {
-        if (base.kernel.router.mode === 'purged' || this.#table?.probed.length === 0)
-          return undefined
+        if (base.kernel.isPurged || this.#table?.probed.length === 0) return undefined
         return this.#table?.state ?? 'undecided'
       }),
       spacingMs: 20,
@@ -91,7 +90,7 @@ export class Lan {
 
   /** The LAN addresses that the host has. */
   get held(): HostAddress[] {
-    return this.#base.kernel.router.host
+    return this.#base.kernel.interfaces
       .routableAddresses()
       .filter(({ address }) => this.#added.has(address.text) && !this.#isHosts(address))
   }
@@ -162,7 +161,7 @@ export class Lan {
     if (event.type !== 'lan-elected') return
     this.#outcomes = event.outcomes
     for (const [text, address] of this.#added)
-      if (!event.outcomes.has(text) && !this.#base.kernel.router.host.has(address))
+      if (!event.outcomes.has(text) && !this.#base.kernel.interfaces.has(address))
         this.#added.delete(text)
     for (const { address } of this.#plans)
       if (event.outcomes.get(address.text)?.tenure) this.#added.set(address.text, address)
@@ -215,7 +214,7 @@ export class Lan {
       if (!candidacy) return []
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
-      const link = this.#base.kernel.router.host.nameOf(ifindex)
+      const link = this.#base.kernel.interfaces.nameOf(ifindex)
       return { address, host, ifindex, link, isMuted: !!tenure && !isConfirmed(tenure) }
     })
     if (isEqual(probed, this.#table?.probed)) return
@@ -229,7 +228,7 @@ export class Lan {
 
   /** True if the operator or another program has given the host this address. */
   #isHosts({ text, family }: Address): boolean {
-    return this.#base.kernel.router.host
+    return this.#base.kernel.interfaces
       .addresses()
       .some(
         ({ address, length, owned }) =>

@@ -8,9 +8,9 @@ import { isSameSite } from '../../../../core/records/record.ts'
 
 /** Returns this host's own address on the same LAN. */
 export function placeOf({ kernel }: Base, address: Address): HostAddress | undefined {
-  const { host } = kernel.router
-  return host.addresses().find((each) => {
-    const { up, carrier } = host.link(each.ifindex) ?? {}
+  const { interfaces } = kernel
+  return interfaces.addresses().find((each) => {
+    const { up, carrier } = interfaces.link(each.ifindex) ?? {}
     const isThere = holds(prefix(each.address.family, each.address.value, each.length), address)
     return isThere && up && carrier && !each.owned && each.address.text !== address.text
   })

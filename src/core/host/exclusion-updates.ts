@@ -1,0 +1,42 @@
+/** Tells the claimant when to recompute its exclusions: the parts of the pools that this host uses for other purposes. */
+
+import type { Claimant } from '../claims/claimant.ts'
+import type { KernelChange } from '../kernel/route.ts'
+import type { Context } from '../step/context.ts'
+import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import type { Router } from './router.ts'
+
+export class ExclusionUpdates {
+  readonly #context: Context
+  readonly #router: Router
+  readonly #claimant: Claimant
+  readonly #timer: Timer
+  #updatedAt: Millis = Number.NEGATIVE_INFINITY
+
+  constructor(context: Context, router: Router, claimant: Claimant) {
+    this.#context = context
+    this.#router = router
+    this.#claimant = claimant
+    this.#timer = context.timer('exclusions', () => this.update())
+  }
+
+  update(): void {
+    this.#updatedAt = this.#context.now
+    this.#claimant.exclude(this.#router.wanted.reserved)
+  }
+
+  /** Schedules a rate-limited update, because every new set of exclusions is gossiped to the whole cluster. */
+  kernelChanged(changes: readonly KernelChange[]): void {
+    const { config, now } = this.#context
+    if (this.#timer.isSet || !changes.some((change) => this.#isRelevant(change))) return
+    this.#timer.dueAt(Math.max(now, this.#updatedAt + config.timing.exclusionMs))
+  }
+
+  #isRelevant(change: KernelChange): boolean {
+    if ('address' in change) return true
+    return (
+      'route' in change && !change.route.owned && this.#router.locals.isInPools(change.route.prefix)
+    )
+  }
+}

@@ -1,0 +1,109 @@
+/** The kernel state that a feature may read, and the few changes that it may request. */
+
+import type { Prefix } from '../ip/prefix.ts'
+import type { Host } from '../kernel/networks.ts'
+import type { Table } from '../kernel/tables/table.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import type { InboundSurvey } from './firewall-survey.ts'
+import type { HostKernel } from './kernel.ts'
+import type { Resource } from './reconciler.ts'
+
+/** Read-only access to the host's network interfaces and their addresses. */
+export type InterfacesView = Readonly<
+  Pick<Host, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
+>
+
+export class FeatureKernel {
+  readonly interfaces: InterfacesView
+  readonly #context: Context
+  readonly #kernel: HostKernel
+
+  constructor(context: Context, kernel: HostKernel) {
+    this.interfaces = kernel.router.host
+    this.#context = context
+    this.#kernel = kernel
+  }
+
+  /** True after `starling purge` or `starling leave`. Features must then remove their tables. */
+  get isPurged(): boolean {
+    return this.#kernel.router.mode === 'purged'
+  }
+
+  /** The subnets in which this host's containers have addresses. */
+  get subnets(): readonly Prefix[] {
+    return this.#kernel.resources.subnets
+  }
+
+  /** The prefixes of other nodes to which this host may route. */
+  get reachable(): readonly Prefix[] {
+    return this.#kernel.router.reachable
+  }
+
+  /** Increases whenever `reachable` changes. */
+  get reachableRevision(): number {
+    return this.#kernel.router.reachableRevision
+  }
+
+  /** The prefixes that were last passed to `reserve`. */
+  get reserved(): readonly Prefix[] {
+    return this.#kernel.router.wanted.reserved
+  }
+
+  /** The prefixes that nodes announce in addition to their claimed subnets. */
+  get additionalRoutes(): readonly Prefix[] {
+    return this.#kernel.router.announced
+      .all()
+      .flatMap(({ kind, prefix }) => (kind === 'claim' ? [] : prefix))
+  }
+
+  /** Returns this host's own addresses, and the routes of other programs that overlap the pool. */
+  localNetworks(pool: Prefix): readonly Prefix[] {
+    return this.#kernel.router.locals.inside(pool)
+  }
+
+  /** Takes control of one of the nftables tables that the feature has declared. */
+  keepTable(resource: Resource & { readonly table: Table }): void {
+    this.#kernel.resources.reconciler.replace(resource.table.name, resource)
+  }
+
+  /** Makes packets between the bridge's ports traverse the firewall, until the table that needs this is removed. */
+  filterBridge(): void {
+    this.#kernel.resources.bridge.filter('on')
+    this.surveyBridgeTraffic()
+    this.#kernel.wake()
+  }
+
+  /** Starts checking whether the host's firewall drops packets between this host's own containers. */
+  surveyBridgeTraffic(): void {
+    this.#kernel.resources.survey.isBridgeFiltered = true
+  }
+
+  /** Starts checking whether the host's firewall lets containers reach a server of the feature. */
+  surveyInboundTraffic(survey: InboundSurvey): void {
+    this.#kernel.resources.survey.inbound = survey
+  }
+
+  /** Keeps the routes that the previous run installed for reserved prefixes, until `reserve` is called. */
+  holdReservedRoutes(): void {
+    this.#kernel.router.wanted.awaitsReserved = true
+  }
+
+  /** Reserves parts of the pools for the feature. They are routed to the bridge, and other nodes avoid claiming them. */
+  reserve(prefixes: readonly Prefix[]): void {
+    const { router, exclusions } = this.#kernel
+    const { wanted } = router
+    if (!wanted.awaitsReserved && isEqual(prefixes, wanted.reserved)) return
+    wanted.awaitsReserved = false
+    wanted.reserved = prefixes
+    router.writer.markOwned()
+    router.markUnannounced()
+    if (this.#context.isMet('kernel')) exclusions.update()
+    this.#kernel.wake()
+  }
+
+  /** Reconciles the kernel at the end of this step, because the feature's desired state may have changed. */
+  wake(): void {
+    this.#kernel.wake()
+  }
+}

@@ -1,0 +1,168 @@
+/** Manages all kernel state other than routes: the bridge, tunnel devices, IP forwarding and firewall rules. */
+
+import type { Claimant } from '../claims/claimant.ts'
+import type { Event } from '../event.ts'
+import type { Prefix } from '../ip/prefix.ts'
+import type { BridgeAnswers } from '../kernel/route.ts'
+import type { Candidate } from '../paths/candidates.ts'
+import type { Path } from '../paths/path.ts'
+import type { Readiness } from '../paths/probe.ts'
+import type { OwnRecord } from '../records/own-record.ts'
+import type { OwnStore } from '../records/own-state.ts'
+import type { Context } from '../step/context.ts'
+import { isEqual } from '../step/equal.ts'
+import { PathActivity } from './activity.ts'
+import { Bridge } from './bridge.ts'
+import { guardResource, masqueradeResource, openingResource, tableResource } from './firewall.ts'
+import { FirewallSurvey } from './firewall-survey.ts'
+import { ForwardingSwitch } from './forwarding.ts'
+import { killSwitchResource } from './kill-switch.ts'
+import { readinessOf } from './probe-readiness.ts'
+import { Reconciler } from './reconciler.ts'
+import type { Router, RouterWorld } from './router.ts'
+import type { Staleness } from './staleness.ts'
+import { transitResource } from './transit.ts'
+import { tunnelResource } from './tunnel-device.ts'
+import { wireguardResource } from './wireguard-device.ts'
+
+export interface HostResourcesDeps extends RouterWorld {
+  readonly own: OwnRecord
+  readonly store: OwnStore
+  readonly claimant: Claimant
+  readonly router: Router
+  readonly staleness: Staleness
+  /** Wakes all parts of the agent that depend on the kernel. */
+  wake(): void
+  requestDump(): void
+}
+
+export class HostResources {
+  readonly survey: FirewallSurvey
+  readonly activity: PathActivity
+  readonly bridge: Bridge
+  readonly reconciler: Reconciler
+  readonly #context: Context
+  readonly #deps: HostResourcesDeps
+  readonly #forwarding: ForwardingSwitch
+  #served: readonly Prefix[] = []
+  /** Subnets that this node has lost, but in which its containers still have addresses. */
+  #kept: readonly Prefix[] = []
+  /** False once the node has left the cluster with no containers remaining. */
+  #mayHaveContainers = true
+
+  constructor(context: Context, deps: HostResourcesDeps) {
+    const { router } = deps
+    const recheck = context.timer('resources', deps.wake)
+    this.#context = context
+    this.#deps = deps
+    this.bridge = new Bridge(context, { ...deps, recheck, isHeld: () => this.withholdsAddresses })
+    this.#forwarding = new ForwardingSwitch(context)
+    this.survey = new FirewallSurvey(context, router, recheck)
+    const shared = {
+      ...deps,
+      recheck,
+      survey: this.survey,
+      records: deps.cluster.records,
+      subnets: () => this.subnets,
+      served: () => this.#served,
+      extras: () => deps.own.extras,
+      mayHaveContainers: () => this.#mayHaveContainers,
+    }
+    this.activity = new PathActivity(context, shared)
+    // A feature's table is removed from the kernel unless the feature is enabled and replaces this resource.
+    const featureTables = (context.config.tables ?? []).map((table) => [
+      table.name,
+      tableResource(context, table, () => undefined),
+    ])
+    this.reconciler = new Reconciler(context, recheck, {
+      bridge: this.bridge,
+      transit: transitResource(context, shared, this.#forwarding),
+      forwarding: this.#forwarding,
+      masquerade: masqueradeResource(context, shared),
+      opening: openingResource(context, router),
+      guard: guardResource(context, shared),
+      tunnel: tunnelResource(context, shared),
+      killSwitch: killSwitchResource(context, shared),
+      wireguard: wireguardResource(context, shared),
+      activity: this.activity.resource,
+      ...Object.fromEntries(featureTables),
+      survey: this.survey,
+    })
+  }
+
+  /** The subnets from which this host assigns addresses to new containers. */
+  get served(): readonly Prefix[] {
+    return this.#served
+  }
+
+  /** All subnets in which this host's containers have addresses, including subnets lost to other nodes. */
+  get subnets(): Prefix[] {
+    return [...this.#served, ...this.#kept]
+  }
+
+  /**
+   * True until the agent has written the firewall rules that containers need. Always false once the node has left the
+   * cluster, so that missing rules cannot block the removal of the gateways.
+   */
+  get withholdsAddresses(): boolean {
+    return this.#context.phase !== 'left' && this.reconciler.withholdsAddresses
+  }
+
+  /** True if the bridge is in its desired state. After the node has left the cluster, that means removed. */
+  get isBridgeSettled(): boolean {
+    return this.reconciler.isMet('bridge')
+  }
+
+  get hasWireguardDevice(): boolean {
+    return this.reconciler.observed('wireguard') !== undefined
+  }
+
+  /** Sets the subnets that the bridge serves, and those that are `searched` for containers without a lease. */
+  serve({ subnets, searched }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
+    if (isEqual(subnets, this.#served) && isEqual(searched, this.bridge.searched)) return
+    this.#served = subnets
+    this.#deps.router.checks.ownPrefixesChanged()
+    this.bridge.searched = searched
+    this.bridge.serve({ subnets, kept: this.#kept })
+    this.#deps.wake()
+  }
+
+  /** Keeps containers in lost `subnets` connected. `answers` configures proxy ARP and proxy NDP on the bridge. */
+  keep(subnets: readonly Prefix[], answers: BridgeAnswers): void {
+    this.#kept = subnets
+    this.bridge.serve({ subnets: this.#served, kept: subnets })
+    this.bridge.answerFor(answers)
+    this.#deps.wake()
+  }
+
+  leave(remainingLeases: number): void {
+    this.#mayHaveContainers = remainingLeases > 0
+  }
+
+  readiness(path: Path, candidate: Candidate): Readiness {
+    return readinessOf(path, candidate, this.#deps.router, this.reconciler)
+  }
+
+  checkForwarding(): void {
+    const { claimant, own, staleness, router } = this.#deps
+    const hasPrefixes = claimant.confirmed.length > 0 || own.extras.length > 0
+    if (this.withholdsAddresses || !hasPrefixes) return
+    staleness.settle('forwarding')
+    this.#forwarding.links = router.passages
+    this.reconciler.markDirty('forwarding')
+  }
+
+  dumped(): void {
+    this.bridge.dumped()
+    this.reconciler.dumped()
+  }
+
+  reconciled({ resource, outcome }: Extract<Event, { type: 'reconciled' }>): void {
+    const wasWithholding = this.withholdsAddresses
+    if (outcome.wasRemoved) this.bridge.filter('off')
+    if (this.reconciler.answered(resource, outcome)) this.#deps.requestDump()
+    const isReleased = wasWithholding && !this.withholdsAddresses
+    if (resource === 'bridge' || isReleased) this.checkForwarding()
+    if (isReleased) this.#context.wake('subnets')
+  }
+}

@@ -1,0 +1,64 @@
+/** Delays the reply to a container runtime until the kernel has the rules for the new container. */
+
+import type { Lease } from '../../core/addresses/lease.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Conntrack } from './conntrack.ts'
+import type { PolicyView } from './core/policy.ts'
+import { judgeStart } from './core/start.ts'
+
+/** Shorter than the two seconds for which the CNI plugin waits for its reply. */
+const timeoutMs = 1_500
+/** The longest wait for other hosts to admit the container. If they drop its first SYN, the retry takes a second. */
+const admissionTimeoutMs = 500
+
+interface StartGateDeps {
+  readonly policy: PolicyView
+  readonly conntrack: Pick<Conntrack, 'isBusy' | 'errorOf'>
+  readonly clock: Clock
+}
+
+export class PolicyStartGate {
+  readonly #deps: StartGateDeps
+  readonly #waiting = new Set<() => void>()
+
+  constructor(deps: StartGateDeps) {
+    this.#deps = deps
+  }
+
+  /** Resolves with the reason why the container must not start, or with undefined if it may start. */
+  async wait(leases: readonly Lease[]): Promise<string | undefined> {
+    const { policy, conntrack, clock } = this.#deps
+    const [lease] = leases
+    if (!lease) return undefined
+    const addresses = leases.map(({ address }) => address)
+    const startedAt = clock.now()
+    while (true) {
+      const { isFinal, refusal } = judgeStart(policy, lease, conntrack.errorOf(addresses))
+      const admittedAt = refusal ? 0 : (policy.source.admittedAt?.(lease.address.text) ?? 0)
+      const replyAt =
+        isFinal && !conntrack.isBusy
+          ? Math.min(admittedAt, startedAt + admissionTimeoutMs)
+          : startedAt + timeoutMs
+      if (clock.now() >= replyAt) return refusal
+      await this.#nextRecheck(replyAt)
+    }
+  }
+
+  /** Evaluates all waiting containers again. */
+  recheck(): void {
+    for (const wake of this.#waiting) wake()
+  }
+
+  #nextRecheck(deadline: Millis): Promise<void> {
+    return new Promise((resolve) => {
+      const wake = (): void => {
+        cancelTimer()
+        this.#waiting.delete(wake)
+        resolve()
+      }
+      const cancelTimer = this.#deps.clock.schedule(deadline, wake)
+      this.#waiting.add(wake)
+    })
+  }
+}

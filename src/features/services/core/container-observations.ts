@@ -1,0 +1,55 @@
+/** Remembers which of this host's containers are attached to the bridge, and which pass their port checks. */
+
+import type { Lease } from '../../../core/addresses/lease.ts'
+import { type Address, isAmong } from '../../../core/ip/address.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Listing } from './listing.ts'
+import { checkOf, type Findings } from './own-containers.ts'
+
+export interface BridgeFacts {
+  readonly mac: string
+  /** The MAC addresses of leases from before the agent started whose containers are not on the bridge. */
+  readonly absent: readonly string[]
+}
+
+export class ContainerObservations {
+  /** Replaced by a new object after each observation, so that cached evaluations of containers are discarded. */
+  findings = this.#createFindings()
+  bridge: BridgeFacts
+  readonly #context: Context
+  /** Addresses that were ready in the previous run count as ready until their first check. */
+  readonly #previouslyReady: readonly Address[]
+  #openPorts: ReadonlyMap<string, boolean> = new Map()
+
+  constructor(context: Context, bridge: BridgeFacts, stored: readonly Listing[]) {
+    this.#context = context
+    this.bridge = bridge
+    this.#previouslyReady = stored
+      .flatMap(({ containers }) => containers.flatMap(({ backends }) => backends))
+      .flatMap(({ address, unready }) => (unready ? [] : address))
+  }
+
+  bridgeRead(bridge: BridgeFacts): void {
+    this.bridge = bridge
+    this.findings = this.#createFindings()
+  }
+
+  portsChecked(open: ReadonlyMap<string, boolean>): void {
+    this.#openPorts = open
+    this.findings = this.#createFindings()
+  }
+
+  #createFindings(): Findings {
+    return {
+      isOpen: (lease, port) =>
+        this.#openPorts.get(checkOf(lease, port).key) ??
+        (this.#predatesStart(lease) && isAmong(this.#previouslyReady, lease.address)),
+      isAbandoned: (lease) => this.#predatesStart(lease) && this.bridge.absent.includes(lease.mac),
+    }
+  }
+
+  #predatesStart({ sinceMs }: Lease): boolean {
+    const { now, wallMs, startedAt } = this.#context
+    return sinceMs < wallMs - (now - startedAt)
+  }
+}

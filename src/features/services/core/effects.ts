@@ -1,0 +1,83 @@
+/** Requests the I/O that services need. Each effect replaces the previous effect of its type. */
+
+import type { Family } from '../../../core/ip/address.ts'
+import type { Context } from '../../../core/step/context.ts'
+import { isEqual } from '../../../core/step/equal.ts'
+import type { AnswerCheck, Contest, Lan } from './lan/lan.ts'
+import { type Check, checkOf, type OwnContainer } from './own-containers.ts'
+import type { Ruleset } from './ruleset.ts'
+import type { Flow } from './stale-flows.ts'
+
+declare module '../../../core/effect.ts' {
+  interface FeatureEffects {
+    services: ServiceEffect
+  }
+}
+
+type ServiceEffect =
+  /** Answered by `ports-checked` whenever a result changes. */
+  | { readonly type: 'check-ports'; readonly checks: readonly Check[] }
+  /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
+  | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
+  /** Answered by `lan-read` and `lan-elected`. */
+  | { readonly type: 'run-elections'; readonly contests: readonly Contest[] }
+  /** Answered by `lan-answers-checked`. */
+  | { readonly type: 'check-lan-answers'; readonly checks: readonly AnswerCheck[] }
+  | ({ readonly type: 'remove-stale-flows' } & ConntrackSweep)
+
+export interface ConntrackSweep {
+  /** Increases when the rules begin to cover new addresses. Earlier flows to those addresses have no NAT. */
+  readonly coverage: number
+  /** Uses the state at the time of the call, because backends may be added while the sweep runs. */
+  isStale(family: Family, flow: Flow): boolean
+}
+
+export class ServiceEffects {
+  readonly #context: Context
+  readonly #ruleset: Ruleset
+  readonly #lan: Lan
+  readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
+
+  constructor(context: Context, ruleset: Ruleset, lan: Lan) {
+    this.#context = context
+    this.#ruleset = ruleset
+    this.#lan = lan
+  }
+
+  followContainers(containers: readonly OwnContainer[]): void {
+    const { isPending, written } = this.#ruleset
+    // Checks wait for the rule that hides them from the applications, unless the rule cannot be loaded.
+    const checks = (isPending ? [] : containers)
+      .filter(({ labels }) => labels.check > 0)
+      .flatMap(({ leases, labels }) => leases.map((lease) => checkOf(lease, labels.check)))
+    const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
+    this.#emitIfChanged({ type: 'check-ports', checks })
+    this.#emitIfChanged({ type: 'configure-bridge-ports', macs })
+    this.#emitIfChanged({
+      type: 'check-lan-answers',
+      checks: written ? this.#lan.answerChecks : [],
+    })
+  }
+
+  runElections(): void {
+    const { isAway, written } = this.#ruleset
+    const contests = this.#lan.contests(isAway ? undefined : (written?.lan ?? []))
+    this.#emitIfChanged({ type: 'run-elections', contests })
+  }
+
+  removeStaleFlows(): void {
+    const { written } = this.#ruleset
+    if (!written) return
+    this.#context.emitToFeatures({
+      type: 'remove-stale-flows',
+      coverage: written.coverage,
+      isStale: (family, flow) => this.#ruleset.isStale(family, flow),
+    })
+  }
+
+  #emitIfChanged(effect: ServiceEffect): void {
+    if (isEqual(effect, this.#emitted.get(effect.type))) return
+    this.#emitted.set(effect.type, effect)
+    this.#context.emitToFeatures(effect)
+  }
+}

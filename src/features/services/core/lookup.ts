@@ -1,0 +1,55 @@
+import type { Address } from '../../../core/ip/address.ts'
+import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
+import type { Backends } from './backends.ts'
+import type { Directory } from './directory.ts'
+import { dnsNameOf } from './labels.ts'
+import type { ServiceNames } from './names.ts'
+import type { Views } from './views.ts'
+
+interface ServiceLookupDeps {
+  readonly directory: Directory
+  readonly backends: Backends
+  readonly names: ServiceNames
+  readonly views: Views
+}
+
+export class ServiceLookup implements ServicesView {
+  readonly #deps: ServiceLookupDeps
+  #revision = 1
+
+  constructor(deps: ServiceLookupDeps) {
+    this.#deps = deps
+  }
+
+  get revision(): number {
+    return this.#revision
+  }
+
+  get size(): number {
+    return this.#deps.directory.size
+  }
+
+  /** Makes callers discard the results that they have cached. */
+  invalidate(): void {
+    this.#revision += 1
+  }
+
+  addressesOf(name: string): Address[] {
+    return this.#deps.backends
+      .named(name)
+      .flatMap(({ claims }) => claims.map(({ address }) => address))
+  }
+
+  answerFor(name: string, turn: number): ServiceAnswer | undefined {
+    return this.#deps.names.answerFor(name, turn)
+  }
+
+  nameOf(address: Address): string | undefined {
+    const served = this.#deps.backends.at(address)
+    return (served && dnsNameOf(served.service)) || undefined
+  }
+
+  *all(): Generator<ServiceView> {
+    for (const service of this.#deps.directory.all()) yield this.#deps.views.of(service)
+  }
+}

@@ -1,0 +1,54 @@
+/** Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list. */
+
+import type { Base } from '../../../core/feature-part.ts'
+import { hasList } from '../../../core/lists/list-kind.ts'
+import { isDown } from '../../../core/liveness/observations.ts'
+import type { Problem } from '../../../core/note.ts'
+import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
+import type { Context } from '../../../core/step/context.ts'
+import type { Millis } from '../../../core/step/rng.ts'
+import type { Timer } from '../../../core/step/timer.ts'
+import { servicesKind } from './list.ts'
+
+/** A node publishes its list only after it has seen a service, so it gets this long before it is reported. */
+const gracePeriodMs = 15_000
+
+export class NodeSupport {
+  readonly #context: Context
+  readonly #base: Base
+  readonly #withoutListSince = new Map<NodeId, Millis>()
+
+  constructor(context: Context, base: Base) {
+    this.#context = context
+    this.#base = base
+    for (const record of base.cluster.records.records()) this.update(record.origin, record)
+  }
+
+  /** True if this node has the lowest id among the running nodes that support services. */
+  get hasLowestId(): boolean {
+    const { cluster, liveness } = this.#base
+    return !cluster.records.members.some(
+      (node) =>
+        node < this.#context.config.self &&
+        !this.#withoutListSince.has(node) &&
+        !isDown(liveness.of(node)),
+    )
+  }
+
+  update(node: NodeId, record: NodeRecord | undefined): void {
+    if (node === this.#context.config.self) return
+    if (!record || hasList(record, servicesKind)) this.#withoutListSince.delete(node)
+    else if (!this.#withoutListSince.has(node)) this.#withoutListSince.set(node, this.#context.now)
+  }
+
+  /** Names the running nodes that lack support, and sets `recheck` to the end of the next grace period. */
+  problem(recheck: Timer): Problem | undefined {
+    const { cluster, liveness } = this.#base
+    const nodes: string[] = []
+    for (const [node, since] of this.#withoutListSince) {
+      if (this.#context.now < since + gracePeriodMs) recheck.dueBy(since + gracePeriodMs)
+      else if (!isDown(liveness.of(node))) nodes.push(cluster.records.nameOf(node))
+    }
+    return nodes.length > 0 ? { code: 'services-unsupported', nodes: nodes.sort() } : undefined
+  }
+}

@@ -1,0 +1,35 @@
+/** Passes the core's effects to the feature adapters that have subscribed to them. */
+
+import type { FeatureEffect } from '../core/effect.ts'
+
+type EffectHandlers = {
+  readonly [Effect in FeatureEffect as Effect['type']]?: (effect: Effect) => void
+}
+
+export class FeatureEffectDispatcher {
+  readonly #subscribers = new Set<EffectHandlers>()
+  readonly #reportFailure: (thrown: unknown) => void
+
+  /** If a handler throws, `reportFailure` is called and the agent keeps running. */
+  constructor(reportFailure: (thrown: unknown) => void) {
+    this.#reportFailure = reportFailure
+  }
+
+  /** Returns a function that ends the subscription. */
+  subscribe(handlers: EffectHandlers): () => void {
+    this.#subscribers.add(handlers)
+    return () => void this.#subscribers.delete(handlers)
+  }
+
+  dispatch(effect: FeatureEffect): void {
+    for (const handlers of this.#subscribers) {
+      // The compiler cannot see that the key and the argument come from the same member of the union.
+      const handle = handlers[effect.type] as ((effect: FeatureEffect) => void) | undefined
+      try {
+        handle?.(effect)
+      } catch (thrown) {
+        this.#reportFailure(thrown)
+      }
+    }
+  }
+}
