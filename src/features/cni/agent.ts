@@ -1,4 +1,4 @@
-/** Listens for the plugin's calls, and keeps the network's file. */
+/** Starts the CNI feature: serves calls from the plugin, and maintains the network's conflist file. */
 
 import { dirname, join } from 'node:path'
 import { hostContainers } from '../../adapters/host/containers.ts'

@@ -1,6 +1,9 @@
 /**
- * Carries out the plugin's calls. At every moment a lease belongs to a container that knows about it, or is being
- * undone.
+ * Executes the CNI plugin's calls.
+ *
+ * Calls for the same attachment run one at a time. A DEL that the plugin queued on disk runs before a later ADD, and an
+ * ADD whose result never reaches the runtime is rolled back. So every lease is either known to its container or being
+ * released.
  */
 
 import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
@@ -33,7 +36,7 @@ const done: Answer = { exitCode: 0, text: '' }
 
 interface Adding {
   readonly uptimeMs: number
-  /** The stored DELs were executed before it. */
+  /** True once the DELs queued on disk have been executed, so that this ADD may proceed. */
   isReady: boolean
   isDeleted: boolean
   /** Resolves when a later DEL arrives. */
@@ -55,11 +58,11 @@ export class CallHandler {
   readonly #host: CallHandlerHost
   readonly #queue: DelQueue
   readonly #turns = new KeyedTurns()
-  /** By attachment. */
+  /** The ADDs in progress, by attachment key. */
   readonly #adding = new Map<string, Set<Adding>>()
-  /** Since when containers have not been served. */
+  /** The time since which the agent has been unable to serve containers. */
   #unservedSince: Millis | undefined
-  /** Leases whose containers never got the answer, and that must still be released. */
+  /** The attachments of rolled-back ADDs whose leases still have to be released. */
   readonly #undone = new Map<string, Attachment>()
 
   constructor(host: CallHandlerHost) {
@@ -67,7 +70,7 @@ export class CallHandler {
     this.#queue = new DelQueue(host.queue, (body) => this.#late(body))
   }
 
-  /** Rejects if the plugin's directory cannot be read. */
+  /** Retries pending rollbacks and executes the queued DELs. Rejects if the queue directory cannot be read. */
   async sweep(): Promise<void> {
     this.#statusFailure()
     for (const [key, attachment] of this.#undone) {
@@ -79,7 +82,7 @@ export class CallHandler {
     await this.#queue.drain()
   }
 
-  /** If there is no answer, the plugin behaves as without an agent. */
+  /** Handles one call. If no response is sent, the plugin behaves as if no agent were running. */
   async serve(body: Uint8Array, caller: Caller): Promise<unknown> {
     const call = parseCall(body)
     if (!call) return
@@ -106,7 +109,10 @@ export class CallHandler {
     }
   }
 
-  /** A temporary problem makes STATUS fail only after some time. */
+  /**
+   * Returns the failure that STATUS should report, if any. A temporary problem is reported only once it has lasted
+   * `lastingMs`.
+   */
   #statusFailure(): Failure | undefined {
     const found = serviceProblem(this.#host.operator.view())
     const now = this.#host.clock.now()
@@ -148,7 +154,7 @@ export class CallHandler {
     if (this.#isGivenUp(caller, callTimeOf(call)) || mine.isDeleted) return
     this.#undone.delete(key)
     const former = this.#held(request.attachment)
-    // A new container has the name of one that was never deleted.
+    // Detect a new container that reuses the id of a container for which no DEL ever arrived.
     const isAnother = former.some(({ witness }) => areDifferent(witness, request.witness))
     const granted =
       isAnother && !(await this.#release(request.attachment))
@@ -159,13 +165,13 @@ export class CallHandler {
     const answer = refused ? failed(new Failure('tryLater', refused), call) : granted
     const isDelivered =
       !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
-    // Earlier leases belong to another ADD, whose container knows them.
+    // Roll back only leases that this ADD created. Existing leases belong to an earlier ADD, whose container uses them.
     const isMine = former.length === 0 || isAnother
     if (granted.exitCode === 0 && isMine && (refused || !isDelivered))
       await this.#undo(key, request.attachment)
   }
 
-  /** `former`: existing leases, whose addresses are used again. */
+  /** Allocates the leases for an ADD. Reuses the addresses of the `former` leases where possible. */
   async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
     const { id } = request.attachment
     const isolates = this.#host.startGate !== undefined
@@ -201,11 +207,12 @@ export class CallHandler {
     const moment = callTimeOf(call)
     this.#deliveredUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
-      // The plugin has given up, and the runtime may have created the container again meanwhile.
+      // Skip a stale DEL: the plugin has timed out, and the runtime has recreated the container since.
       if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
       return this.#end(request)
     })
-    // Without an answer the plugin stores the DEL for later, so a full disk here does not block the container.
+    // If the release failed, send no response. The plugin then queues the DEL, so a full disk does not block the
+    // container's removal.
     if (isReleased) await caller.answer(done)
   }
 
@@ -217,10 +224,10 @@ export class CallHandler {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = callTimeOf(call)
-    // An ADD of the same millisecond came after the file.
+    // An ADD in the same millisecond counts as later than the queued DEL.
     this.#deliveredUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
-    // The leases of a later ADD must stay. This also avoids waiting for its plugin.
+    // Drop the DEL if a later ADD is in progress. That keeps the ADD's leases, and avoids waiting for its plugin.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
     return this.#turns.take(key, async () => {
       const isOver = this.#isNewer(attachment, moment) || (await this.#end(request))
@@ -228,7 +235,7 @@ export class CallHandler {
     })
   }
 
-  /** Ends the ADDs before this DEL without waiting for their plugins. */
+  /** Cancels the ADDs that started at or before `uptimeMs`, without waiting for their plugins. */
   #deliveredUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#adding.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue
@@ -253,7 +260,7 @@ export class CallHandler {
     await Promise.all(
       leases.map(async (lease, at) => {
         const key = attachmentKey(lease.attachment)
-        // Another runtime may use the same network and know this container.
+        // Keep the lease of a live container: it may belong to another runtime that uses the same network.
         const life = answers[at]?.life
         const isThere = life === 'alive' || life === 'elsewhere'
         if ((isThere && lease.witness.bootId === now.bootId) || this.#adding.has(key)) return
@@ -269,8 +276,8 @@ export class CallHandler {
   }
 
   /**
-   * After a suspension, the agent finds calls of plugins that have already ended. It reads their data before it notices
-   * their end.
+   * Whether the plugin has stopped waiting. Checks the call's age too, because an agent that was suspended reads old
+   * calls before it sees that their connections are closed.
    */
   #isGivenUp(caller: Caller, { uptimeMs }: CallTime): boolean {
     return caller.isGone || this.#host.now().uptimeMs - uptimeMs > pluginMs
@@ -285,7 +292,10 @@ export class CallHandler {
     return this.#held(attachment).some((lease) => isNewer(lease, call, now))
   }
 
-  /** An agent that lost its state has found the container's addresses, but not its name. */
+  /**
+   * Releases the attachment's leases. Also releases anonymous leases on the container's addresses, which an agent that
+   * lost its state has rediscovered.
+   */
   async #end({ attachment, previous }: DelRequest): Promise<boolean> {
     const { ipam } = this.#host.operator.view()
     const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isFound)
@@ -306,7 +316,7 @@ export class CallHandler {
 
 const pluginMs = 2_000
 
-/** `starling-ipam` waits equally long for an agent that does not answer. */
+/** How long a temporary problem is tolerated. `starling-ipam` tolerates an unresponsive agent for the same time. */
 const lastingMs = 60_000
 
 const unfinished = new Failure(

@@ -1,4 +1,6 @@
-/** Handles a plugin's connection: reads its call, sends the answer, and waits for the receipt. */
+/**
+ * Handles one connection from the CNI plugin: reads the call, sends the response, and waits for the acknowledgement.
+ */
 
 import type { Socket } from 'node:net'
 import type { Clock } from '../../ports/clock.ts'
@@ -19,7 +21,7 @@ export class Caller {
   constructor(socket: Socket) {
     this.#socket = socket
     socket.on('data', (chunk) => this.#read(chunk))
-    // 'close' follows and reports the end.
+    // A 'close' event follows, which marks the plugin as gone.
     socket.on('error', () => socket.destroy())
     for (const event of ['end', 'close'] as const) {
       socket.on(event, () => {
@@ -29,7 +31,7 @@ export class Caller {
     }
   }
 
-  /** The plugin has ended or was killed, so nobody will get the answer. */
+  /** True once the plugin has exited or was killed, so that a response would reach nobody. */
   get isGone(): boolean {
     return this.#isGone
   }
@@ -56,7 +58,10 @@ export class Caller {
     return whole || undefined
   }
 
-  /** Resolves with true when the plugin has passed on the answer, or with false if it ended before that. */
+  /**
+   * Sends the response. Resolves with true once the plugin confirms passing it to the runtime, or with false if the
+   * plugin exits first.
+   */
   answer({ exitCode, text }: Answer): Promise<boolean> {
     const length = Buffer.byteLength(text)
     const frame = Buffer.alloc(answerHeadBytes + length)
@@ -64,12 +69,12 @@ export class Caller {
     frame.writeUInt32BE(length, 1)
     frame.write(text, answerHeadBytes)
     this.#socket.write(frame)
-    // The plugin ends right after its receipt, so the first event counts.
+    // The plugin exits right after acknowledging, so whichever event comes first decides.
     return Promise.race([this.#receipt.promise, this.#gone.promise])
   }
 }
 
-/** Longer than the plugin itself waits, which is 2 s. */
+/** The timeout for reading a call. It exceeds the plugin's own timeout of 2 s. */
 const callMs = 5_000
 const headBytes = 4
 const answerHeadBytes = 5

@@ -23,15 +23,15 @@ export class DelQueue {
    * directory cannot be read.
    */
   async drain(): Promise<ReadonlySet<string>> {
-    // The usual case, checked synchronously because that is faster. A file stays until its DEL is done.
+    // Fast path for the common case. It cannot miss a DEL in progress, whose file remains until it is done.
     if (isEmpty(this.#directory)) return nothing
-    // A caller that comes during a read may know of newer files, so it waits for another one.
+    // A caller that arrives during a run waits for the next run, because the current run may have missed newer files.
     return this.#executeAll()
   }
 
   async #all(): Promise<ReadonlySet<string>> {
     const names = (await readdir(this.#directory).catch(unlessAbsent)) ?? []
-    // All at once, so that they share writes to the disk.
+    // Run the DELs concurrently, so that their disk writes are batched.
     const left = await Promise.all(
       names.map((name) => (name.startsWith('.') ? this.#sweep(name) : this.#one(name))),
     )
@@ -39,8 +39,8 @@ export class DelQueue {
   }
 
   /**
-   * The plugin may replace the file with a newer DEL at any time. It is therefore renamed first, so that only the
-   * executed one is removed.
+   * Executes one queued DEL. Renames its file first, so that a newer DEL that the plugin writes under the same name is
+   * not deleted with it.
    */
   async #one(name: string): Promise<string | undefined> {
     const taken = name.endsWith(takenSuffix) ? name : `${name}${takenSuffix}`
@@ -63,7 +63,7 @@ export class DelQueue {
 
 const nothing: ReadonlySet<string> = new Set()
 
-/** Fast enough, because the directory is next to the sockets and thus normally in memory. */
+/** A synchronous check is fast enough, because the directory is next to the sockets and so normally on tmpfs. */
 const isEmpty = (directory: string): boolean =>
   !statSync(directory, { throwIfNoEntry: false }) || readdirSync(directory).length === 0
 

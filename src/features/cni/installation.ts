@@ -25,20 +25,20 @@ import {
 import type { Version } from './wire/netconf.ts'
 
 export interface Places {
-  /** Undefined for the directory of the bridge plugin. */
+  /** The plugin directory. If undefined, the directory of the `bridge` plugin is used. */
   readonly binDir?: string | undefined
   readonly confDir: string
 }
 
 export interface Wanted extends Places {
-  /** At least one name. */
+  /** The names of the networks to write. Must not be empty. */
   readonly networks: readonly string[]
   readonly bridge: string
   /** The interface that leads to other hosts. Empty if unknown. */
   readonly uplink: string
-  /** The agent answers DNS. */
+  /** True if the agent serves DNS. */
   readonly dns?: boolean
-  /** The path that the plugin must get. Undefined for its default. */
+  /** The socket that the plugin should call, or undefined for the plugin's default. */
   readonly cniSocket: string | undefined
 }
 
@@ -49,7 +49,7 @@ export interface Installed {
   readonly warnings: readonly string[]
 }
 
-/** Rejects with an InstallationError. Unchanged files are not written again. */
+/** Installs the plugin and the networks, skipping files that are unchanged. Rejects with an InstallationError. */
 export async function install(wanted: Wanted): Promise<Installed> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
@@ -68,7 +68,7 @@ export async function install(wanted: Wanted): Promise<Installed> {
   const mtu = await mtuOf(wanted.uplink)
   if (mtu === undefined) warnings.push('the MTU of the uplink is not known: containers get 1500')
 
-  // The plugin comes first, because runtimes use a new network at once.
+  // Install the plugin first, because runtimes start using a new network immediately.
   const binary = await installPlugin(directory, wanted.cniSocket)
   const conflists: string[] = []
   for (const name of networks) {
@@ -107,7 +107,7 @@ export async function removePlugin(directory: string, name: string): Promise<rea
   return paths
 }
 
-/** Returns the socket that each installed plugin calls. Undefined stands for its default. */
+/** Returns the socket that each installed plugin calls, or undefined for a plugin that uses the default. */
 export function pluginSockets(
   directory: string | undefined,
   name: string = ipamPlugin,
@@ -132,12 +132,12 @@ export async function uninstall(places: Places): Promise<readonly string[]> {
   return ours
 }
 
-/** Leaves out networks written by others. */
+/** Lists the files that starling has installed. Networks written by others are excluded. */
 export async function installedFiles({ binDir, confDir }: Places): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
     const name = ownName(writtenText(await readFile(path)))
-    // If the file has another name, a person has changed the network.
+    // If the file name does not match the network's name, someone has edited the network, so keep it.
     if (name !== undefined && path.endsWith(`/${fileOf(name)}`)) ours.push(path)
   }
   const binDirs = binDir === undefined ? usualDirs : [binDir]
@@ -165,13 +165,16 @@ export interface Inspection {
   /** Versions that all plugins support, ascending. If there are none, `lack` explains why. */
   readonly versions: readonly Version[]
   readonly lack: string
-  /** `other`: from another version of starling. `unknown`: this one was built without the plugin. */
+  /**
+   * How the installed plugin compares to the bundled one. `other` is a different version, and `unknown` means that no
+   * comparison was possible.
+   */
   readonly plugin: 'same' | 'other' | 'absent' | 'unknown'
   /** The plugin's directory, if there is one. */
   readonly directory?: string
 }
 
-/** Rejects if a directory cannot be read. */
+/** Inspects the installed networks and plugins. Rejects if a directory cannot be read. */
 export async function inspect({ binDir, confDir }: Places): Promise<Inspection> {
   const files = await networkFiles(confDir)
   const ours: string[] = []
@@ -192,7 +195,7 @@ export async function inspect({ binDir, confDir }: Places): Promise<Inspection> 
   }
 }
 
-/** Returns the name of the network if the file is just what `install` writes for an agent without `dns`. */
+/** Returns the network's name if the file is exactly what `install` writes for an agent without `dns`. */
 export async function uneditedWithoutDns(
   path: string,
   bridge: string,
@@ -219,7 +222,7 @@ export async function precedingNetworks(conflist: string): Promise<readonly stri
 
 const usualDirs = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
 
-/** For a plugin that cannot be asked. Every release since 2019 knows them. */
+/** The CNI versions assumed for a plugin that cannot be run. Every release since 2019 supports them. */
 const safeVersions: readonly Version[] = ['0.3.1', '0.4.0']
 
 const purposes: Readonly<Record<FurtherPlugin, string>> = {
@@ -280,14 +283,14 @@ async function findPlugin(
   return undefined
 }
 
-/** Returns the program's output, or an empty text if it cannot be run, fails or hangs. */
+/** Returns the program's output, or an empty string if it cannot be run, fails or hangs. */
 function printed(program: string, command: string, to: 'stdout' | 'stderr'): Promise<string> {
   const env = { CNI_COMMAND: command }
   return new Promise((answered) => {
     const child = execFile(program, { env, timeout: 5_000 }, (error, stdout, stderr) =>
       answered(error ? '' : to === 'stdout' ? stdout : stderr),
     )
-    // The program ended without reading its input.
+    // Ignore EPIPE: the program may exit without reading its input.
     child.stdin?.on('error', () => {})
     child.stdin?.end('{"cniVersion":"1.0.0"}')
   })
@@ -295,7 +298,7 @@ function printed(program: string, command: string, to: 'stdout' | 'stderr'): Pro
 
 const socketFileOf = (plugin: string): string => `${plugin}.socket`
 
-/** Returns the plugin's path next to the code. */
+/** Returns the path of the bundled plugin binary. */
 const pluginFile = (): string => {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const platform = `linux-${process.arch}`

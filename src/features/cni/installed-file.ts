@@ -1,4 +1,4 @@
-/** Writes files into a runtime's directories, so that it never sees an incomplete one. */
+/** Writes files atomically into a container runtime's directories, so that the runtime never sees a partial file. */
 
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -8,12 +8,12 @@ import { createFile, replaceFile } from '../../adapters/host/whole-file.ts'
 import { CodedError, codeOf } from '../../ports/thrown.ts'
 import { ipamPlugin } from './wire/conflist.ts'
 
-/** Files that were already written remain, which does no harm. */
+/** An installation failed. Files that were already written remain, which is harmless. */
 export class InstallationError extends CodedError<
   'no-plugin' | 'no-bridge-plugin' | 'no-common-version' | 'foreign' | 'unwritable'
 > {}
 
-/** An unchanged file is not written again. */
+/** Replaces a file, unless its contents and mode are already correct. */
 export function replace(path: string, contents: string | Buffer, mode: number): Promise<void> {
   return writing(async () => {
     if (existsSync(path)) {
@@ -24,7 +24,7 @@ export function replace(path: string, contents: string | Buffer, mode: number): 
   })
 }
 
-/** Keeps whatever has that name already, even if another installer has only just put it there. */
+/** Creates a file unless it exists, even if another installer creates it concurrently. */
 export const create = (path: string, contents: Buffer, mode: number): Promise<void> =>
   writing(async () =>
     createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {
@@ -44,7 +44,7 @@ export async function writing(write: () => Promise<void>): Promise<void> {
 export const isDraft = (name: string): boolean =>
   /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
 
-/** Runtimes ignore such names. */
+/** Returns a temporary path next to `path`, with a name that runtimes ignore. */
 async function draftFor(path: string): Promise<string> {
   await mkdir(dirname(path), { recursive: true })
   return join(dirname(path), `.${randomUUID()}.${ipamPlugin}`)

@@ -11,8 +11,8 @@ import { problemReporter } from '../../ports/problem-reporter.ts'
 import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
 
 /**
- * Runtimes treat a host with a network as ready, so there must be none before containers can get addresses. The network
- * stays after the agent has ended, because containers still come and go.
+ * Writes the network once containers can get addresses, and not earlier, because runtimes treat a host with a network
+ * as ready. The file remains after the agent exits, because containers are still started and stopped.
  */
 export function keepNetwork(options: {
   readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
@@ -29,7 +29,7 @@ export function keepNetwork(options: {
   const check = async (): Promise<void> => {
     const view = operator.view()
     if (view.phase === 'left') return
-    // Kubernetes cannot stop the agent before `cni uninstall`, so that lasts after a purge.
+    // After a purge, do not undo `cni uninstall`. On Kubernetes, the agent cannot be stopped before that command runs.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !servesAll(view)) return
     try {
@@ -64,11 +64,14 @@ async function asWritten({ binary, conflists }: Installed): Promise<Written> {
 const isUninstalled = ({ binary, conflist }: Written): boolean =>
   !existsSync(binary) && !existsSync(conflist)
 
-/** Upgrades of other packages may empty the plugin directory. */
+/** Whether the plugin and the network are still in place. Upgrades of other packages may empty the plugin directory. */
 const isAsWritten = async ({ binary, conflist, text }: Written): Promise<boolean> =>
-  // Writing the files again reports the error, if it lasts.
+  // Treat a read error as a difference. If the error persists, reinstalling reports it.
   existsSync(binary) && (await readFile(conflist, 'utf8').catch(() => undefined)) === text
 
-/** `awaitMs` is short because somebody may be waiting for the host to be ready. */
+/**
+ * The polling intervals before and after the network is written. `awaitMs` is short, because someone may be waiting for
+ * the host to become ready.
+ */
 const awaitMs = 500
 const attendMs = 30_000

@@ -12,7 +12,10 @@ import { problemReporter } from '../../ports/problem-reporter.ts'
 import { CallHandler, type CallHandlerHost } from './call-handler.ts'
 import { Caller } from './caller.ts'
 
-/** Resolves after the first attempt. `listen`: binds the server to the socket, which only root may use. */
+/**
+ * Starts serving the plugin, and resolves after the first attempt to listen. `listen` binds the server to the root-only
+ * socket.
+ */
 export async function listenForCni(
   options: Pick<DaemonContext, 'bootId' | 'wallMs' | 'reportProblem'> &
     Omit<CallHandlerHost, 'now'> & { readonly listen: (server: Server) => Promise<void> },
@@ -39,7 +42,7 @@ export async function listenForCni(
 
   const attending = repeat(clock, async () => {
     try {
-      // Stored calls come first, before new ones can arrive.
+      // Execute the queued DELs before accepting new calls.
       await handler.sweep()
       if (!server.listening) await listen(server)
       // Plugins use this file to measure how long there has been no agent.
@@ -52,7 +55,7 @@ export async function listenForCni(
   })
   await attending.first
 
-  // A sweep may wait for a caller, and may open the socket again before it ends.
+  // Close twice: a running sweep may be waiting for a caller, and may reopen the socket before it finishes.
   return { close: () => Promise.all([close(), attending.stop()]).then(close) }
 }
 

@@ -9,7 +9,7 @@ import { type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-js
 
 const storageConf = '/etc/containers/storage.conf'
 const usualRoot = '/var/lib/containers/storage'
-/** podman locks the file while it writes. The plugin waits two seconds in all. */
+/** Retries for when podman has locked the database. They must fit within the plugin's 2 s timeout. */
 const busy = { tries: 30, pauseMs: 10 }
 const sqlite = { unknownTable: 1, busy: 5 }
 
@@ -24,14 +24,14 @@ export class Unreadable {
   }
 }
 
-/** Returns the rows by id. It has none for a container that is in no database. */
+/** Reads the containers' rows from a podman table, by container id. Unknown containers are omitted. */
 export async function readPodman(
   table: 'ContainerConfig' | 'ContainerState',
   ids: readonly string[],
 ): Promise<Map<string, JsonObject> | Unreadable> {
   if (ids.length === 0) return new Map()
   const file = join(await graphRoot(), 'db.sql')
-  // podman kept another kind of database before version 4.8, and still does after an upgrade.
+  // Before 4.8, podman did not use SQLite, and upgraded installations keep their old database.
   if (!existsSync(file)) return new Map()
   const { DatabaseSync } = process.getBuiltinModule('node:sqlite')
   for (let tries = 1; ; tries += 1) {

@@ -13,7 +13,11 @@ import { Failure } from './wire/failure.ts'
 
 type Details = Pick<Description, 'workload' | 'naming'>
 
-/** Network policy needs the labels before the container starts. Without it, only a service's count, and they may come later. */
+/**
+ * Adds a container's labels from podman's database. With isolation, an unreadable database fails the call, because
+ * network policy needs the labels before the container starts. Otherwise only service labels matter, and they can be
+ * read later.
+ */
 export async function withPodmanLabels<T extends Description>(
   described: T,
   { id, isolates }: { readonly id: string; readonly isolates: boolean },
@@ -33,15 +37,15 @@ export async function withPodmanLabels<T extends Description>(
   return read.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
 }
 
-/** Undefined for a container that belongs to no service. */
+/** Like `detailsIn`, but returns undefined for a container that belongs to no service. */
 export function servingDetailsIn(config: JsonObject, given: Workload): Details | undefined {
   const details = detailsIn(config, given)
   return mayServe(details.workload) ? details : undefined
 }
 
-/** Without a database that has the container, the description stays as it is. */
+/** Merges podman's container config into a workload. An empty config adds nothing. */
 export function detailsIn(config: JsonObject, given: Workload): Details {
-  // podman merges the image's labels with those of the command.
+  // podman stores image labels and command-line labels together, so use the create command to tell them apart.
   const command = asTexts(config.CreateCommand) ?? []
   const all = Object.entries(objectOf(config.labels)).map(
     ([key, value]) => [key, String(value)] as const,

@@ -1,4 +1,7 @@
-/** Follows the state of podman's containers that may serve. podman tells its plugin nothing before they have ended. */
+/**
+ * Polls the state of podman containers that may back a service. podman does not notify its plugin of state changes
+ * until a container has exited.
+ */
 
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -13,11 +16,11 @@ import { mayServe } from '../offers.ts'
 import { readPodman, Unreadable } from './podman-database.ts'
 import { detailsIn, servingDetailsIn } from './podman-labels.ts'
 
-/** False if podman does not say. */
+/** A container's state, or false if it could not be read from podman. */
 type Found = ContainerState | 'running' | false
 
 const pollMs = 200
-/** By podman's numbers. */
+/** Maps podman's numeric container states to ours. */
 const states = new Map<unknown, ContainerState | 'running'>([
   [3, 'running'],
   [5, 'paused'],
@@ -30,7 +33,7 @@ export function followPodman({
   effects,
 }: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): Listener {
   const { ipam } = operator.view()
-  /** The settings of the followed containers, by id. They are empty for those of other runtimes. */
+  /** podman's config of each followed container, by id. It is empty for containers of other runtimes. */
   const configs = new Map<string, JsonObject>()
   /** Leases that are known to belong to other runtimes. */
   const foreign = new WeakSet<Lease>()
@@ -127,7 +130,7 @@ async function stateOf(
     : join(dirname(String(stored.runDir)), 'healthcheck.log')
   const text = await readFile(file, 'utf8').catch(() => '{"Status": "starting"}')
   const { Status } = objectIn(text)
-  // podman is just writing the file.
+  // podman is in the middle of writing the file.
   if (Status === undefined) return false
   return Status === 'healthy' ? 'running' : Status === 'unhealthy' ? Status : 'starting'
 }

@@ -1,4 +1,4 @@
-/** Finds the plugin's socket, which lies beside that of the API. */
+/** Derives the path of the CNI plugin's socket, which is in the same directory as the API socket. */
 
 import { dirname, join, resolve } from 'node:path'
 import { defaultSocket } from '../../config/socket-path.ts'
@@ -6,7 +6,7 @@ import { defaultSocket } from '../../config/socket-path.ts'
 export const cniSocketBeside = (socket: string): string =>
   join(dirname(resolve(socket)), 'cni.sock')
 
-/** Returns the path if the plugin must get it. Undefined for its default. */
+/** Returns the CNI socket's path if it differs from the plugin's default, or else undefined. */
 export function unusualCniSocket(socket: string): string | undefined {
   const path = cniSocketBeside(socket)
   return path === cniSocketBeside(defaultSocket) ? undefined : path

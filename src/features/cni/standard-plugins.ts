@@ -1,7 +1,8 @@
 /**
- * Gives a node the standard plugins that it lacks, from starling's image. Debian's builds need a recent glibc, which
- * the node may not have, so they get a folder with their own libraries, and a copy of our static plugin starts each
- * (native/launcher.c).
+ * Copies missing standard CNI plugins from starling's container image to a node.
+ *
+ * These Debian builds need a recent glibc, which the node may lack. So they are installed in a folder with their own
+ * libraries, and each is started by a copy of our static plugin (native/launcher.c).
  */
 
 import { existsSync, lstatSync } from 'node:fs'
@@ -13,10 +14,10 @@ import { furtherPlugins } from './wire/conflist.ts'
 /** containerd calls `loopback` for each Pod, whatever the network lists. */
 const names = ['bridge', 'loopback', ...furtherPlugins] as const
 const folder = 'starling-plugins'
-/** Only the image has it. */
+/** This directory exists only in starling's container image. */
 const imagePlugins = '/opt/starling/cni-plugins'
 
-/** `launcher`: the path of our own plugin. Rejects with an InstallationError. */
+/** Installs the missing plugins. `launcher` is the path of starling's own plugin. Rejects with an InstallationError. */
 export async function addMissingPlugins(
   binDir: string,
   { launcher, source = imagePlugins }: { readonly launcher: string; readonly source?: string },
@@ -31,14 +32,14 @@ export async function addMissingPlugins(
   for (const name of missing) await create(join(binDir, name), await readFile(launcher), 0o755)
 }
 
-/** Leaves out a plugin that the node has since replaced with its own. */
+/** Lists what `addMissingPlugins` installed, except for plugins that have been replaced since. */
 export async function addedFiles(binDir: string): Promise<readonly string[]> {
   return [...(await addedPlugins(binDir)), folder]
     .map((name) => join(binDir, name))
     .filter((path) => existsSync(path))
 }
 
-/** True for a link that may work on the node, although its target is not in this container. */
+/** True for a symbolic link that is dangling inside this container but may resolve on the node. */
 export const leadsOutOfImage = (path: string): boolean =>
   existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
 

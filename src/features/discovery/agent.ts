@@ -1,4 +1,4 @@
-/** Gives the core its neighbours on the LAN. */
+/** Connects LAN discovery to the agent. */
 
 import type { Discovery, DiscoveryOptions } from '../../ports/discovery.ts'
 import { MdnsDiscovery } from './discovery.ts'

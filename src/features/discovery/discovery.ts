@@ -1,4 +1,7 @@
-/** Implements `Discovery` by multicast DNS. Asks less and less often and remembers who answered. */
+/**
+ * Implements `Discovery` with multicast DNS. Sends queries with exponential backoff, and remembers the nodes that
+ * respond.
+ */
 
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
@@ -13,23 +16,26 @@ export interface MdnsOptions extends DiscoveryOptions {
   readonly findLink?: typeof multicastLinkOn
 }
 
-/** Intervals between questions, as in RFC 6762, 5.2. */
+/** The intervals between queries, as in RFC 6762, 5.2. */
 const pauses: Backoff = { minMs: 1_000, maxMs: 120_000 }
 /** Random delay, so that hosts do not answer at the same moment (RFC 6762, 6). */
 const answerMs = { least: 20, spread: 100 }
-/** Minimum time between two answers, which limits the cost of questions. */
+/** The minimum time between two responses, which limits the load that queries can cause. */
 const answerAgainMs = 1_000
 /** Packets per second. Beyond that the socket is closed for a while, so that a flood costs nothing. */
 const packetsMax = 250
 const floodedMs = 10_000
-/** The kernel tests a new IPv6 address for a second or two before it can be used, and joining nodes wait for three. */
+/**
+ * The delay before reopening a failed socket. Duplicate address detection blocks a new IPv6 address for 1 to 2 s, and a
+ * joining node waits only 3 s.
+ */
 const retryMs = 1_000
 
 type Uplink = Parameters<Discovery['follow']>[0]
 
 export class MdnsDiscovery implements Discovery {
   readonly #options: MdnsOptions
-  /** A flood of packets must not cause a flood of hashes. */
+  /** Caches the names derived from the keys, so that they are not hashed again for each packet. */
   #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
   readonly #instance = instanceName()
   readonly #neighbours = new Neighbours()
@@ -43,7 +49,7 @@ export class MdnsDiscovery implements Discovery {
   #askAt: Millis = Number.POSITIVE_INFINITY
   #answerAt: Millis = Number.POSITIVE_INFINITY
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
-  /** How often to announce this node. A new one does it twice. */
+  /** How many announcements remain to be sent. A node announces itself twice on a new socket. */
   #announces = 0
   #cancel: (() => void) | undefined
   #failure: { readonly link: string; readonly reason: string } | undefined
@@ -52,7 +58,7 @@ export class MdnsDiscovery implements Discovery {
     this.#options = options
   }
 
-  /** The names follow the keys, which a rotation changes. */
+  /** The cluster's mDNS names, which change when the key is rotated. */
   get #names(): readonly string[] {
     const keys = this.#options.clusterKeys()
     const before = this.#named
@@ -79,7 +85,7 @@ export class MdnsDiscovery implements Discovery {
     await this.#close()
   }
 
-  /** Moves the socket to the uplink and its present addresses. */
+  /** Reopens the socket if the uplink or its addresses have changed. */
   #settle(): void {
     const { link, nextHops } = this.#uplink
     const { findLink: find = multicastLinkOn, clock } = this.#options
@@ -112,7 +118,7 @@ export class MdnsDiscovery implements Discovery {
     this.#socket = socket
   }
 
-  /** Closes the socket until then. */
+  /** Closes the socket, and reopens it at `until`. */
   #pause(until: Millis): void {
     void this.#close()
     this.#askAt = until
@@ -142,8 +148,8 @@ export class MdnsDiscovery implements Discovery {
         this.#report()
       return
     }
-    // This node also receives answers to other nodes' questions (RFC 6762, 7.3), so in a large cluster one question serves
-    // all.
+    // Postpone our own query: we also receive the responses to other nodes' queries (RFC 6762, 7.3), so one query
+    // serves the whole cluster.
     if (asks && this.#pauseMs >= pauses.maxMs) this.#askAt = now + this.#spread(this.#pauseMs)
     this.#answerSoon(now)
     this.#arm()
@@ -186,7 +192,7 @@ export class MdnsDiscovery implements Discovery {
 
   #ask(now: Millis): void {
     void this.#socket?.send(question(this.#names))
-    // The second question shows that the socket works, which ends an earlier problem.
+    // A socket that survives until its second query works, so clear any earlier problem.
     if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
     this.#questions += 1

@@ -7,7 +7,7 @@ import { holds, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
 export interface MulticastLink {
   readonly link: string
   readonly family: 4 | 6
-  /** An address of the link, or for IPv6 the link itself. */
+  /** The multicast interface: an address of the link for IPv4, or `::%link` for IPv6. */
   readonly interface: string
   /** The IPv6 address to send from. Undefined for IPv4, and on links with only a link-local address. */
   readonly source?: string
@@ -15,8 +15,8 @@ export interface MulticastLink {
 }
 
 /**
- * Uses IPv4, or IPv6 if the link has no IPv4 address. Hosts that can route to each other share a family, so one is
- * enough. Undefined if the link is missing or has no address.
+ * Chooses IPv4, or IPv6 if the link has no IPv4 address. One family is enough, because hosts that can route to each
+ * other share one. Returns undefined if the link is missing or has no address.
  */
 export function multicastLinkOn(
   link: string,
@@ -29,7 +29,7 @@ export function multicastLinkOn(
   const v6 = ofFamily('IPv6')
   const isNextHop = ({ address }: NetworkInterfaceInfo) =>
     nextHops.some(({ text }) => text === address)
-  // Other hosts accept only senders in one of their networks. The next hop is in one.
+  // Prefer the next hop as the source address, because other hosts accept only senders from their own networks.
   const own = v4.find(isNextHop) ?? v4[0]
   if (own) return { link, family: 4, interface: own.address, networks: networksOf(v4) }
   if (v6.length === 0) return undefined
@@ -39,7 +39,10 @@ export function multicastLinkOn(
   return source ? { ...place, source: source.address } : place
 }
 
-/** If another program joined the group on a different link, the kernel delivers packets from there too. */
+/**
+ * Whether a sender is on our link. The kernel also delivers packets from other links on which another program has
+ * joined the group.
+ */
 export function isOnLink({ link, networks }: MulticastLink, sender: string): boolean {
   const [plain = '', zone] = sender.split('%')
   const address = parseAddress(plain)
@@ -47,7 +50,10 @@ export function isOnLink({ link, networks }: MulticastLink, sender: string): boo
   return networks.some((network) => holds(network, address))
 }
 
-/** libp2p does not accept connections from link-local addresses, so agents cannot be dialled there. */
+/**
+ * True for a link-local address. Agents cannot be dialled there, because libp2p does not accept connections from such
+ * addresses.
+ */
 export function isLinkLocalText(text: string): boolean {
   const address = parseAddress(text.split('%')[0] ?? '')
   return address !== undefined && isLinkLocal(address)

@@ -3,15 +3,15 @@
 import type { Neighbour } from '../../core/event.ts'
 import type { Millis } from '../../core/step/rng.ts'
 
-/** Any one node is enough to join a cluster. */
+/** The list can be short, because a single neighbour is enough to join a cluster. */
 const neighboursMax = 64
-/** Limit on agents per host, so that one host with ever new ports cannot fill the list. */
+/** The limit per address, so that one host cannot fill the list by announcing many ports. */
 const ofAddressMax = 4
 
 export class Neighbours {
   readonly #seen = new Map<string, { readonly neighbour: Neighbour; readonly until: Millis }>()
 
-  /** Returns true if this is new. */
+  /** Remembers a neighbour for `forMs`, or removes it if that is 0. Returns true if the list changed. */
   add(neighbour: Neighbour, forMs: number, now: Millis): boolean {
     const key = neighbourText(neighbour)
     if (forMs <= 0) return this.#seen.delete(key)
@@ -21,7 +21,7 @@ export class Neighbours {
     return isNew
   }
 
-  /** Forgets those that expire by then. Returns true if there were any. */
+  /** Removes the neighbours that have expired by `now`. Returns true if there were any. */
   forget(now: Millis): boolean {
     const before = this.#seen.size
     for (const [key, { until }] of this.#seen) if (until <= now) this.#seen.delete(key)

@@ -6,13 +6,13 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { type Answer, AUTHORITATIVE_ANSWER, decode, encode } from 'dns-packet'
 
-/** How long an answer is valid. It is longer than two of the longest pauses between questions. */
+/** The TTL of a response. It is more than twice the longest interval between queries. */
 export const ttlMs = 300_000
 
 export interface DiscoveryPacket {
-  /** The packet asks for all names that this node has. */
+  /** True if the packet is a query for all of this node's names. */
   readonly asks: boolean
-  /** The sender's instance, TCP port, and how long to remember it. 0 if it is leaving. */
+  /** The sender's instance name, TCP port and TTL. A TTL of 0 means that the sender is leaving. */
   readonly announcement:
     | { readonly instance: string; readonly port: number; readonly forMs: number }
     | undefined
@@ -21,7 +21,7 @@ export interface DiscoveryPacket {
 export const question = (names: readonly string[]): Uint8Array =>
   encode({ type: 'query', questions: names.map((name) => ({ type: 'PTR', name })) })
 
-/** Contains no addresses, because the sender's address counts. */
+/** Encodes a response. It has no address records, because receivers use the packet's source address. */
 export function answer(
   names: readonly string[],
   { instance, port, forMs }: NonNullable<DiscoveryPacket['announcement']>,
@@ -36,7 +36,8 @@ export function answer(
 }
 
 /**
- * More than agents send. The decoder would allocate as many records as the header claims, up to a quarter of a million.
+ * The most records accepted in a packet. Without a limit, the decoder would allocate as many as the header claims, up
+ * to a quarter of a million.
  */
 const recordsMax = 16
 /** The header ends with the record counts of four sections. */
@@ -85,5 +86,5 @@ export function clusterNames(cluster: string, keys: readonly Uint8Array[]): read
   return hashes.map((hash) => `_${hash}._sub.${service}`)
 }
 
-/** Random in each run. It only serves to recognize one's own packets. */
+/** Returns a random instance name, which only serves to recognize this agent's own packets. */
 export const instanceName = (): string => `${randomBytes(8).toString('hex')}.${service}`

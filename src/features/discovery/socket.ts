@@ -15,14 +15,14 @@ const groups = { 4: '224.0.0.251', 6: 'ff02::fb' } as const
 /** One Ethernet frame. Agents send nothing longer. */
 const packetBytesMax = 1_500
 
-/** `failed` is called if the socket cannot be opened or is lost. It delivers nothing afterwards. */
+/** Opens the socket. Calls `failed` if it cannot be opened or breaks later, after which no packets are delivered. */
 export function openSocket(
   place: MulticastLink,
   {
     received,
     failed,
   }: {
-    /** `its-port`: the port of multicast DNS, which all responders send from. */
+    /** `from` is `its-port` if the source port is 5353, which all mDNS responders use. */
     readonly received: (
       bytes: Uint8Array,
       sender: string,
@@ -37,7 +37,7 @@ export function openSocket(
   const closed = Promise.withResolvers<void>()
   // Shared with other multicast DNS programs on this host. Each gets every packet to the group.
   const socket = createSocket({ type: family === 4 ? 'udp4' : 'udp6', reuseAddr: true })
-  // The kernel would choose the link-local address, once it has tested it.
+  // A second socket for sending from `source`. Otherwise the kernel would choose the link-local address.
   const speaker = source === undefined ? undefined : createSocket({ type: 'udp6', reuseAddr: true })
   const ready = Promise.withResolvers<void>()
   const close = (): Promise<void> => {
@@ -59,7 +59,7 @@ export function openSocket(
     if (!open || bytes.length > packetBytesMax || !isOnLink(place, sender.address)) return
     received(bytes, sender.address, sender.port === port ? 'its-port' : 'another-port')
   })
-  // Only the group's address, which nobody outside the link can reach.
+  // Bind to the group address, so that the socket is unreachable from outside the link.
   const address = family === 4 ? group : `${group}%${link}`
   socket.bind({ address, port }, () => {
     try {
@@ -74,7 +74,7 @@ export function openSocket(
   speaker?.bind({ address: source, port }, () => {
     try {
       prepare(speaker, at)
-      // A connected socket receives nothing here, because no packet comes from a group.
+      // Connecting to the group keeps this socket from receiving, because no packet has a multicast source.
       speaker.connect(port, address, (error?: Error) => (error ? fail(error) : ready.resolve()))
     } catch (thrown) {
       fail(thrown)

@@ -32,6 +32,6 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     startGate: context.offers.startGate,
     listen: (server) => listenOnSocket(server, dockerPlugin, '--docker-plugin'),
   })
-  // Docker repeats a failed request without its content.
+  // Let running requests finish on shutdown, because Docker retries a failed request with an empty body.
   return { drain: () => listener.close(), close: async () => watch?.close() }
 }

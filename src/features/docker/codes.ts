@@ -24,7 +24,7 @@ export const codes = {
     check: "`docker inspect --format '{{.State.Error}}' NAME`",
     fix: 'Run the `docker start` command in the message, or remove the containers that you no longer need.',
   }),
-  /** `subject`: the network's name. `reason`: `removed`, or the subnets that it has in place of the host's. */
+  /** `subject` is the network's name. `reason` is `removed`, or the network's outdated subnets. */
   'docker-network-missing': problem<Reported>({
     meaning:
       "Docker no longer has a network with this host's subnet, so its containers cannot start. `docker system prune` removes the network while no container uses it.",
@@ -42,7 +42,7 @@ export const codes = {
     check: '`docker network ls`',
     fix: 'Run `starling docker network NAME`. If the network has an old subnet, first remove it and its containers. If Docker needs no network any more, remove the setting `dockerPlugin`.',
   }),
-  /** `subject`: Docker's settings file. `reason`: the agent's addresses in it. */
+  /** `subject` is the path of daemon.json. `reason` lists the DNS keys in it. */
   'docker-dns-global': problem<Reported>({
     meaning:
       "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",

@@ -1,4 +1,4 @@
-/** Knows Docker's running containers by address, and the names on their networks other than starling's. */
+/** Indexes Docker's running containers by address, and by name on Docker networks other than starling's. */
 
 import { nameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
@@ -9,7 +9,7 @@ const commonAddresses = [nameserver[4].text, nameserver[6].text]
 
 interface Tables {
   readonly byAddress: Map<string, DockerContainer>
-  /** By the id of a network and a name on it. */
+  /** The addresses for each `NETWORK_ID NAME` key. */
   readonly byName: Map<string, Address[]>
 }
 
@@ -20,7 +20,7 @@ export class ContainerIndex {
   #tables: Tables | undefined
   #revision = 0
 
-  /** `leased`: returns an address of an endpoint if that is on starling's network. */
+  /** `leased` returns an endpoint's address if the endpoint is on starling's network. */
   constructor(leased: (endpoint: Endpoint) => Address | undefined) {
     this.#leased = leased
   }
@@ -52,7 +52,7 @@ export class ContainerIndex {
     this.#changed()
   }
 
-  /** Returns the container as it is afterwards. */
+  /** Removes a container's endpoint on a network, and returns the updated container. */
   disconnect(id: string, network: string): Container | undefined {
     const container = this.#containers.get(id)
     if (!container) return undefined
@@ -79,7 +79,7 @@ export class ContainerIndex {
   #build(): Tables {
     const { byAddress, byName }: Tables = { byAddress: new Map(), byName: new Map() }
     for (const { name, endpoints } of this.#containers.values()) {
-      // Docker's default network has no names.
+      // Docker does not resolve names on its default network.
       const others = endpoints.filter((each) => !each.isDefault && !this.#leased(each))
       for (const endpoint of others) {
         for (const each of new Set([name, ...endpoint.aliases].map((one) => one.toLowerCase()))) {

@@ -1,4 +1,4 @@
-/** Asks Docker about containers, and passes its answers on to their leases. */
+/** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
 
 import { isFound, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
@@ -18,26 +18,26 @@ export interface DescriptionParts
   extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
   readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
   readonly stateDir: string
-  /** Called with the address of each lease that has got its description. */
+  /** Called with a lease's address once its description has been stored. */
   readonly described: (address: string) => void
 }
 
 const sigkill = 9
 /**
- * A container that outlives its stop signal by this much more than its timeout has got that signal for another reason.
- * Docker does not report the timeout of `docker stop -t`, so the margin is wide.
+ * If a container is still running this long after its stop timeout, the signal was not meant to stop it. The margin is
+ * wide, because Docker does not report the timeout of `docker stop -t`.
  */
 const outlivedMs = 3_600_000
 
 export class Descriptions {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
-  /** The containers about which Docker gave an error. It may answer next time. */
+  /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly refused = new Set<string>()
   readonly #parts: DescriptionParts
   readonly #origins: LabelOrigins
   /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
-  /** For the latest question about a container: the changes that have come while it waits for its answer. */
+  /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
   readonly #news = new Map<string, Partial<Container>>()
   /** Undefined unless projects are isolated. */
   readonly #shared: SharedNetworks | undefined
@@ -75,12 +75,12 @@ export class Descriptions {
     }
   }
 
-  /** Resolves once all that must be remembered is on the disk. */
+  /** Resolves once all pending state has been written to disk. */
   close(): Promise<void> {
     return this.#origins.written
   }
 
-  /** Resolves with true if the container runs. */
+  /** Inspects a container and updates its leases. Resolves with true if it is running. */
   async read(id: string): Promise<boolean> {
     this.refused.delete(id)
     const news = {}
@@ -102,7 +102,10 @@ export class Descriptions {
     if (labelled) await this.#describe(container, labelled)
   }
 
-  /** A question would make systemd start a dockerd that is just stopping. */
+  /**
+   * Marks a container as stopped without querying Docker. If dockerd is shutting down, a query would make systemd start
+   * it again.
+   */
   async stopped(id: string): Promise<void> {
     this.refused.delete(id)
     this.#stopping.delete(id)
@@ -166,7 +169,7 @@ export class Descriptions {
     return isRunning
   }
 
-  /** Adds what the agent knows about this run of the container, and Docker's answer does not show. */
+  /** Adds state that the agent has stored for this run of the container and that Docker's response lacks. */
   #withKnownState(container: Container): Container {
     const { id, startedAt, health } = container
     const indexed = this.index.of(id)
@@ -179,7 +182,10 @@ export class Descriptions {
     return wasReset ? { ...container, health: 'healthy' } : container
   }
 
-  /** Docker can drop an image that containers still use. */
+  /**
+   * Separates a container's own labels from its image's. Falls back to stored results, because Docker can delete an
+   * image that is still in use.
+   */
   async #labelled(container: Container): Promise<Labelled> {
     const keys = [...container.labels.keys()]
     if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
@@ -220,7 +226,10 @@ export class Descriptions {
       ?.workload
   }
 
-  /** The hardware address tells a container from an earlier one with the same address. */
+  /**
+   * Returns an endpoint's leases. The MAC address distinguishes the container from an earlier one with the same IP
+   * address.
+   */
   #leasesOf({ addresses, mac }: Endpoint): Lease[] {
     const { ipam } = this.#parts.operator.view()
     return addresses

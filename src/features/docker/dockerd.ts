@@ -1,4 +1,4 @@
-/** Learns about dockerd from files, without a connection that could start it. */
+/** Inspects dockerd through files only, because connecting to its socket could start it. */
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -8,22 +8,22 @@ import { writtenText } from '../../wire/files/text.ts'
 
 export const daemonJson = '/etc/docker/daemon.json'
 
-/** The file with the name of Docker's network, by which the agent knows that there was one. */
+/** The file that stores the name of the Docker network, so that the agent can detect the network's removal. */
 export const networkMemo = (stateDir: string): string => join(stateDir, 'docker-network')
 
-/** The file that says which labels of each container are not its image's. */
+/** The file that records which labels are each container's own, rather than inherited from its image. */
 export const labelMemo = (stateDir: string): string => join(stateDir, 'docker-labels')
 
 /**
- * Identifies the dockerd of this network namespace by the socket that its libnetwork listens on, because that of its API
- * exists even while it is stopped. Empty if none runs.
+ * Identifies the running dockerd by the inode of its libnetwork socket, or returns an empty string if none is running.
+ * The API socket is no use here, because it exists even while dockerd is stopped.
  */
 export async function dockerdInstance(): Promise<string> {
   const sockets = await readFile('/proc/net/unix', 'latin1').catch(() => '')
   return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
 }
 
-/** A rootless dockerd has a network namespace of its own, behind a NAT in user space. */
+/** The message for rootless Docker, which runs in its own network namespace behind a user-space NAT. */
 export const rootless = {
   cause:
     "rootless Docker cannot be connected, because its containers are outside the host's network",
@@ -36,15 +36,15 @@ export async function rootlessSocket(): Promise<string | undefined> {
   const directories = [process.env.XDG_RUNTIME_DIR ?? [], users.map((id) => `/run/user/${id}`)]
   for (const directory of directories.flat().filter((each) => each !== '/run')) {
     const path = join(directory, 'docker.sock')
-    // podman puts a link there.
+    // Use `lstat` to skip the symbolic link that podman creates at this path.
     if ((await lstat(path).catch(() => undefined))?.isSocket()) return path
   }
   return undefined
 }
 
 /**
- * Returns the keys of daemon.json that give all containers the agent as resolver, or an empty text. The search domain
- * also gives away the gateway of a former subnet.
+ * Lists the DNS keys of daemon.json if they make the agent the resolver of all containers, or returns an empty string.
+ * Checking the search domain also catches a resolver at a former subnet's gateway.
  */
 export async function globalDns(gateways: readonly string[]): Promise<string> {
   const settings = objectIn(await readFile(daemonJson).then(writtenText, () => '{}'))

@@ -13,10 +13,10 @@ import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import type { StartGate } from '../offers.ts'
 
-/** Returns the addresses that nobody on the bridge answers for. */
+/** Probes addresses on the bridge, and returns those that do not respond. */
 export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>
 
-/** Rejects with Refused. */
+/** Handles one request from Docker. Rejects with a `Refused`. */
 export type Call = (body: JsonObject) => Promise<object>
 
 export interface DriverParts {
@@ -27,7 +27,7 @@ export interface DriverParts {
   readonly startGate?: StartGate | undefined
 }
 
-/** By the name in the path of the request. */
+/** Creates the request handlers, keyed by the method name in the URL path. */
 export function createCalls(parts: DriverParts): ReadonlyMap<string, Call> {
   const driver = new Driver(parts)
   return new Map<string, Call>([
@@ -37,7 +37,8 @@ export function createCalls(parts: DriverParts): ReadonlyMap<string, Call> {
       'IpamDriver.GetCapabilities',
       async () => ({ RequiresMACAddress: true, RequiresRequestReplay: true }),
     ],
-    // With equal names, Docker from version 27 does not compare pools with the host's networks.
+    // If both address spaces have the same name, Docker 27 and later skips checking pools for overlap with the host's
+    // networks.
     [
       'IpamDriver.GetDefaultAddressSpaces',
       async () => ({ LocalDefaultAddressSpace: 'starling', GlobalDefaultAddressSpace: 'starling' }),
@@ -58,7 +59,7 @@ const option = {
   name: 'com.docker.network.endpoint.name',
 } as const
 
-/** True for a repeated call after a broken connection. dockerd repeats it without its content. */
+/** True for a call that dockerd retries after a broken connection. Such retries have an empty body. */
 const isCutOff = (body: JsonObject): boolean => Object.keys(body).length === 0
 const again = 'a restart of the agent cut the call off: start the container again'
 
@@ -80,7 +81,8 @@ class Driver {
   async requestPool(body: JsonObject): Promise<object> {
     const pool = textIn(body, 'Pool')
     if (pool === '') {
-      // Docker would reject a pool that overlaps a network of the host, as ours must, and ask again forever.
+      // Require an explicit subnet. Docker rejects a driver-chosen pool that overlaps a host network, as ours always
+      // does, and would retry forever.
       const message = `this driver needs --subnet with the host's subnet: ${instead}`
       throw new Refused(message)
     }
@@ -91,7 +93,7 @@ class Driver {
     const family = body.V6 === true ? 6 : 4
     if (prefix.family !== family) throw new Refused(`${pool} is not a subnet of IPv${family}`)
     return {
-      // Contains everything about the pool, so that it is still valid after a restart of the agent.
+      // The id is the subnet itself, so it remains valid after the agent restarts.
       PoolID: prefix.text,
       Pool: prefix.text,
       Data: { [option.gateway]: `${gateway.text}/${prefix.length}` },
@@ -112,7 +114,7 @@ class Driver {
     const mac = macIn(options)
     if (mac === '' && !asked) throw new Refused('neither a MAC address nor an address is given')
     const held = mac === '' && asked && this.#leaseAt(asked, prefix)
-    // Docker may omit the MAC address when it repeats requests at its start.
+    // Docker may omit the MAC address when it replays requests at start-up.
     if (held) return granted(held.address, prefix)
     const attachment: Attachment = {
       door: 'docker',
@@ -135,14 +137,14 @@ class Driver {
       ? await this.#parts.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
-    // Docker repeats the requests of running containers when it starts.
+    // Keep the lease of a repeated request, because Docker replays the requests of running containers at start-up.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
     throw new Refused(refusal)
   }
 
   async releaseAddress(body: JsonObject): Promise<object> {
-    // The address is unknown, but a check of the link will find it after some minutes.
+    // The empty retry does not say which address to release. Probing the bridge finds the leaked lease within minutes.
     if (isCutOff(body)) return {}
     const network = textIn(body, 'PoolID')
     const address = addressIn(body)
@@ -176,8 +178,8 @@ class Driver {
   }
 
   /**
-   * Releases an address whose own release never arrived. Docker gives up after 15 s, and the container may start again
-   * with the same address.
+   * Reclaims an address whose release request never arrived, provided that it does not respond. Docker gives up on a
+   * release after 15 s, and the container may restart with the same address.
    */
   async #takeBack(address: Address): Promise<boolean> {
     const { ipam } = this.#operator.view()
@@ -251,10 +253,10 @@ function leasesOf(result: CommandResult): readonly Lease[] {
   throw new Refused(result.message)
 }
 
-/** The user sees this message. */
+/** An error whose message Docker shows to the user. */
 export class Refused extends Error {}
 
-/** An empty text counts as an empty body. Throws Refused. */
+/** Parses a request body. An empty string counts as an empty object. Throws a `Refused`. */
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)
@@ -262,7 +264,7 @@ export function parseBody(text: string): JsonObject {
   return checkedObject(parsed.value, 'the request')
 }
 
-/** Returns an empty text if the field is missing. Throws Refused. */
+/** Returns a string field, or an empty string if it is missing. Throws a `Refused`. */
 function textIn(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
   if (typeof value !== 'string') throw new Refused(`${name} is not text`)

@@ -8,7 +8,7 @@ import { linesIn } from '../../wire/lines.ts'
 
 export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
 
-/** Docker does not have the thing that was asked for. Any other refusal proves nothing about that. */
+/** A 404 from Docker. Only this error proves that an object does not exist. */
 class NotFound extends EngineError {}
 
 export type Labels = ReadonlyMap<string, string>
@@ -25,35 +25,35 @@ export interface Network {
 export interface Container {
   readonly id: string
   readonly name: string
-  /** The id of its image. */
+  /** The id of the container's image. */
   readonly image: string
-  /** Includes those of its image. */
+  /** All labels, including those inherited from the image. */
   readonly labels: Labels
-  /** The id of the container whose network it uses, or an empty text. */
+  /** The id of the container whose network namespace this container shares, or an empty string. */
   readonly networkOwner: string
   readonly endpoints: readonly Endpoint[]
-  /** From `--dns`. */
+  /** The name servers given with `--dns`. */
   readonly resolvers: readonly string[]
   readonly isRunning: boolean
   readonly isPaused: boolean
-  /** Differs for each of its runs. */
+  /** The start time, which identifies one run of the container. */
   readonly startedAt: string
   readonly hasHealthCheck: boolean
-  /** `starting`, `healthy` or `unhealthy`, if it has a health check. */
+  /** `starting`, `healthy` or `unhealthy`. Empty without a health check. */
   readonly health: string
-  /** The number of the signal that tells it to stop, and how long it then has. */
+  /** The container's stop signal, and the grace period after it. */
   readonly stop: { readonly signal: number; readonly timeoutMs: number }
-  /** It has a restart policy. */
+  /** True if the container has a restart policy. */
   readonly restarts: boolean
-  /** Why its last start failed, or an empty text. */
+  /** The error of the container's last start, or an empty string. */
   readonly error: string
 }
 
-/** A container's place on one network. */
+/** A container's attachment to one network. */
 export interface Endpoint {
   /** The id of the network. */
   readonly network: string
-  /** The network is the one that Docker calls `bridge`. */
+  /** True for Docker's default network, `bridge`. */
   readonly isDefault: boolean
   readonly addresses: readonly string[]
   readonly mac: string
@@ -61,11 +61,11 @@ export interface Endpoint {
 }
 
 export type Change =
-  /** It started, joined a network or was renamed. */
+  /** A container started, joined a network or was renamed. */
   | { readonly type: 'container'; readonly id: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
   | { readonly type: 'stopped' | 'removed'; readonly id: string }
-  /** Its health has changed, or it was paused or resumed. */
+  /** A container's health changed, or it was paused or resumed. */
   | { readonly type: 'state'; readonly id: string; readonly state: Partial<Container> }
   | { readonly type: 'signalled'; readonly id: string; readonly signal: number }
   /** A network was created or removed. */
@@ -73,18 +73,20 @@ export type Change =
 
 export type Engine = ReturnType<typeof engineAt>
 
-/** Resolves with undefined if Docker has removed the thing meanwhile. */
+/** Turns a "not found" error from Docker into undefined. */
 export const unlessGone = <T>(answer: Promise<T>): Promise<T | undefined> =>
   answer.catch((thrown) => {
     if (thrown instanceof NotFound) return undefined
     throw thrown
   })
 
-/** True if Docker has answered, so that it may well answer other requests. */
+/** True if Docker responded with an error, as opposed to being unreachable. */
 export const isRefusal = (thrown: unknown): boolean =>
   thrown instanceof EngineError && thrown.code === 'docker-refused'
 
-/** `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket. */
+/**
+ * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket.
+ */
 export function engineAt(host: string, withinMs = answerMs) {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]
   if (path === undefined) {
@@ -116,7 +118,7 @@ export function engineAt(host: string, withinMs = answerMs) {
       listOf(await call('GET', '/containers/json')).map(containerOf),
     container: async (id: string) => containerOf(await call('GET', `/containers/${id}/json`)),
     imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
-    /** The changes from a few seconds ago on. */
+    /** Streams Docker's events, starting a few seconds in the past. */
     changes: (signal: AbortSignal) => changes(path, signal),
   }
 }
@@ -138,7 +140,7 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
     signal,
     headers: { host: 'docker' },
   }
-  // Whoever reads the events gets the error.
+  // Stream errors can be ignored here, because they are also thrown to the code that iterates over the events.
   const answer = await send(options, async (events) => events.on('error', () => {}))
   if (answer.statusCode !== 200)
     throw new EngineError(
@@ -161,7 +163,7 @@ function changeOf(event: unknown): Change | undefined {
   if (action === 'kill')
     return { type: 'signalled', id: textOf(ID), signal: Number(objectOf(Attributes).signal) }
   if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
-  // A pause makes a container unhealthy without an event, so only a check that passes afterwards is reported.
+  // Pausing makes a container unhealthy without a health event. Docker only reports the next check that passes.
   if (action === 'pause')
     return { type: 'state', id: textOf(ID), state: { isPaused: true, health: 'unhealthy' } }
   if (action === 'unpause') return { type: 'state', id: textOf(ID), state: { isPaused: false } }
@@ -173,7 +175,7 @@ function changeOf(event: unknown): Change | undefined {
   return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
 }
 
-/** A little longer than Docker waits for a missing driver. */
+/** The request timeout, which is a little longer than Docker waits for a missing driver. */
 const answerMs = 45_000
 const answerBytesMax = 16 * 1_048_576
 
@@ -306,7 +308,7 @@ function containerOf(value: unknown): Container {
   }
 }
 
-/** Docker takes numbers, and names with or without SIG. It counts real-time signals as glibc does. */
+/** Parses a signal as Docker does: a number, or a name with or without SIG. Real-time signals use glibc's numbers. */
 function signalOf(text: string): number {
   const [name = '', offset = 0] = text
     .toUpperCase()

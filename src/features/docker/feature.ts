@@ -5,7 +5,7 @@ import { absolutePath, type Parser, wrong } from '../../config/parsers.ts'
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-/** Accepts a path that ends in .sock, because Docker finds no other plugin. `none` becomes undefined. */
+/** Accepts a path that ends in .sock, which Docker requires of plugin sockets. `none` becomes undefined. */
 const socketOrNone =
   (usual: string): Parser<string | undefined> =>
   (written) => {

@@ -1,4 +1,4 @@
-/** Reports what keeps Docker's containers from starting or from finding each other. */
+/** Reports problems that prevent Docker's containers from starting or from resolving each other. */
 
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
@@ -42,16 +42,19 @@ export class DockerHealth {
     })
   }
 
-  /** dockerd reads its settings, and gives up on containers, before it answers. */
+  /**
+   * Runs the checks after connecting to dockerd. Once is enough, because dockerd reads its settings and restarts
+   * containers before it serves its API.
+   */
   async connected(): Promise<void> {
     const { engine, operator, stateDir, driver } = this.#parts
     const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
     this.#reportDns(await globalDns(gateways))
-    // A missing or unreadable file only costs the report of a missing network.
+    // If the file is missing or unreadable, the only consequence is that a removed network is not reported.
     this.#rename((await readFile(networkMemo(stateDir), 'utf8').catch(() => this.#name)).trim())
     await this.readNetworks()
     for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {
-      // One damaged container that does not run must not keep the agent from following the others.
+      // Skip a stopped container that Docker cannot inspect, so that it does not block the others.
       const container = await engine.container(id).catch((thrown) => {
         if (!isRefusal(thrown)) throw thrown
       })
@@ -80,7 +83,7 @@ export class DockerHealth {
     const isNew = name !== this.#name
     this.#rename(name)
     this.judgeNetwork()
-    // If the disk fails, which is a problem of its own, the name lasts for this run.
+    // Ignore write errors: disk problems are reported elsewhere, and the name stays in memory.
     if (isNew) await writeFile(networkMemo(stateDir), `${name}\n`).catch(() => undefined)
   }
 

@@ -1,4 +1,7 @@
-/** Remembers which labels of a container are the operator's, because a rebuild can drop the image that shows this. */
+/**
+ * Remembers which of a container's labels the operator set and which come from its image, because a rebuild can delete
+ * the image.
+ */
 
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -17,7 +20,7 @@ export class LabelOrigins {
 
   constructor(file: string) {
     this.#byId = read(file)
-    // If the disk fails, which is a problem of its own, the memory lasts for this run.
+    // Ignore write errors: disk problems are reported elsewhere, and the data stays in memory.
     this.#write = sharedRun(() => write(file, this.#byId).catch(() => undefined))
   }
 
@@ -46,7 +49,8 @@ function read(file: string): Map<string, Labelled> {
     const entries = Object.entries(objectIn(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOf(labelled)]))
   } catch {
-    // Without the file, the labels of a container that has lost its image grant nothing, and status says so.
+    // Start empty. The labels of a container whose image was deleted then grant no access, which `starling status`
+    // reports.
     return new Map()
   }
 }

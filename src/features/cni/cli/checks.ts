@@ -1,4 +1,4 @@
-/** Checks that container runtimes find what they need. */
+/** The `starling doctor` checks for CNI plugins and network files. */
 
 import { type Fact, known, unknown } from '../../../adapters/doctor/fact.ts'
 import {

@@ -34,7 +34,7 @@ export async function install(options: InstallOptions): Promise<number> {
   }
   const cniSocket = unusualCniSocket(options.socket)
   if (options.pluginOnly) {
-    // The directory cannot be found from other plugins, because there may be none yet.
+    // `--bin-dir` is required here, because there may be no other plugins yet from which to detect the directory.
     const { binDir } = options
     if (binDir === undefined) return fail(options, 'usage', '--plugin-only needs --bin-dir')
     return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
@@ -53,7 +53,7 @@ export async function install(options: InstallOptions): Promise<number> {
   })
 }
 
-/** Works without an agent. Keeps networks written by others. */
+/** Removes the plugin and starling's networks, but no other networks. Needs no running agent. */
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
   printRemoved(options, await removeAll(options))
 

@@ -1,4 +1,4 @@
-/** Finds CNI runtimes for `starling up`, and takes starling's plugin and networks away for `starling down`. */
+/** Detects CNI runtimes for `starling up`, and removes starling's plugin and networks for `starling down`. */
 
 import { readFile } from 'node:fs/promises'
 import {
@@ -33,14 +33,17 @@ async function find({ cniConfDir }: InstalledAgent<Own>['config']): Promise<Conn
       skipped: `${first} is another network; to add starling's, run starling cni install`,
     }
   if (found.ours.length === 0) return { command: ['cni', 'install'] }
-  // The operator may have edited the network, which `cni install` would write again.
+  // Do not reinstall: `cni install` would overwrite any edits that the operator made to the network.
   const advice = found.plugin === 'same' ? '' : '; to update its plugin, run starling cni install'
   return { skipped: `${found.ours[0]} exists${advice}` }
 }
 
-/** An old plugin passes no labels on, and a network from before `dns` names no resolver. */
+/**
+ * Decides whether to reinstall. An outdated plugin does not pass labels on, and a network written before `dns` was
+ * enabled has no resolver.
+ */
 async function refresh(config: InstalledAgent<Own>['config']): Promise<Connection | false> {
-  // With this setting, the agent keeps both up to date itself.
+  // With `cniConfDir`, the agent updates the plugin and the network itself.
   if (config.cniConfDir) return false
   const found = await inspect({ confDir: '/etc/cni/net.d' }).catch(reasonOf)
   if (typeof found === 'string' || !found.directory) return false
@@ -81,7 +84,10 @@ async function findRemains(agent: InstalledAgent<Own>): Promise<Remains> {
 export const ofAnother = (command: string): string =>
   `; if no other agent uses that, run starling ${command} uninstall`
 
-/** A plugin and its networks belong to the agent that it calls. Networks without a plugin go with the usual agent. */
+/**
+ * Whether the installed plugins belong to this agent, which they do if they call its socket. Without a plugin, the
+ * networks belong to the host's main agent.
+ */
 export const owns = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
   sockets: readonly (string | undefined)[],

@@ -10,10 +10,7 @@ import { type CallTime, type HostTime, isNewer } from './call-time.ts'
 import { Failure } from './failure.ts'
 import { type Dns, isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
 
-/**
- * Formats the leases of one attachment for the requested CNI version. The bridge is not given as a gateway, because
- * routes name it.
- */
+/** Formats the leases of one attachment as an ADD result in the requested CNI version. */
 export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns): string {
   const { version } = conf
   const dns = merged(conf.dns, ours)
@@ -26,11 +23,11 @@ export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns):
   return `${JSON.stringify({ cniVersion: version, ...shape, dns })}\n`
 }
 
-/** Passes the result of earlier plugins on, with the agent's resolver. */
+/** Returns the result of the previous plugins with the agent's resolver added. */
 export const withDnsText = (result: JsonObject, ours: Dns | undefined): string =>
   `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
 
-/** The network's own configuration wins. */
+/** Merges DNS settings. The network's own settings take precedence over the agent's. */
 const merged = (written: Dns | JsonObject, ours: Dns | undefined): object =>
   written.nameservers ? written : { ...ours, ...written }
 
@@ -58,7 +55,7 @@ function oldIpOf(lease: Lease, routes: readonly RouteSpec[]) {
 
 const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet.length}`
 
-/** Undefined if the runtime does not report it. */
+/** The addresses in `prevResult`, or undefined if the runtime sent none. */
 export type PreviousAddresses = readonly Address[] | undefined
 
 export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | Failure {
@@ -76,7 +73,10 @@ export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses
   return addresses
 }
 
-/** After a network partition, a container on another host may have the same address and keep it. */
+/**
+ * Returns a failure if one of the addresses was lost to a container on another host, which can happen after a network
+ * partition.
+ */
 export function lossAmong(
   leases: readonly Lease[],
   { kept }: Pick<AgentView, 'kept'>,
@@ -91,7 +91,8 @@ export function lossAmong(
 }
 
 /**
- * Compares an attachment's leases with the runtime's information. Addresses of other subnets belong to other plugins.
+ * Returns a failure if an attachment's leases differ from `prevResult`. Ignores addresses in other subnets, which
+ * belong to other plugins.
  */
 export function difference(
   leases: readonly Lease[],
@@ -120,13 +121,16 @@ export function difference(
   )
 }
 
-/** Entries have the form `ID\0IFNAME`. Undefined if the runtime does not report it, so that nothing counts as garbage. */
+/**
+ * The attachments that GC must keep, as `ID\0IFNAME`. Undefined if the runtime sent no list, in which case nothing is
+ * collected.
+ */
 export type ValidAttachments = ReadonlySet<string> | undefined
 
 /** libcni also writes the list under an older name. */
 const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
-/** Go writes an empty list as null. */
+/** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
 export function validAttachments(json: JsonObject): ValidAttachments | Failure {
   const present = keys.filter((key) => key in json)
   if (present.length === 0) return undefined
@@ -146,8 +150,7 @@ export function validAttachments(json: JsonObject): ValidAttachments | Failure {
 }
 
 /**
- * Returns leases whose container the runtime no longer knows. Excludes other networks and runtimes, and containers that
- * came after the list.
+ * Returns the leases of this network whose containers the runtime did not list. Excludes leases granted after the call.
  */
 export function unusedLeases(
   { network, valid }: { readonly network: string; readonly valid: ValidAttachments },

@@ -2,21 +2,21 @@
 
 import type { Lease, Witness } from '../../../core/addresses/lease.ts'
 
-/** Uses the host's uptime clock, which never jumps. */
+/** When the plugin made a call, on the host's uptime clock, which never jumps. */
 export interface CallTime {
   readonly bootId: string
   readonly uptimeMs: number
 }
 
-/** The same clocks as read by the agent. */
+/** The current time on the clocks of `CallTime`, plus the wall clock. */
 export interface HostTime extends CallTime {
   /** Wall clock, which leases use. */
   readonly wallMs: number
 }
 
 /**
- * True if the lease was granted after the call, or during another boot, so that the call cannot refer to it. A
- * difference of a few clock ticks of 10 ms does not count.
+ * True if the lease was granted after the call, or the call is from another boot, so that the call cannot refer to the
+ * lease. Tolerates two clock ticks of 10 ms.
  */
 export function isNewer(lease: Lease, call: CallTime, now: HostTime): boolean {
   if (call.bootId !== now.bootId) return true

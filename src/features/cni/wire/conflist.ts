@@ -18,15 +18,15 @@ export interface Network {
   /** MTU of the interface that leads to other hosts. Undefined if unknown. */
   readonly mtu: number | undefined
   readonly further: readonly FurtherPlugin[]
-  /** The agent answers DNS. */
+  /** True if the agent serves DNS. */
   readonly dns?: boolean | undefined
-  /** One of these plugins always fails at CHECK. */
+  /** True if one of the plugins always fails on CHECK. */
   readonly failsAtCheck: boolean
   /** Versions that all plugins support, ascending. There is at least one. */
   readonly versions: readonly Version[]
 }
 
-/** Sorted before other networks, because most runtimes use the first file. */
+/** Returns a network's file name. The prefix makes it sort early, because most runtimes use only the first file. */
 export const fileOf = (name: string): string => `10-${name}.conflist`
 
 export function commonVersions(known: readonly (readonly string[])[]): readonly Version[] {
@@ -58,7 +58,9 @@ export function conflistText(network: Network): string {
   return `${JSON.stringify(conflist, undefined, 2)}\n`
 }
 
-/** Explains why runtimes cannot read a file. They need JSON in UTF-8 without a byte-order mark. */
+/**
+ * Returns why runtimes cannot read a file, or undefined if they can. They need JSON in UTF-8 without a byte-order mark.
+ */
 export function unreadable(file: Uint8Array): string | undefined {
   const parsed = parseJson(writtenText(file))
   if ('faultAt' in parsed) return `it is not JSON: ${parsed.faultAt}`
@@ -81,8 +83,8 @@ const configurations: Readonly<Record<FurtherPlugin, object>> = {
 }
 
 /**
- * Since version 1.1.0, which added STATUS and GC, runtimes read the list of versions and take the highest that they
- * support. Older ones refuse an unknown `cniVersion`, whatever the plugins support.
+ * Returns the conflist's version fields. Runtimes that support CNI 1.1.0 pick the highest entry of `cniVersions`. Older
+ * runtimes reject a `cniVersion` that they do not know, so it stays below 1.1.0 if possible.
  */
 function versionsOf(common: readonly Version[]): object {
   const plain = common.filter((version) => !isAtLeast(version, '1.1.0')).at(-1)
@@ -92,8 +94,8 @@ function versionsOf(common: readonly Version[]): object {
 }
 
 /**
- * True if this bandwidth plugin crashes at CHECK for a container without a limit, as all versions before 1.9.1 do.
- * `about`: what it prints without a command. Debian's version does not print its number.
+ * True if the bandwidth plugin crashes on CHECK for a container without a limit, as all versions before 1.9.1 do.
+ * `about` is its output when run without a command. Debian's build prints no version, and counts as affected.
  */
 export function crashesAtCheck(about: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (

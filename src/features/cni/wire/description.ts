@@ -16,11 +16,14 @@ import type { Arguments } from './requested.ts'
 export interface Description {
   readonly workload: Workload
   readonly naming: Naming | undefined
-  /** The call comes from the plugin for netavark. */
+  /** True if the call comes from starling's netavark plugin. */
   readonly isPodman: boolean
 }
 
-/** Nomad passes labels as arguments. The plugin for netavark passes the options of the network, and of the container. */
+/**
+ * Extracts a container's name and labels. Nomad passes labels in CNI_ARGS, and the netavark plugin passes them as
+ * network and container options.
+ */
 export function descriptionIn(given: Arguments, json: JsonObject, id: string): Description {
   const ofPodman = objectOf(objectOf(json.args).starling)
   const options = Object.entries({ ...objectOf(ofPodman.labels), ...objectOf(ofPodman.options) })
@@ -35,7 +38,10 @@ export function descriptionIn(given: Arguments, json: JsonObject, id: string): D
   return { workload, naming: (job ? jobNaming : containerNaming)(workload), isPodman }
 }
 
-/** Nomad leaves out the id of a job that has a semicolon. The allocation is then a project of its own, and not open. */
+/**
+ * Extracts the Nomad job, if any. Nomad omits a job id that contains a semicolon. The allocation id is then used as the
+ * project, so that the container is still isolated.
+ */
 function jobIn(given: Arguments): Workload | undefined {
   const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')
   const namespace = given.get('NOMAD_NAMESPACE') ?? 'default'
@@ -56,7 +62,8 @@ function containerIn(given: Arguments, ofPodman: JsonObject, id: string): Worklo
       hostname: addedHostname(aliases, id),
     })
   }
-  // podman with its CNI backend passes the container's name as that of a Pod. Real Pods have their own DNS.
+  // podman's CNI backend passes the container's name as K8S_POD_NAME. Real Pods get no name here, because Kubernetes
+  // has its own DNS.
   const pod = given.get('K8S_POD_NAME') ?? ''
   const isPodman = (given.get('K8S_POD_NAMESPACE') ?? pod) === pod && !given.has('K8S_POD_UID')
   return { name: given.get('NERDCTL_CNI_DHCP_HOSTNAME') ?? (isPodman ? pod : '') }

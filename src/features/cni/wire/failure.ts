@@ -27,14 +27,14 @@ export class Failure {
   }
 }
 
-/** `version`: the version of the configuration. */
+/** Formats a CNI error result. `version` is the network configuration's `cniVersion`. */
 export function failureText({ kind, message }: Failure, version: string): string {
   return `${JSON.stringify({ cniVersion: version, code: codes[kind], msg: message })}\n`
 }
 
 /**
- * go-cni ignores a DEL error that contains one of these words, and its caller then forgets the container. Our own
- * messages have none, but text from the configuration may.
+ * Alters "not found" and "no such file" in a DEL error. go-cni treats such errors as success, and its caller then
+ * forgets the container. The phrases can only come from quoted configuration.
  */
 export const withoutSwallowedWords = ({ kind, message }: Failure): Failure =>
   new Failure(
@@ -48,6 +48,6 @@ const forGood: ReadonlySet<string> = new Set<LeaseRefusal>([
   'other-address',
 ])
 
-/** Converts a refusal of the agent. Temporary ones become "try again later". */
+/** Converts an error from the agent to a CNI failure. Temporary errors become "try again later". */
 export const refusal = ({ code, message }: { code: string; message: string }): Failure =>
   new Failure(forGood.has(code) ? 'config' : 'tryLater', message)

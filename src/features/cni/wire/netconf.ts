@@ -8,7 +8,7 @@ import { Failure } from './failure.ts'
 
 export interface Netconf {
   readonly version: Version
-  /** Empty if it has none. */
+  /** The network's name, or an empty string if it has none. */
   readonly network: string
   readonly dns: Dns
   /** Undefined for a default route per family. */
@@ -32,7 +32,7 @@ export interface RouteSpec
   readonly gw?: string
 }
 
-/** Returns the version for the answer, even if the rest is invalid. */
+/** Returns the CNI version in which to respond, even if the rest of the configuration is invalid. */
 export function versionIn(config: string): Version {
   const json = jsonIn(config)
   const version = json instanceof Failure ? undefined : versionOf(json)
@@ -75,7 +75,7 @@ function jsonIn(config: string): JsonObject | Failure {
 }
 
 function versionOf({ cniVersion }: JsonObject): Version | Failure {
-  // The first configurations had no version.
+  // The earliest CNI configurations had no version field.
   if (cniVersion === undefined || cniVersion === '') return '0.1.0'
   if (isVersion(cniVersion)) return cniVersion
   return new Failure(
@@ -84,7 +84,10 @@ function versionOf({ cniVersion }: JsonObject): Version | Failure {
   )
 }
 
-/** Settings of host-local that people may copy and expect to work. */
+/**
+ * Settings of the host-local IPAM plugin. They are rejected explicitly, because users may copy them and expect them to
+ * work.
+ */
 const foreign = [
   ...['resolvConf', 'subnet', 'ranges', 'rangeStart', 'rangeEnd', 'gateway', 'dataDir'],
 ] as const
@@ -143,7 +146,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
   return routes
 }
 
-/** The versions of the CNI specification and their differences. */
+/** The supported versions of the CNI specification, oldest first. */
 export const versions = ['0.1.0', '0.2.0', '0.3.0', '0.3.1', '0.4.0', '1.0.0', '1.1.0'] as const
 
 export type Version = (typeof versions)[number]

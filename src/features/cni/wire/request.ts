@@ -1,4 +1,4 @@
-/** Checks a CNI call as far as that is possible without the agent. */
+/** Parses and validates a CNI call, without consulting the agent's state. */
 
 import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -27,13 +27,16 @@ export interface AddRequest extends Description {
   readonly conf: Netconf
   readonly attachment: Attachment
   readonly name: string
-  /** Empty if the plugin could not read it. */
+  /** The container's MAC address, or an empty string if the plugin could not read it. */
   readonly mac: string
   readonly asked: readonly AddressRequest[]
   readonly witness: Witness
 }
 
-/** The plugin runs after `bridge`, whose versions before 1.2 drop the resolver from the answer to ADD. */
+/**
+ * A second, chained ADD that adds the resolver to the result. It is needed because `bridge` before 1.2 drops the DNS
+ * settings from the IPAM result.
+ */
 export interface DnsRequest {
   readonly type: 'dns'
   readonly attachment: Attachment
@@ -121,8 +124,8 @@ function parse(command: string, call: Call): Request | Failure {
 }
 
 /**
- * If the container ended long before its DEL, another one may have its addresses. Bad data from the runtime never makes
- * a DEL fail.
+ * Returns the addresses in a DEL's `prevResult`. Returns none if the namespace is gone, because they may belong to
+ * another container by now. Invalid data is ignored, so that DEL never fails on it.
  */
 function addressesOf({ entries }: Call, { json }: Netconf): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []
@@ -151,7 +154,7 @@ function attachmentOf({ entries }: Call, { network }: Netconf): Attachment | Fai
   return { door: 'cni', network, id, ifname }
 }
 
-/** Applies the kernel's rules. The limit is in bytes. */
+/** Whether the kernel would accept an interface name. Its length limit is in bytes. */
 const isInterface = (text: string): boolean =>
   /^[^\s/:\0]{1,15}$/u.test(text) &&
   new TextEncoder().encode(text).length <= 15 &&

@@ -10,7 +10,7 @@ export interface AddressRequest {
   readonly length: number | undefined
 }
 
-/** The annotation of a Pod. Several addresses are separated by commas. */
+/** The Pod annotation that requests addresses, as a comma-separated list. */
 const annotation = 'starling/ips'
 const annotations = 'io.kubernetes.cri.pod-annotations'
 
@@ -52,7 +52,9 @@ export function requestedAddresses(
   return [...found.values()]
 }
 
-/** Checks the written prefix length: that of the subnet or of a single host, or none. */
+/**
+ * Returns a failure if a requested address has a prefix length other than its subnet's or a host length (/32, /128).
+ */
 export function wrongLength(
   asked: readonly AddressRequest[],
   subnets: readonly Prefix[],
@@ -60,7 +62,7 @@ export function wrongLength(
   for (const { address, length } of asked) {
     const subnet = subnets.find((each) => holds(each, address))
     if (length === undefined || length === bitsOf(address.family)) continue
-    // An address outside all subnets is refused for that reason.
+    // An address outside all subnets is rejected later, with a more fitting error.
     if (!subnet || subnet.length === length) continue
     return new Failure(
       'config',
@@ -98,8 +100,8 @@ export function parseArguments(text: string): Arguments {
 }
 
 /**
- * Returns a name that survives the container: the Pod in Kubernetes and podman, the group in Nomad, or an empty text. A
- * second interface gets a different name, otherwise the two would swap addresses.
+ * Returns a name that stays the same when the container is recreated: the Pod in Kubernetes and podman, the group in
+ * Nomad, or an empty string. Interfaces other than eth0 get a suffix, so that they cannot swap addresses.
  */
 export function nameIn(given: Arguments, ifname: string): string {
   const parts =

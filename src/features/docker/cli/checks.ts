@@ -69,7 +69,10 @@ export const checks: readonly Check<DockerFacts>[] = [
   },
 ]
 
-/** Docker reaches these chains by maps, which hide them from the evaluator. */
+/**
+ * Inspects Docker's nftables chains by name. Docker jumps to them through verdict maps, which the rule evaluator cannot
+ * follow.
+ */
 function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
   return judged(forwarding, "Docker's tables of nftables", (bases) => {
     const dropping = bases

@@ -34,7 +34,10 @@ async function onBridge(place: Place, options: DockerOptions): Promise<number> {
   return make(engine, wanted, place, options)
 }
 
-/** The agent's container cannot reach dockerd. Versions before 27 ignore the options that later ones need. */
+/**
+ * Returns Docker's version, or assumes 28 if dockerd is unreachable, as from the agent's container. Versions before 27
+ * ignore the options that 28 needs.
+ */
 async function versionOrRecent(engine: Engine): Promise<string> {
   try {
     return await engine.version()
@@ -76,7 +79,7 @@ async function make(
   return printNetwork(options, place, createCommand(wanted), 'created')
 }
 
-/** Docker's message, and what to do about the known ones. */
+/** Adds advice to the Docker error messages that we recognize. */
 function refusal(message: string): string {
   // Docker's nftables backend does not switch forwarding on, and an agent in a container cannot.
   const [off, family] = /IPv([46]) (?:global )?forwarding is disabled/.exec(message) ?? []
@@ -95,7 +98,7 @@ const mtuOption = 'com.docker.network.driver.mtu'
 /** Docker's default. */
 const dockerMtu = 1_500
 
-/** `version`: as reported by dockerd. */
+/** Returns the Docker network that this host needs. `version` is dockerd's version. */
 export function wantedNetwork(facts: Place & { readonly version: string }): Network {
   const { name, bridge, subnets, version, mtu = dockerMtu } = facts
   const families = ([4, 6] as const).filter((family) =>
@@ -144,7 +147,7 @@ const sharesPlace = (one: Network, other: Network): boolean =>
   one.options.get(bridgeName) === other.options.get(bridgeName) ||
   one.subnets.some((subnet) => other.subnets.includes(subnet))
 
-/** Additional options do not matter. */
+/** Pairs each property of an existing network with its required value. Additional options are ignored. */
 export function compared(is: Network, wanted: Network): Property[] {
   const familiesOf = ({ families }: Network) => listText(families.map((family) => `IPv${family}`))
   return [

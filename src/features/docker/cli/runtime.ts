@@ -1,4 +1,4 @@
-/** Finds Docker for `starling up`, and takes starling's network away for `starling down`. */
+/** Detects Docker for `starling up`, and removes starling's network for `starling down`. */
 
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -26,7 +26,7 @@ type Config = InstalledAgent<Own>['config']
 async function find({ dockerPlugin }: Config): Promise<Connection | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
   const refusal = { skipped: `${rootless.cause}; ${rootless.fix}` }
-  // sudo drops the DOCKER_HOST that names a user's socket.
+  // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
   const ofUser = (await rootlessSocket()) !== undefined && refusal
   // podman can answer at Docker's socket, but has no IPAM drivers.
   if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
@@ -35,7 +35,7 @@ async function find({ dockerPlugin }: Config): Promise<Connection | false> {
     if (await engine.isRootless()) return refusal
     const networks = await engine.networks()
     if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
-    // The bridge can have only one network.
+    // Reuse an existing network's name, because Docker allows only one network per bridge.
     const own = networks.find((each) => each.ipamDriver === ipamDriver)
     return { command: ['docker', 'network', own?.name ?? usualNetwork] }
   } catch (thrown) {
@@ -45,7 +45,7 @@ async function find({ dockerPlugin }: Config): Promise<Connection | false> {
   }
 }
 
-/** An IPAM driver cannot give Docker a resolver. */
+/** Tells the operator to pass `--dns`, because an IPAM driver cannot configure a resolver in Docker. */
 function advice(status: StatusResponse): string[] {
   const [address] = resolversIn(status) ?? []
   if (!address) return []
@@ -55,7 +55,9 @@ function advice(status: StatusResponse): string[] {
   ]
 }
 
-/** The agent knows a Docker network only by its id, which stays if Docker does not report the name within a second. */
+/**
+ * Replaces a Docker network's id in a problem with its name. Keeps the id if Docker does not respond within a second.
+ */
 async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
@@ -78,7 +80,7 @@ async function findRemains({ config, isUsual, status }: InstalledAgent<Own>): Pr
     obstacle:
       keys !== '' &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJson}, and restart Docker`,
-    // Without its driver, Docker waits 15 s for each address of the network.
+    // Remove the network while the agent still runs. Without its IPAM driver, Docker waits 15 s for each address.
     async removeBeforeLeave(steps) {
       for (const name of networks) {
         const stopped = await Promise.all((await engine.stopped(name)).map(engine.container))
@@ -98,7 +100,7 @@ async function ownNetworks(engine: Engine, { dockerPlugin, stateDir }: Config): 
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
-    // A Docker that is only stopped would keep the network, and bring the bridge back.
+    // Fail if Docker is unreachable but had our network. Once restarted, it would recreate the bridge.
     if (!(thrown instanceof EngineError) || existsSync(networkMemo(stateDir))) throw thrown
     return []
   }
