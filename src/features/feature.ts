@@ -1,4 +1,4 @@
-/** Joins what each layer needs of a feature. Everything behind a function is loaded only when it is needed. */
+/** The type of a feature, which combines its hooks for all layers. Hooks that are functions load their code lazily. */
 
 import type { CliFeature } from '../cli/feature.ts'
 import type { Fields } from '../config/field.ts'
@@ -7,6 +7,6 @@ import type { DaemonFeature } from '../daemon/feature.ts'
 export type Feature<Own extends Fields = Record<never, never>> = DaemonFeature<Own> &
   CliFeature<Own>
 
-/** Only the feature itself knows the types of its settings. */
+/** Declares a feature, and erases the types of its settings, which only the feature itself needs. */
 export const feature = <Own extends Fields>(described: Feature<Own>): Feature =>
   described as unknown as Feature

@@ -1,4 +1,4 @@
-/** The list of features. No other file outside a feature imports one. */
+/** The list of all features. This is the only file outside the feature folders that imports them. */
 
 import { cni } from './cni/feature.ts'
 import { discovery } from './discovery/feature.ts'
@@ -14,8 +14,8 @@ import { services } from './services/feature.ts'
 import { stellar } from './stellar/feature.ts'
 
 /**
- * They start in this order: Docker and CNI ask policy, names asks services and Docker, and CNI asks names. A full record
- * drops the fields of the last ones first.
+ * Features start in this order, after those that they use: docker and cni use policy, names uses services and docker,
+ * and cni uses names. If the node's record is full, the fields of the last features are dropped first.
  */
 export const features: readonly Feature[] = [
   policy,

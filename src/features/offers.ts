@@ -1,4 +1,7 @@
-/** The contracts between features that must work without each other. An offer is absent while its feature is off. */
+/**
+ * The interfaces through which features use each other without importing each other. Each is absent while its feature
+ * is disabled.
+ */
 
 import type { PortRange } from '../core/addresses/label-text.ts'
 import type { Lease } from '../core/addresses/lease.ts'
@@ -20,7 +23,10 @@ declare module '../core/view.ts' {
     readonly services?: ServicesView
     /** The mode of network policy. */
     readonly isolate?: string
-    /** The ports on which the project and labels of a container of this host admit a peer. `node`: the host of a gateway. */
+    /**
+     * Returns the ports on which network policy lets `peer` connect to the local container `server`. If `peer` is a
+     * gateway, `node` is its host's address.
+     */
     readonly admittedPorts?: (connection: {
       readonly server: Address
       readonly peer: Address
@@ -29,13 +35,13 @@ declare module '../core/view.ts' {
   }
 }
 
-/** The labels that each feature reads, so that it can tell a mistyped label from the other's. */
+/** The labels that each feature reads, so that a feature does not mistake the other feature's labels for typos. */
 export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]>> = {
   policy: ['starling.allow', 'starling.routes'],
   services: ['starling.address', 'starling.check', 'starling.lan'],
 }
 
-/** True if a label may be meant for a service. The container's runtime then keeps its `state` up to date. */
+/** True if a workload's labels may make it a service backend. Its `state` is then kept up to date. */
 export const mayServe = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => !labelKeys.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeys.services.includes(key))
@@ -44,16 +50,19 @@ export const mayServe = ({ labels = [], imageLabels = [] }: Workload = {}): bool
 export type StartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
 export interface DnsServer {
-  /** Returns the resolver settings for the container that has these leases, or undefined if no query would arrive. */
+  /**
+   * Returns the resolver settings for the container with these leases, or undefined if its queries would not reach the
+   * agent.
+   */
   settingsFor(
     leases: readonly Lease[],
   ): Record<'nameservers' | 'search', readonly string[]> | undefined
 }
 
-/** Returns the addresses at which the agent answers DNS, the best first. Undefined if it does not. */
+/** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
 export function resolversIn(status: object): readonly string[] | undefined {
   const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
-  // An agent of an earlier version has only its gateways.
+  // Older agents report only their gateways, in `addresses`.
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
 }
 
@@ -62,35 +71,41 @@ export interface DockerContainers {
   readonly revision: number
   /** Returns the running container that has this address on any of its networks. */
   at(address: string): DockerContainer | undefined
-  /** The addresses outside starling's network of the containers that use the common resolver address. */
+  /** For containers that use the cluster-wide resolver address, their addresses on networks other than starling's. */
   otherAddresses(): readonly Address[]
   /** True while Docker may be about to report who has this address. */
   isPending(address: string): boolean
 }
 
 export interface DockerContainer {
-  /** One of its addresses on starling's network. */
+  /** One of the container's addresses on starling's network. */
   readonly leased: Address | undefined
-  /** Looks a name up on its other networks, as Docker would. */
+  /** Resolves a name on the container's other networks, as Docker would. */
   resolve(name: string): readonly Address[]
 }
 
-/** Knows only containers that packets reach: none on a host that is down, and none that has lost its address. */
+/**
+ * The names of the cluster's reachable containers. Excludes containers whose host is down or that have lost their
+ * address.
+ */
 export interface NamesView {
-  /** Equal as long as all answers are. */
+  /** Changes whenever the result of any lookup may have changed. */
   readonly revision: number
   /** False after a start, until the names of the other hosts have arrived. */
   readonly isInSync: boolean
-  /** The rules that lead DNS queries to the agent could not be written. */
+  /** True if the rules that redirect DNS queries to the agent could not be written. */
   readonly lacksRedirect: boolean
-  /** Looks in the project, then in those around it. If many containers have the name, `turn` selects some. */
+  /**
+   * Resolves a name in the client's project, and then in its parent projects. If many containers share the name, `turn`
+   * selects a subset.
+   */
   resolve(asked: NameQuery, turn: number): readonly Address[]
-  /** True for `shop` while `db.shop` exists. */
+  /** Whether any name exists under this name, as `db.shop` does under `shop`. */
   hasBelow(asked: NameQuery): boolean
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined
-  /** True for the host's own addresses, and for those on the other bridges of its runtimes. */
+  /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
   isLocalClient(address: Address): boolean
   all(): Iterable<NameView>
 }
@@ -101,12 +116,17 @@ export interface NameQuery extends Readonly<Record<'name' | 'project', string>> 
 }
 
 export interface ServicesView {
-  /** Equal as long as `all` is. */
+  /** Changes whenever the result of `all` changes. */
   readonly revision: number
   readonly size: number
-  /** Expects a full name without the domain. Empty unless a service has it. */
+  /**
+   * Returns a service's addresses, or none if there is no such service. `name` includes the project but not the domain.
+   */
   addressesOf(name: string): readonly Address[]
-  /** Expects the same. Undefined unless a service has the name. */
+  /**
+   * Returns the DNS answer for a service, or undefined if there is no such service. `name` includes the project but not
+   * the domain.
+   */
   answerFor(name: string, turn: number): ServiceAnswer | undefined
   nameOf(address: Address): string | undefined
   all(): Iterable<ServiceView>
@@ -114,7 +134,7 @@ export interface ServicesView {
 
 export interface ServiceAnswer {
   readonly addresses: readonly Address[]
-  /** False if a container on one of the asker's other networks has a better right to the name. */
+  /** False if a container with this name on one of the client's other networks takes precedence. */
   readonly isFirm: boolean
 }
 
@@ -127,10 +147,10 @@ export interface ServiceView {
     readonly node: string
     readonly nodeName: string
     readonly ready: boolean
-    /** Why it is not ready, or not in every family. */
+    /** Why the container is not ready, or is ready in only one address family. */
     readonly reason: string
   }[]
-  /** `holders`: the names of their nodes. */
+  /** The service's LAN addresses, each with the names of the nodes that hold it. */
   readonly lan: readonly { readonly address: string; readonly holders: readonly string[] }[]
 }
 

@@ -9,7 +9,10 @@ import { reasonOf } from '../../ports/thrown.ts'
 import { type Call, createCalls, type DriverParts, parseBody, Refused } from './driver.ts'
 import { bodyText } from './engine.ts'
 
-/** Resolves after the first attempt. `listen`: binds the server to the socket. */
+/**
+ * Starts the IPAM plugin's server, and resolves after the first attempt to listen. `listen` binds the server to its
+ * socket.
+ */
 export async function listenForDocker(
   options: Omit<DriverParts, 'closing'> & {
     readonly listen: (server: Server) => Promise<void>
@@ -25,7 +28,7 @@ export async function listenForDocker(
     { requestTimeout: requestMsMax, headersTimeout: requestMsMax, maxHeaderSize: 16_384 },
     (request, response) => void answerCall(calls, request, response),
   )
-  // dockerd keeps its connections, and cannot repeat a request that it sends just as one is closed.
+  // Never close idle connections: dockerd reuses them, and cannot retry a request that races with the close.
   server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
   const { close } = gracefully(server, clock)
@@ -65,7 +68,7 @@ async function answerCall(
   try {
     const call = calls.get((request.url ?? '').slice(1))
     if (!call) return answer(response, 404, { Err: `there is no call ${request.url}` })
-    // Reads on, so that the client gets an answer although it sent too much.
+    // Do not destroy the request if it is too long, so that the client still receives the error.
     const text = await bodyText(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
     if (text === undefined) throw new Refused(`the request has more than ${bodyBytesMax} bytes`)
     answer(response, 200, await call(parseBody(text)))

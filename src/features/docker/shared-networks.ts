@@ -1,4 +1,7 @@
-/** Reports the labels of containers that use another one's network. They have no address of their own to isolate. */
+/**
+ * Warns about starling labels on containers that share another container's network namespace. Such labels have no
+ * effect, because the container has no address of its own.
+ */
 
 import type { Label } from '../../core/addresses/workload.ts'
 import type { ProblemReport } from '../../core/event.ts'
@@ -12,7 +15,7 @@ interface Sharer {
 }
 
 export class SharedNetworks {
-  /** The running ones, by id. */
+  /** The running containers that share a network namespace, by id. */
   readonly #sharers = new Map<string, Sharer>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
   readonly #report: (reason: string) => void

@@ -1,4 +1,4 @@
-/** Releases the addresses that Docker could not return, because the agent or the host was down. */
+/** Releases the addresses that Docker failed to release because the agent or the host was down. */
 
 import type { Lease } from '../../core/addresses/lease.ts'
 import { isAmong } from '../../core/ip/address.ts'
@@ -15,13 +15,14 @@ export interface StaleLeaseParts {
 }
 
 /**
- * Docker's word alone is not enough: it lists a container a moment after it asked for the address, and the socket may
- * belong to another dockerd. So the address must also be silent on the bridge, and still be unlisted after that.
+ * Releases each lease that Docker does not list, that does not respond on the bridge, and that is still unlisted
+ * afterwards. Docker's list alone is not enough: a container appears in it only after requesting its address, and the
+ * socket may belong to another dockerd.
  */
 export async function releaseStale(parts: StaleLeaseParts): Promise<void> {
   const { engine, operator, silent, signal } = parts
   const { ipam } = operator.view()
-  // A lease without a hardware address is a reservation by `--aux-address`.
+  // Skip leases without a MAC address, which are `--aux-address` reservations.
   const all = ipam.leases().filter(({ attachment, mac }) => attachment.door === 'docker' && mac)
   const unlisted = await unlistedOf(all, engine)
   if (unlisted.length === 0) return

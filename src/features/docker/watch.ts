@@ -19,7 +19,7 @@ import { releaseStale } from './stale-leases.ts'
 export interface DockerWatchParts
   extends Pick<DaemonContext, 'operator' | 'effects' | 'clock' | 'reportProblem'> {
   readonly engine: Engine
-  /** Identifies the dockerd that runs on this host. Empty if none does. */
+  /** Returns an identifier of the running dockerd, or an empty string if none is running. */
   readonly instance: () => Promise<string>
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
@@ -29,14 +29,17 @@ export interface DockerWatchParts
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
 const pollMs = 2_000
-/** A dockerd that ends its connections is probably stopping, which can take this long. */
+/**
+ * How long to wait before reconnecting after dockerd closed the connection. It is probably shutting down, which can
+ * take this long.
+ */
 const stoppingMs = 30_000
-/** How long a container's lookups wait until Docker has described it. */
+/** The longest time that a new container's DNS queries are held while waiting for Docker to describe it. */
 const patienceMs = 10_000
 
 /**
- * A new connection makes systemd start a dockerd that the operator has stopped. So this connects only to one that is
- * known to run, and asks nothing when containers end.
+ * Follows Docker's events. Any new connection would make systemd start a dockerd that the operator has stopped, so this
+ * class connects only while dockerd is known to run, and sends no queries when containers exit.
  */
 export class DockerWatch implements Listener, DockerContainers {
   readonly #parts: DockerWatchParts
@@ -46,15 +49,15 @@ export class DockerWatch implements Listener, DockerContainers {
   readonly #reportProblem: (thrown: unknown) => void
   readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof repeat>
-  /** The leases that Docker has not described, by address: until when their lookups wait. */
+  /** For each leased address that Docker has not described yet, the deadline for holding its DNS queries. */
   readonly #unnamed = new Map<string, Millis>()
-  /** The same for the questions that Docker has not answered yet. */
+  /** The pending requests to Docker, each with a deadline for holding DNS queries. */
   readonly #asked = new Set<{ readonly until: Millis }>()
   #connection: AbortController | undefined
   #hasListed = false
   /** The dockerd that was tried last, and when it may be tried again. */
   #tried = { instance: '', againAt: 0 }
-  /** Docker has asked for an address, and not described its container since. */
+  /** True if Docker has requested an address but has not described the container yet. */
   #isExpected = false
   #failures = 0
   #isClosed = false
@@ -68,7 +71,7 @@ export class DockerWatch implements Listener, DockerContainers {
     })
     this.#index = this.#descriptions.index
     this.#health = new DockerHealth(parts)
-    // Without DNS the names are only shown.
+    // Without DNS, names are only used for display, so missing names are not a problem.
     this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
       code: 'docker-names-missing',
       subject: 'Docker',
@@ -101,7 +104,7 @@ export class DockerWatch implements Listener, DockerContainers {
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
-    // Any container that is starting may ask from one of its other networks.
+    // An unknown address may belong to a starting container that sends its query from one of its other networks.
     const untils = [...this.#unnamed.values(), ...[...this.#asked].map(({ until }) => until)]
     return !this.#index.at(text) && untils.some((until) => now < until)
   }
@@ -119,13 +122,17 @@ export class DockerWatch implements Listener, DockerContainers {
     const lease = this.#parts.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
-    // No event reports a container that the agent has found on its bridge.
+    // Docker sends no event for a container that the agent discovered on its bridge, so reconnect to list all
+    // containers again.
     else if (this.#isConnected) this.#connection?.abort()
     this.#tried.againAt = 0
     void this.#check()
   }
 
-  /** Without a hardware address, the lease may belong to no container. */
+  /**
+   * Holds a lease's DNS queries until Docker describes it. Skips leases without a MAC address, which may not belong to
+   * a container.
+   */
   #expect({ address, mac }: Lease): void {
     if (mac !== '') this.#unnamed.set(address.text, this.#parts.clock.now() + patienceMs)
   }
@@ -169,7 +176,7 @@ export class DockerWatch implements Listener, DockerContainers {
     await this.#health.connected()
     this.#descriptions.prune().catch(failed)
     releaseStale({ ...this.#parts, signal }).catch(failed)
-    // Docker answers about a container only once it has started, which must not hold up the others.
+    // Handle events concurrently, because inspecting a container blocks until it has started.
     for await (const change of changes) this.#changed(change).catch(failed)
     throw new Error('Docker closed the connection')
   }
@@ -212,7 +219,7 @@ export class DockerWatch implements Listener, DockerContainers {
   #failed(connection: AbortController, thrown: unknown): void {
     if (connection.signal.aborted) return
     connection.abort()
-    // One failure may be a restart of Docker.
+    // Count consecutive failures. A single failure is not reported, because Docker may be restarting.
     this.#failures = this.#hasListed ? 0 : this.#failures + 1
     const waitMs = this.#hasListed ? stoppingMs : backoffMs(backoff, this.#failures)
     this.#tried.againAt = this.#parts.clock.now() + waitMs

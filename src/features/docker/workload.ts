@@ -1,4 +1,7 @@
-/** Describes a container of Docker, which merges the labels of an image into those of its containers. */
+/**
+ * Derives a workload from a Docker container. Docker merges image labels into the container's labels, so they must be
+ * separated again.
+ */
 
 import {
   addedHostname,
@@ -15,11 +18,15 @@ export type Labelled = Pick<Workload, 'project' | 'service' | 'labels' | 'imageL
 
 const compose = (key: string): string => `com.docker.compose.${key}`
 
-/** `image`: the labels of its image, or undefined if Docker no longer has that. */
+/**
+ * Separates a container's own labels from inherited ones. `image` holds the image's labels, or is undefined if the
+ * image was deleted.
+ */
 export function labelledOf(container: Container, image: Labels | undefined): Labelled {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
-  // An image that Compose has built has the project and service too. A committed one even has these, but with other values.
+  // Detect Compose by these labels, because images built by Compose carry the project and service labels too. An image
+  // from `docker commit` even has these labels, but with different values.
   const isOfCompose = image
     ? ['config-hash', 'image', 'slug'].map(compose).some(isOwn)
     : isNamedByCompose(container)
@@ -34,7 +41,7 @@ export function labelledOf(container: Container, image: Labels | undefined): Lab
   })
 }
 
-/** No image can choose a container's name or aliases. */
+/** Detects Compose from the container's name or aliases, which an image cannot forge. */
 function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
   const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))
   return (
@@ -54,7 +61,7 @@ export function stateOf(
   return health === 'starting' || health === 'unhealthy' ? health : undefined
 }
 
-/** `aliases`: those on starling's network. */
+/** Builds the workload of a container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
   { id, name }: Container,
   { project, service, labels, imageLabels }: Labelled,

@@ -1,4 +1,7 @@
-/** Does a running agent's work in Kubernetes: passes on the Nodes, marks its own, and checks what Services need. */
+/**
+ * The agent's Kubernetes tasks: reports the Nodes to the core, marks its own Node's network as ready, and checks the
+ * sysctls that Services need.
+ */
 
 import { readFile } from 'node:fs/promises'
 import { servesAll } from '../../core/addresses/readiness.ts'
@@ -13,7 +16,7 @@ import { Nodes } from './nodes.ts'
 import { Reflector } from './reflector.ts'
 import { Retries } from './retries.ts'
 
-/** Does one round, and returns the pause before the next, in ms. */
+/** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
 
 const coalesceMs = 100
@@ -59,13 +62,19 @@ function coalesced(clock: Clock, act: () => void): () => void {
   }
 }
 
-/** Cloud providers set NetworkUnavailable, which keeps Pods away. Other agents read the mark to choose their seeds. */
+/**
+ * Clears the Node's NetworkUnavailable condition, which cloud providers set and which blocks scheduling. Other agents
+ * also use the condition to choose their seeds.
+ */
 function markNode(nodes: Nodes, { config, operator, reportProblem }: DaemonContext): Task {
   const retries = new Retries('clear NetworkUnavailable', reportProblem, Math.random)
   return () => retries.attempt(() => nodes.mark(config.name, () => servesAll(operator.view())))
 }
 
-/** Kubernetes accepts a NetworkPolicy whether or not anything enforces it. An operator who has set `isolate` knows. */
+/**
+ * Warns about NetworkPolicies that nothing enforces, since Kubernetes accepts them silently. Skipped if `isolate` is
+ * set explicitly.
+ */
 function checkPolicies(
   server: ApiServer,
   { settings, clock, reportProblem }: DaemonContext,
@@ -82,7 +91,7 @@ function checkPolicies(
     {
       clock,
       rng: Math.random,
-      // An earlier manifest does not allow the request, and routing does not need it.
+      // Ignore failures: older manifests do not permit this request, and routing does not need it.
       reportProblem: () => undefined,
       changed: () => report(listed([...policies.objects.keys()].sort())),
     },

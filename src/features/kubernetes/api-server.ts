@@ -14,8 +14,8 @@ import { readList } from './read-list.ts'
 
 export const answerMs = 15_000
 /**
- * The server is silent while it assembles a list, and gives up by itself after a minute. client-go leaves that limit to
- * the server, so this one only finds a server that has died.
+ * The timeout for a list. The server sends nothing while it builds the list, and times out by itself after a minute.
+ * Like client-go we rely on that, so this timeout only detects a dead server.
  */
 const listMs = 60_000 + answerMs
 
@@ -48,9 +48,9 @@ export interface Watch<T> {
 /** The server answered with an HTTP error, or sent an ERROR event. */
 export class StatusError extends Error {
   readonly status: number
-  /** The pause that the server asks for, or 0. */
+  /** The delay that the server requested with Retry-After, or 0. */
   readonly retryAfterMs: number
-  /** The server has not reached the resource version that was asked for. */
+  /** True if the requested resource version is newer than the server's. */
   readonly isVersionTooLarge: boolean
 
   constructor({ code = 0, message = `status ${code}`, details }: Status, retryAfter?: string) {
@@ -63,11 +63,11 @@ export class StatusError extends Error {
   }
 }
 
-/** Paths begin with the API group, as in `/api/v1/nodes`. */
+/** A client for the Kubernetes API. Paths include the API group, as in `/api/v1/nodes`. */
 export class ApiServer {
   readonly #endpoint: Endpoint
   readonly #signal: AbortSignal
-  /** Requests share a connection unless they overlap. An idle one is closed after `timeout`. */
+  /** Sequential requests reuse one connection, which is closed after being idle for `timeout`. */
   readonly #connections = new Agent({ keepAlive: true, timeout: answerMs })
 
   constructor(signal: AbortSignal, endpoint = inPod()) {
@@ -87,17 +87,23 @@ export class ApiServer {
     return JSON.parse(await text(bodyOf(await this.#send(path)))) as T
   }
 
-  /** With `metadata.resourceVersion`, it rejects with status 409 if the object has changed. */
+  /**
+   * Sends a strategic merge patch. If `changes` has `metadata.resourceVersion`, rejects with status 409 when the object
+   * has changed.
+   */
   async patch(path: string, changes: object): Promise<void> {
     await text(bodyOf(await this.#send(path, { changes })))
   }
 
-  /** Passes on each item as it arrives. */
+  /** Streams a list, calling `take` for each item as it arrives. */
   async list<T>(path: string, take: (item: T) => void): Promise<ListMeta> {
     return readList(bodyOf(await this.#send(path, { silenceMs: listMs })), take)
   }
 
-  /** A watch may be silent for long, so the caller sets its time limit. */
+  /**
+   * Opens a watch. It has no idle timeout, because a watch can be quiet for a long time, so the caller must limit its
+   * duration.
+   */
   async watch<T>(path: string): Promise<Watch<T>> {
     const response = await this.#send(path)
     response.socket?.setTimeout(0)
@@ -108,12 +114,12 @@ export class ApiServer {
     return readFile(`${this.#endpoint.account}/${name}`, 'utf8')
   }
 
-  /** `silenceMs` applies once the connection is established. */
+  /** Sends a request. `silenceMs` is the idle timeout once the request has been sent. */
   async #send(
     path: string,
     { changes, silenceMs = answerMs }: { changes?: object; silenceMs?: number } = {},
   ): Promise<IncomingMessage> {
-    // kubelet replaces both files while the Pod runs.
+    // Read both files for each request, because kubelet replaces them while the Pod runs.
     const [ca, token] = await Promise.all([this.#read('ca.crt'), this.#read('token')])
     const sent = request({
       host: this.host,
@@ -147,7 +153,7 @@ export class ApiServer {
 
 function bodyOf(response: IncomingMessage): Readable {
   const isPacked = response.headers['content-encoding'] === 'gzip'
-  // The reader of the last stream gets the errors of both.
+  // `pipeline` passes the errors of both streams to the reader, so its callback can ignore them.
   return (isPacked ? pipeline(response, createGunzip(), () => {}) : response).setEncoding('utf8')
 }
 

@@ -12,7 +12,7 @@ import { type Kind, type Reflected, Reflector, type ReflectorOptions } from './r
 export interface KubernetesNode extends ListedHost {
   readonly fullName: string
   readonly podsMax: number
-  /** Its agent has set `networkIsUp`. */
+  /** True if the Node's agent has set the `networkIsUp` condition. */
   readonly isMarked: boolean
 }
 
@@ -31,9 +31,9 @@ export const nodeKind: Kind<Node, KubernetesNode> = {
 export class Nodes {
   readonly #server: ApiServer
   readonly #reflector: Reflector<Node, KubernetesNode>
-  /** The names of Nodes that a restore of etcd took away, until they register again. */
+  /** The names of Nodes that disappeared because etcd was restored from a backup, until they register again. */
   readonly #lost = new Set<string>()
-  /** The version of the Node that was patched last. */
+  /** The resource version of our Node at the time of the last patch. */
   #patched: string | undefined
 
   constructor(server: ApiServer, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
@@ -51,7 +51,10 @@ export class Nodes {
     })
   }
 
-  /** Lost Nodes keep their place, because the agent evicts a host that leaves this list. */
+  /**
+   * The cluster's hosts. Includes Nodes lost in an etcd restore, because the agent evicts any host that drops off this
+   * list.
+   */
   get hosts(): ListedHost[] {
     const lost = [...this.#lost].map(
       (name): ListedHost => ({
@@ -64,12 +67,15 @@ export class Nodes {
     return [...this.#present.map(({ facts }) => facts), ...lost]
   }
 
-  /** Returns the pause before the next call, in ms. */
+  /** Runs one round of list and watch. Returns the delay before the next round in ms. */
   follow(): Promise<number> {
     return this.#reflector.round()
   }
 
-  /** Sets `networkIsUp` if the agent `serves`. Patches each version only once, because the watch may lag. */
+  /**
+   * Sets the `networkIsUp` condition on a Node once `serves` returns true. Patches each resource version only once,
+   * because the watch may lag.
+   */
   async mark(name: string, serves: () => boolean): Promise<void> {
     const own = this.#present.find(({ facts }) => facts.name === name)
     if (own?.facts.isMarked) this.#patched = undefined

@@ -10,13 +10,13 @@ import type { KubernetesNode } from './nodes.ts'
 
 type NodeFacts = Pick<KubernetesNode, 'addresses' | 'subnets' | 'podsMax'>
 
-/** ConfigMaps of kube-system, and their fields with the Pod network. */
+/** The ConfigMaps in kube-system that may declare the Pod network, each with the name of the field. */
 const declarations = [
   ['kubeadm-config', 'podSubnet'],
   ['kube-proxy', 'clusterCIDR'],
 ] as const
 
-/** Returns the Pod network that the cluster's own settings name, or nothing if they cannot be read. */
+/** Returns the Pod network that kubeadm or kube-proxy declares, or an empty list if neither can be read. */
 export async function declaredNetwork(server: ApiServer): Promise<Prefix[]> {
   for (const [name, field] of declarations) {
     try {
@@ -51,7 +51,10 @@ export function assumedNetwork(nodes: readonly NodeFacts[]): Prefix[] {
   })
 }
 
-/** Returns `usual`, or another pool if Nodes or the Service at `service` lie in it. */
+/**
+ * Returns the default pools in `usual`, or another pool if they contain a Node's address or the Service address
+ * `service`.
+ */
 export function unusedNetwork(
   usual: readonly Prefix[],
   nodes: readonly NodeFacts[],
@@ -62,7 +65,10 @@ export function unusedNetwork(
   return pool ? [pool] : usual
 }
 
-/** Makes the subnets as large as the podCIDRs, or at least /24, and always large enough for kubelet's limit. */
+/**
+ * Chooses a pool's subnet length: that of the Nodes' podCIDRs, or else at least 256 addresses. The subnets always have
+ * room for kubelet's maximum number of Pods.
+ */
 export function withRoom(
   { prefix: pool, subnetLength: usual }: Pool,
   nodes: readonly NodeFacts[],

@@ -1,11 +1,14 @@
-/** Parses a list one item at a time. The server's cache sends no pages, and a whole list can take hundreds of megabytes. */
+/**
+ * A streaming parser for Kubernetes lists. The server's cache does not paginate, and a whole list can take hundreds of
+ * megabytes.
+ */
 
 import type { ListMeta } from 'kubernetes-types/meta/v1.d.ts'
 
-/** An item is inside the list's object, and inside its only array. */
+/** The nesting depth of an item: inside the top-level object, and inside its only array. */
 const itemDepth = 2
 
-/** Rejects if the text ends early. */
+/** Calls `take` for each item, and returns the list's metadata. Rejects if the JSON is truncated. */
 export async function readList<T>(
   chunks: AsyncIterable<string> | Iterable<string>,
   take: (item: T) => void,

@@ -1,4 +1,10 @@
-/** Keeps a copy of all objects of one kind, by list and watch, as client-go's reflector does. */
+/**
+ * Mirrors all objects of one kind by list and watch, like client-go's reflector.
+ *
+ * It also detects that etcd was restored from a backup. After an interrupted watch, it verifies that the server has
+ * reached the mirror's resource version, and schedules a full list as an audit. Objects that vanished without a
+ * deletion are reported as lost.
+ */
 
 import type { ObjectMeta } from 'kubernetes-types/meta/v1.d.ts'
 import type { ProblemReport } from '../../core/event.ts'
@@ -13,11 +19,11 @@ interface ApiObject {
 }
 
 export interface Kind<T extends ApiObject, Facts> {
-  /** For messages: `Nodes`. */
+  /** The name for messages, such as `Nodes`. */
   readonly plural: string
-  /** The collection of all namespaces: `/api/v1/nodes`. */
+  /** The path of the collection across all namespaces, such as `/api/v1/nodes`. */
   readonly path: string
-  /** Only these facts are kept, and only their changes are passed on. */
+  /** Extracts the fields to keep. Changes to other fields are not reported. */
   readonly factsOf: (object: T) => Facts
 }
 
@@ -33,30 +39,33 @@ export interface ReflectorOptions<Facts> {
   readonly reportProblem: (report: ProblemReport) => void
   /** Called after each list, and when facts change. */
   readonly changed: () => void
-  /** Called before `changed`, for each object that has come, changed or gone. */
+  /** Called before `changed`, for each object that was added, changed or removed. */
   readonly each?: (key: string, after: Facts | undefined) => void
-  /** Called before `changed`, for objects that a restore of etcd took away. Nobody deleted them. */
+  /** Called before `changed`, with the objects that disappeared in an etcd restore rather than being deleted. */
   readonly lost?: (objects: readonly Facts[]) => void
 }
 
 type Step =
   | 'watch'
-  /** Ask whether the server has reached the copy's version. */
+  /** Check that the server has reached our resource version. */
   | 'verify'
-  /** From the server's cache, but no older than the copy. */
+  /** List from the server's cache, at our resource version or later. */
   | 'list'
-  /** The same, although the watch has reported every deletion. */
+  /** Like `list`, but the watch has reported all deletions, so any missing object counts as lost. */
   | 'audit'
-  /** From etcd, because the copy's version means nothing to the server. */
+  /** List from etcd, because the server does not recognize our resource version. */
   | 'start-over'
 
-/** The server ends a watch after this time, or up to twice that. One that lasts longer has a dead connection. */
+/**
+ * We ask the server to end each watch after one to two times this duration. A watch that outlasts its deadline has a
+ * dead connection.
+ */
 const watchSecondsMin = 120
-/** A watch that ends sooner has failed, whatever it delivered. */
+/** A watch that ends sooner than this counts as failed, even if it delivered events. */
 const openMs = 2_000
-/** A watch that lasts this long ends the backoff. */
+/** A watch that lasts this long resets the backoff. */
 const steadyMs = 30_000
-/** The time from an interruption to the audit, or up to twice that. */
+/** The minimum delay between an interrupted watch and the audit. Jitter adds up to the same again. */
 const auditMsMin = 1_800_000
 const pageSize = 500
 
@@ -66,7 +75,7 @@ export class Reflector<T extends ApiObject, Facts> {
   readonly #options: ReflectorOptions<Facts>
   readonly #retries: Retries
   #objects = new Map<string, Reflected<Facts>>()
-  /** The resource version of the copy. The server takes 0 for "any". */
+  /** The resource version of the mirrored objects. To the server, 0 means any version. */
   #version = '0'
   #next: Step = 'list'
   #auditAt: Millis | undefined
@@ -78,7 +87,7 @@ export class Reflector<T extends ApiObject, Facts> {
     this.#retries = new Retries(`read ${kind.plural}`, options.reportProblem, options.rng)
   }
 
-  /** By `name`, or by `namespace/name`. */
+  /** The mirrored objects, keyed by `name` or `namespace/name`. */
   get objects(): ReadonlyMap<string, Reflected<Facts>> {
     return this.#objects
   }
@@ -86,7 +95,8 @@ export class Reflector<T extends ApiObject, Facts> {
   /** Runs until a watch ends or a request fails. Returns the pause before the next round, in ms. */
   round(): Promise<number> {
     return this.#retries.attempt(async () => {
-      // The server refuses an old version after each of its restarts. If it refuses what it just listed, it has failed.
+      // A rejected resource version is normal after a server restart, so list again immediately. It is only an error if
+      // the server rejects a version that it has just listed.
       for (let hasListed = false; ; ) {
         const step = this.#next
         try {
@@ -122,8 +132,8 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 
   /**
-   * After a restore of etcd, the server accepts a watch from a version in its future, and sends nothing. It refuses
-   * such a list. This one matches no object, so it costs little.
+   * Checks that the server has reached our resource version. After an etcd restore, a watch from a future version is
+   * accepted but stays silent, whereas a list is rejected. The selector matches no object, so the list is cheap.
    */
   async #verify(): Promise<void> {
     const query = `${notOlderThan(this.#version)}&fieldSelector=metadata.name%3D-`
@@ -137,7 +147,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // Both hold if the watch is interrupted. The audit finds a restored etcd that has passed the version already.
+    // Plan for an interruption; a watch that ends normally undoes this below. The audit catches a restored etcd that
+    // has already passed our version.
     this.#next = 'verify'
     this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)
@@ -187,7 +198,7 @@ export async function listOnce<T extends ApiObject, Facts>(
   return [...objects.values()].map(({ facts }) => facts)
 }
 
-/** Returns all pages or rejects, because a partial list would look like deletions. */
+/** Fetches all pages of a list. Never returns a partial list, which would look like deletions. */
 async function list<T extends ApiObject, Facts>(
   server: ApiServer,
   { path, factsOf }: Kind<T, Facts>,
@@ -209,11 +220,11 @@ async function list<T extends ApiObject, Facts>(
   return { objects, version: page.resourceVersion }
 }
 
-/** Facts that stay the same keep their object, which others may hold too. */
+/** Returns `known` if it equals `fresh`, so that unchanged facts keep their identity. */
 const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
   known !== undefined && isEqual(known, fresh) ? known : fresh
 
-/** Returns the step that replaces one whose version the server refused. Undefined after other failures. */
+/** Returns the step to try after the server rejected our resource version, or undefined for any other error. */
 function stepAfter(step: Step, thrown: unknown): Step | undefined {
   if (!(thrown instanceof StatusError)) return undefined
   if (thrown.isVersionTooLarge) return 'start-over'
@@ -221,7 +232,7 @@ function stepAfter(step: Step, thrown: unknown): Step | undefined {
   return step === 'watch' || step === 'verify' ? 'list' : 'start-over'
 }
 
-/** With a `limit`, the server would read from etcd. */
+/** The query for a list from the server's cache. It has no `limit`, which would make the server read from etcd. */
 const notOlderThan = (version: string): string =>
   `resourceVersion=${version}&resourceVersionMatch=NotOlderThan`
 

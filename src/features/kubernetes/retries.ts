@@ -1,4 +1,4 @@
-/** Spaces the attempts of one task at the API server, and reports when they keep failing. */
+/** Retries a request to the API server with backoff, and reports a problem if it keeps failing. */
 
 import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
@@ -6,11 +6,11 @@ import type { Rng } from '../../core/step/rng.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { StatusError } from './api-server.ts'
 
-/** A thousand agents must not overrun a server that has just returned. */
+/** The backoff keeps a thousand agents from overloading a server that has just recovered. */
 const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
-/** Fewer failures in a row are no problem, because API servers restart. */
+/** How many consecutive failures are reported as a problem. Fewer are normal when an API server restarts. */
 const failuresMin = 4
-/** A proxy with a wrong setting must not stop the agent for a day. */
+/** The cap on Retry-After, so that a misconfigured proxy cannot stall the agent for a day. */
 const retryAfterMsMax = 300_000
 
 export class Retries {
@@ -24,7 +24,7 @@ export class Retries {
     this.#rng = rng
   }
 
-  /** Returns the pause before the next attempt, in ms. */
+  /** Runs `work` once, and returns the delay before the next attempt in ms. */
   async attempt(work: () => Promise<void>): Promise<number> {
     try {
       await work()
@@ -37,7 +37,7 @@ export class Retries {
     }
   }
 
-  /** Ends the report. The pauses stay long, in case the attempt still fails. */
+  /** Clears the problem but keeps the backoff, in case the current attempt still fails. */
   improved(): void {
     this.#report(undefined)
   }
@@ -48,7 +48,7 @@ export class Retries {
   }
 }
 
-/** Returns the pause that the server asked for, and up to half more, because it gives all agents the same one. */
+/** Returns the server's Retry-After delay plus up to 50% jitter, because all agents receive the same value. */
 export const askedMs = (thrown: unknown, rng: Rng): number =>
   thrown instanceof StatusError
     ? Math.min(thrown.retryAfterMs, retryAfterMsMax) * (1 + rng() / 2)

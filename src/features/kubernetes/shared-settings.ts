@@ -39,13 +39,16 @@ const sharedKeys = (schema: Schema): string[] => [
   'prefixLength',
   ...Object.keys(newSettings(schema)),
 ]
-/** Lists have commas. */
+/** Setting values by key. Lists are comma-separated. */
 type Shared = Readonly<Partial<Record<string, string>>>
 
-/** A node that has run before starts without the API server after this time. */
+/** How long a node that has run before waits for the API server, before it starts with its cached settings. */
 const patienceMs = 3_000
 
-/** Writes the node's copy, which `loadConfig` reads. Returns undefined if the agent can start. */
+/**
+ * Fetches the shared settings into the local file that `loadConfig` reads. Returns undefined if the agent can start, or
+ * else the reason to exit.
+ */
 export async function fetchSharedSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
@@ -68,7 +71,7 @@ export async function fetchSharedSettings(
   }
 }
 
-/** A new node waits for the API server until `stop`. */
+/** Updates the local copy of the shared settings. A node without earlier settings retries until `stop` aborts. */
 async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
   const { schema } = loaded
   const place = { directory: loaded.config.stateDir, name: installationFile }
@@ -109,7 +112,10 @@ const secretPath = async (server: ApiServer): Promise<string> =>
 const readSecret = async (server: ApiServer): Promise<Secret> =>
   server.get(await secretPath(server))
 
-/** The first proposal wins, and makes the Secret immutable. An empty proposal leaves the choice to another node. */
+/**
+ * Returns the settings in the Secret, first writing our proposal if it is empty. The first write wins and makes the
+ * Secret immutable. An empty proposal leaves the choice to another node.
+ */
 async function agree(
   server: ApiServer,
   schema: Schema,
@@ -129,7 +135,10 @@ async function agree(
   }
 }
 
-/** Only a new installation gets a key. State on a node does not show an existing one, because it may be left over. */
+/**
+ * Proposes the shared settings. Only a new installation gets a cluster key. Local state alone does not prove that an
+ * installation exists, because it may be left over.
+ */
 async function propose(
   server: ApiServer,
   loaded: LoadedConfig,
@@ -143,13 +152,13 @@ async function propose(
   if (former && (isConfigured || hasOwnPool)) return former
   const nodes = await listOnce(server, nodeKind)
   if (await isAgentAmong(nodes, port)) {
-    // Only the nodes that have run know the installation's pool.
+    // Only nodes that have run before know the existing installation's pool.
     if (former || isConfigured) return former ?? {}
     throw new Error(
       'agents run, but the Secret starling-cluster was empty: if that lasts, delete the Pod of one',
     )
   }
-  // Seeds lead to a cluster that exists.
+  // Configured seeds mean that the node joins an existing cluster, so generate no key.
   if (seeds.length > 0) return { ...poolSettings(pools), ...newSettings(loaded.schema) }
   const chosen = {
     ...(former ?? (await choosePools(server, loaded, nodes))),
@@ -186,7 +195,10 @@ async function choosePools(
   return chosen
 }
 
-/** Agents of this version listen only after the choice, so this finds earlier ones. */
+/**
+ * Whether an agent is listening on any of the first 16 ready Nodes. Current agents listen only after the settings are
+ * agreed, so this detects older versions.
+ */
 async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Promise<boolean> {
   const hosts = nodes.flatMap(({ state, addresses }) =>
     state === 'unready' ? [] : addresses.slice(0, 1),
@@ -195,7 +207,7 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
   return answers.some(({ outcome }) => outcome === 'answered')
 }
 
-/** A node that ran before this setting keeps its pools. */
+/** Returns the pools in the node's stored record, so that a node that ran before `kubernetes` was set keeps them. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
   const record = keys && recordIn((await readStored(stateDir, keys.id)).own.entry)
@@ -237,6 +249,6 @@ function fileText(schema: Schema, shared: Shared): string {
     const value = shared[key]
     if (value) values.set(key, value.split(','))
   }
-  // A key would switch on multicast discovery, which Nodes make needless.
+  // A cluster key would enable multicast discovery, which is unnecessary because Kubernetes lists the Nodes.
   return printFile(schema, shared.clusterKey ? values.set('discover', ['off']) : values)
 }

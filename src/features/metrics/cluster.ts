@@ -137,7 +137,7 @@ export const clusterMetrics: readonly Metric[] = [
   }),
 ]
 
-/** 48 bits, which fit into a floating-point number. */
+/** 12 hex digits are 48 bits, which a double represents exactly. */
 const digestDigits = 12
 
 function problems(scrape: Scrape): Sample[] {

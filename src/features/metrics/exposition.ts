@@ -9,7 +9,7 @@ export async function expose(
   scrape: Scrape,
   accept: string,
 ): Promise<{ contentType: string; text: string }> {
-  // A registry supports only one format, and changes the names of its metrics for it.
+  // Create a registry per scrape, because a registry supports only one format and renames its metrics to suit it.
   const registry = new Registry(
     prefersOpenMetrics(accept)
       ? Registry.OPENMETRICS_CONTENT_TYPE

@@ -8,7 +8,7 @@ import type { Durations } from '../../ports/durations.ts'
 import type { Operator } from '../../ports/operator.ts'
 import type { Traffic } from '../../ports/traffic.ts'
 
-/** No label contains text from other nodes. */
+/** A metric's definition. Label values must never contain strings that other nodes supply. */
 export interface Metric extends Omit<FeatureMetric, 'type' | 'read'> {
   readonly type: 'gauge' | 'counter' | 'histogram'
   read(scrape: Scrape): Reading
@@ -19,7 +19,7 @@ export type Reading = number | readonly Sample[] | Durations
 
 export type { Sample }
 
-/** The data for one answer. Each part of the view is read only once. */
+/** The data for one scrape. Each part of the agent's view is read only once. */
 export interface Scrape
   extends Pick<
     AgentView,
@@ -48,7 +48,7 @@ export const gauge = metricOf('gauge')
 export const counter = metricOf('counter')
 export const histogram = metricOf('histogram')
 
-/** Lists all values of a label. The compiler finds missing ones. */
+/** Lists all values of a string union. It takes a record, so that the compiler reports missing values. */
 export const all = <T extends string>(values: Readonly<Record<T, true>>): readonly T[] =>
   Object.keys(values) as T[]
 
@@ -56,7 +56,10 @@ export const all = <T extends string>(values: Readonly<Record<T, true>>): readon
 export const samples = (label: string, values: Iterable<readonly [string, number]>): Sample[] =>
   Array.from(values, ([key, value]) => ({ labels: { [label]: key }, value }))
 
-/** Counts the members of `found` for each value of `label`, including zeros. `others`: labels that all samples have. */
+/**
+ * Counts the items in `found` for each value of `label`, including zero counts. `others` are labels added to every
+ * sample.
+ */
 export function tally<Value extends string, Thing>(
   label: string,
   values: readonly Value[],

@@ -4,10 +4,10 @@ import type { PathView } from '../../core/paths/findings.ts'
 import type { RouteView } from '../../core/view.ts'
 import { all, gauge, type Metric, type Scrape, tally } from './metric.ts'
 
-/** Worst first. */
+/** The path states in order of priority: if there are too many paths to list, silent paths come first. */
 const states = all<PathView['state']>({ silent: true, works: true, untested: true })
 const kinds = all<PathView['kind']>({ direct: true, vxlan: true, wireguard: true, relay: true })
-/** Without a limit, a thousand hosts would have millions of series. */
+/** The most paths that get their own series. Without a limit, a thousand hosts would produce millions of series. */
 const listedMax = 64
 
 export const pathMetrics: readonly Metric[] = [

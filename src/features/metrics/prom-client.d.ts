@@ -1,4 +1,6 @@
-/** Types of prom-client's registry. The whole package would take 12 MB more memory. */
+/**
+ * Types for prom-client's registry, which is imported on its own because the whole package would use 12 MB more memory.
+ */
 declare module 'prom-client/lib/registry.js' {
   interface Written {
     name: string

@@ -98,12 +98,15 @@ const judge = (response: ServerResponse, verdict: HealthProblem): void =>
 /** Empty if all is well, otherwise a line that explains the problem. */
 export type HealthProblem = string
 
-/** The kernel normally answers within milliseconds, or seconds for thousands of routes. */
+/**
+ * A kernel request that takes longer than this fails the liveness check. Requests normally take milliseconds, or
+ * seconds for thousands of routes.
+ */
 const kernelWaitMsMax = 30_000
 
 /**
- * `kernelWaitMs`: how long the kernel has been working on a request. Undefined while the agent is stopping. Other nodes
- * do not matter here.
+ * The liveness check, which does not depend on other nodes. `kernelWaitMs` is the age of the pending kernel request, or
+ * undefined while the agent is stopping.
  */
 export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
   if (kernelWaitMs === undefined) return 'the agent is stopping'
@@ -112,7 +115,10 @@ export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
   return `the kernel has not answered for ${seconds} s: routes are not kept`
 }
 
-/** Once ready, the agent stays ready. Later problems appear in the metrics, and a restart would not fix them. */
+/**
+ * Creates the readiness check. Once ready, the agent stays ready: later problems appear in the metrics, and a restart
+ * would not fix them.
+ */
 export function readiness(view: () => AgentView): () => HealthProblem {
   let isReady = false
   return () => {
@@ -138,8 +144,8 @@ function unready(view: AgentView): HealthProblem {
 }
 
 /**
- * In the order of docs/reference/metrics.md. Dashboards and alerts depend on these names, so a published metric is never removed
- * and never changes its meaning.
+ * All metrics, grouped as in docs/reference/metrics.md. Dashboards and alerts depend on them, so a published metric is
+ * never removed and never changes its meaning.
  */
 export const metricGroups = <Added>(
   added: readonly Added[],

@@ -1,4 +1,4 @@
-/** Runs the DNS server at this host's gateways, and follows them. */
+/** Runs the DNS server on this host's gateway addresses, and rebinds it when they change. */
 
 import { domain, nameserver } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
@@ -31,10 +31,10 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,
   })
-  /** By gateway: its sockets, or why it has none. */
+  /** For each gateway address, its listener or the error code of the failed bind. */
   const listeners = new Map<string, Listener | string>()
 
-  // Containers in a lost subnet still ask its gateway.
+  // Returns the addresses to listen on. Includes the gateways of lost subnets, which their containers still query.
   const gateways = (): Map<string, Address> => {
     const subnets = [...view.ipam.subnets.map(({ prefix }) => prefix)]
     for (const { lease } of view.kept) subnets.push(lease.subnet)
@@ -76,7 +76,8 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   await following.first
   offers.dns = {
     settingsFor(leases) {
-      // Unlike the common address, a gateway needs no default route.
+      // Hand out the gateways rather than the cluster-wide resolver address, which is reachable only through a default
+      // route.
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
       const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
       if (nameservers.length === 0 || names.lacksRedirect) return undefined
@@ -93,6 +94,9 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   }
 }
 
-/** A gateway that is not on the bridge yet soon will be, or the bridge has its own problem. */
+/**
+ * Whether a bind failed. EADDRNOTAVAIL does not count: the gateway will soon be on the bridge, or the bridge reports
+ * its own problem.
+ */
 const isFailure = (state: unknown): boolean =>
   typeof state === 'string' && state !== 'EADDRNOTAVAIL'

@@ -1,4 +1,4 @@
-/** Sends one query to one resolver, from a port and with an id of its own. */
+/** Sends one query to one resolver, from a fresh source port and with a random id. */
 
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -15,7 +15,7 @@ import {
 } from './message.ts'
 
 export interface Exchange {
-  /** Has the id of the original query. Undefined after a failure or `close`. */
+  /** The response, with the original query's id restored. Undefined after a failure or `close`. */
   readonly response: Promise<Buffer | undefined>
   close(): void
 }
@@ -27,7 +27,7 @@ interface Server {
 
 export function exchange(original: Buffer, server: Server, transport: Transport): Exchange {
   const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
-  // A client's ids may be easy to guess (RFC 5452, 9.2).
+  // Replace the id, because the client's may be easy to guess (RFC 5452, 9.2).
   const query = Buffer.from(original)
   query.writeUInt16BE(randomInt(0x10000))
   const close = () => resolve(undefined)
@@ -49,7 +49,7 @@ function isResponseTo(query: Buffer, response: Buffer): boolean {
   return questionIn(response) === questionIn(query)
 }
 
-/** Letter case counts in the type and the class, but not in the name. */
+/** Returns the question section for comparison. Only the name is lower-cased, because the type and class are binary. */
 function questionIn(message: Buffer): string {
   const question = message.toString('latin1', headerBytes, questionEnd(message) ?? 0)
   return question.slice(0, -4).toLowerCase() + question.slice(-4)
@@ -61,12 +61,15 @@ interface Call extends Server {
   fail(): void
 }
 
-/** A connected socket receives only from the resolver, and learns at once that its port is closed. */
+/**
+ * Uses a connected socket, which receives only from the resolver and fails immediately if the resolver's port is
+ * closed.
+ */
 function overUdp({ host, port, query, receive, fail }: Call): () => void {
   const family = host.includes(':') ? 6 : 4
   const socket = createSocket({
     type: `udp${family}`,
-    // The default loses a zone with unusual characters, such as that of fe80::1%br_lan.
+    // Skip the default lookup, which drops an IPv6 zone with unusual characters, as in fe80::1%br_lan.
     lookup: (address, _, found) => found(null, address, family),
   })
   socket.on('error', fail).on('message', receive)

@@ -8,13 +8,18 @@ import { rcode, rcodeOf, type Transport } from './message.ts'
 import type { ResolverOptions } from './resolv-conf.ts'
 import { Shares } from './shares.ts'
 
-/** After this time the next resolver is asked too, unless resolv.conf has a timeout. */
+/** How long to wait before also querying the next resolver, unless resolv.conf sets a timeout. */
 const patienceMs = 1_000
-/** Less than the 5 s after which glibc asks again. A longer timeout in resolv.conf replaces it. */
+/**
+ * The timeout of one query, which is below the 5 s after which glibc retries. A longer timeout in resolv.conf overrides
+ * it.
+ */
 const answerMs = 4_000
-/** Interval between probes of a resolver that does not answer, so that no client has to try it. */
+/**
+ * The interval between probes of an unresponsive resolver. Probing detects recovery without delaying client queries.
+ */
 const probeMs = 5_000
-/** Every resolver has some response to this at hand, and any response will do. */
+/** The probe queries the root's NS records. Every resolver can respond to that immediately, and any response counts. */
 const probeQuery = packet.encode({
   flags: packet.RECURSION_DESIRED,
   questions: [{ type: 'NS', name: '.' }],
@@ -22,9 +27,9 @@ const probeQuery = packet.encode({
 
 interface Resolver {
   readonly address: string
-  /** `suspect`: a query got no response in time. `down`: nor did a probe. */
+  /** `suspect` means that a query timed out, and `down` that a probe timed out too. */
   state: 'untested' | 'up' | 'suspect' | 'down'
-  /** Infinite while a probe runs. */
+  /** The earliest time for the next probe. Infinity while a probe is running. */
   probeAt: Millis
 }
 
@@ -41,7 +46,7 @@ export class Forwarder {
     this.#port = port
   }
 
-  /** Called every second with the present resolvers. Probes those that may not answer. */
+  /** Updates the list of resolvers, and probes those that are not known to be up. Called every second. */
   follow(addresses: readonly string[], options: ResolverOptions): void {
     this.#options = options
     const known = new Map(this.#resolvers.map((each) => [each.address, each]))
@@ -106,7 +111,10 @@ export class Forwarder {
     return asked
   }
 
-  /** One slow name proves little, so a probe decides at once whether the resolver keeps its place. */
+  /**
+   * Marks a resolver as suspect after a timeout, and probes it immediately, because the cause may be a single slow
+   * name.
+   */
   #suspect(resolver: Resolver): void {
     if (resolver.state !== 'down') resolver.state = 'suspect'
     void this.#probe(resolver)

@@ -10,7 +10,7 @@ import { Shares } from './shares.ts'
 
 export interface Responder {
   admits(client: string): boolean | Promise<boolean>
-  /** Undefined for no response. Never throws or rejects. */
+  /** Returns the response, or undefined to send none. Never throws or rejects. */
   respond(
     query: Buffer,
     client: string,
@@ -18,17 +18,22 @@ export interface Responder {
   ): Buffer | undefined | Promise<Buffer | undefined>
 }
 
-/** The first queries of a turn do not wait for its end, before which the agent may do other work. */
+/**
+ * How many queries per event-loop turn are answered immediately. The rest are batched at the end of the turn, possibly
+ * after other work.
+ */
 const promptMax = 3
 const idleMs = 10_000
-/** Responses wait in the process if the kernel cannot find their receiver. */
+/**
+ * Queries are dropped once this many responses are unsent. They pile up if the kernel cannot resolve their recipient.
+ */
 const unsentMax = 1_024
 
-/** Open queries of one connection. */
+/** The maximum number of concurrent queries on one TCP connection. */
 const pipelinedMax = 16
 
 export interface Listener {
-  /** Sends a datagram to itself, by which the kernel knows that the agent is alive. */
+  /** Sends the heartbeat: a datagram to the listener itself, which tells the nftables rules that the agent is alive. */
   beat(): void
   close(): void
 }
@@ -41,14 +46,15 @@ export async function listen(
 ): Promise<Listener> {
   const udp = createSocket({
     type: `udp${family}`,
-    // The default takes a turn of the event loop for each response.
+    // Skip the default address lookup, which would delay each response by one turn of the event loop.
     lookup: (address, _, found) => found(null, address, family),
   })
   const arrived: { readonly query: Buffer; readonly from: RemoteInfo }[] = []
   const send = (response: Buffer | undefined, to: RemoteInfo): void => {
     if (response && isOpen) udp.send(response, to.port, to.address)
   }
-  // A turn of the event loop brings up to 32 queries. Taking each step for all of them keeps the CPU's caches warm.
+  // One turn of the event loop delivers up to 32 queries. Computing all responses before sending any keeps the CPU
+  // caches warm.
   const answerAll = (): void => {
     const all = arrived
       .splice(0)
@@ -100,7 +106,9 @@ export async function listen(
   }
 }
 
-/** Answers in any order, so that a slow query does not hold up the next (RFC 7766, 6.2.1.1). */
+/**
+ * Serves one TCP connection. Responds out of order, so that a slow query does not delay the next (RFC 7766, 6.2.1.1).
+ */
 async function converse(socket: Socket, client: string, responder: Responder): Promise<void> {
   if (!(await responder.admits(client))) return
   const answer = async (query: Buffer): Promise<void> => {
@@ -115,11 +123,11 @@ async function converse(socket: Socket, client: string, responder: Responder): P
     const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))
     open.add(answering)
     if (open.size >= pipelinedMax) await Promise.race(open)
-    // One read can bring thousands of queries, and the agent has other work.
+    // Yield to the event loop, because one read can contain thousands of queries.
     await nextTurn()
   }
   await Promise.all(open)
 }
 
-/** Once a socket is bound, its errors concern single clients. */
+/** Once a socket is bound, its errors affect only single clients and can be ignored. */
 const ignore = (): void => undefined

@@ -9,7 +9,10 @@ export type Transport = 'udp' | 'tcp'
 
 export interface Query {
   readonly bytes: Buffer
-  /** Where the question ends. Responses repeat the bytes up to here, because the library reads labels as text. */
+  /**
+   * The offset at which the question ends. Responses copy the raw bytes up to here, because the DNS library would
+   * decode labels as text.
+   */
   readonly end: number
   readonly question: Question
   /** Undefined without EDNS. */
@@ -37,11 +40,13 @@ const labelBytesMax = 63
 const nameBytesMax = 255
 const optBytes = 11
 const plainUdpBytes = 512
-/** Fits the smallest MTU of IPv6. */
+/** The largest UDP response, which fits the minimum IPv6 MTU. */
 const udpBytesMax = 1_232
 const tcpBytesMax = 65_535
 
-/** Nothing else gets a response, so that two servers never answer each other for ever. */
+/**
+ * Whether a message is a query. Other messages get no response, so that two servers cannot answer each other forever.
+ */
 export const isQuery = (bytes: Buffer): boolean =>
   bytes.length >= headerBytes && bytes.readUInt8(2) < 0x80
 
@@ -57,7 +62,7 @@ export function questionEnd(bytes: Buffer): number | undefined {
   return at < headerBytes + nameBytesMax && at + 5 <= bytes.length ? at + 5 : undefined
 }
 
-/** Returns the response if the query is malformed or not supported. */
+/** Decodes a query. If it is malformed or unsupported, returns the encoded error response. */
 export function decodeQuery(bytes: Buffer): Query | Buffer {
   const id = bytes.readUInt16BE(0)
   const flags = bytes.readUInt16BE(2)
@@ -65,7 +70,7 @@ export function decodeQuery(bytes: Buffer): Query | Buffer {
     packet.encode({ type: 'response', id, flags: (flags & opcodeMask) | code })
   if (flags & opcodeMask) return refuse(rcode.notImp)
   const end = questionEnd(bytes)
-  // The library makes room for as many records as the header claims.
+  // Check the record counts first, because the library allocates as many records as the header claims.
   const isPlain =
     bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0 && bytes.readUInt16BE(10) <= 2
   const usual = isPlain && end && usualQuery(bytes, end)
@@ -83,7 +88,10 @@ export function decodeQuery(bytes: Buffer): Query | Buffer {
   }
 }
 
-/** Reads a question for an address, without options. Nearly all are such, and the library takes several times as long. */
+/**
+ * The fast path for an A or AAAA query without EDNS options. Nearly all queries are of this form, and the library is
+ * several times slower.
+ */
 function usualQuery(bytes: Buffer, end: number): Query | undefined {
   const code = bytes.readUInt16BE(end - 4)
   const type = code === addressType[4] ? 'A' : code === addressType[6] ? 'AAAA' : undefined
@@ -104,7 +112,7 @@ function usualQuery(bytes: Buffer, end: number): Query | undefined {
 
 const dotted = Buffer.alloc(headerBytes + nameBytesMax)
 
-/** Returns undefined for another record, another version, or options. */
+/** Decodes an OPT record of EDNS version 0 without options. Returns undefined for anything else. */
 function bareOpt(bytes: Buffer, at: number): Query['edns'] {
   if (
     bytes.readUIntBE(at, 3) !== optType ||
@@ -120,7 +128,9 @@ function bareOpt(bytes: Buffer, at: number): Query['edns'] {
 
 export const encodeFailure = (query: Query, code: number): Buffer => encode(query, { code })
 
-/** A response that came over TCP may be too long for the client's datagram. The client then asks again over TCP. */
+/**
+ * Replaces a response that exceeds the client's UDP limit with a truncated one, which makes the client retry over TCP.
+ */
 export function fitted(query: Query, response: Buffer, transport: Transport): Buffer {
   if (transport === 'tcp' || response.length <= udpBytesOf(query)) return response
   return encode(query, { code: rcodeOf(response), flags: packet.TRUNCATED_RESPONSE })
@@ -128,7 +138,7 @@ export function fitted(query: Query, response: Buffer, transport: Transport): Bu
 
 const udpBytesOf = ({ edns }: Query): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
 
-/** Answers that do not fit are left out, and a flag shows that. */
+/** Encodes an authoritative response. Omits the answers that do not fit, and then sets the TC flag. */
 export function encodeFinding(
   query: Query,
   { answers, zone }: Finding,
@@ -182,7 +192,10 @@ function encode({ bytes, end, edns }: Query, contents: Contents): Buffer {
   return response
 }
 
-/** The library does not compress, so a pointer to the question's name takes the place of the root. */
+/**
+ * Encodes an answer record. The library cannot compress names, so the record is encoded for the root name, which is
+ * then replaced by a pointer to the question.
+ */
 const answerOf = (data: Data): Buffer =>
   'family' in data
     ? addressRecord(data)
@@ -214,10 +227,13 @@ function optRecord(code: number, flags: number): Buffer {
 const recordOf = (name: string, data: OtherData): Buffer =>
   packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
 
-/** Clients ask for both families, so with one pool every second answer has this. */
+/**
+ * Precomputed, because clients query both families, so in a single-stack cluster every second response carries this
+ * SOA.
+ */
 const ownSoa = recordOf(domain, soa)
 
-/** Over TCP, each message follows its length. */
+/** Prefixes a message with its length, as DNS over TCP requires. */
 export function framed(message: Buffer): Buffer {
   const length = Buffer.alloc(2)
   length.writeUInt16BE(message.length)

@@ -3,7 +3,7 @@
 export const resolvConfPath = '/etc/resolv.conf'
 
 export interface ResolvConf {
-  /** As written, so they may be no addresses. */
+  /** The `nameserver` values, which are not validated. */
   readonly nameservers: readonly string[]
   readonly search: readonly string[]
   readonly options: ResolverOptions
@@ -12,7 +12,7 @@ export interface ResolvConf {
 export interface ResolverOptions {
   /** `use-vc`: every query goes over TCP. */
   readonly isTcpOnly?: boolean
-  /** `timeout:N`: the time that a resolver has before the next one is asked. */
+  /** `timeout:N`: how long to wait for a resolver before trying the next. */
   readonly timeoutMs?: number
 }
 
@@ -23,7 +23,7 @@ export function parseResolvConf(text: string): ResolvConf {
   const [, ...search] = lines.findLast(([key]) => key === 'search' || key === 'domain') ?? []
   return {
     nameservers: lines.flatMap(([key, value]) => (key === 'nameserver' && value ? value : [])),
-    // systemd-resolved writes a single dot for none.
+    // systemd-resolved writes `search .` if there are no search domains.
     search: search.filter((name) => name !== '.'),
     options: optionsIn(lines.flatMap(([key, ...words]) => (key === 'options' ? words : []))),
   }

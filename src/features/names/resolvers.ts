@@ -1,4 +1,6 @@
-/** Follows the host's resolvers, which the forwarder asks, and to which the kernel falls back without the agent. */
+/**
+ * Tracks the host's resolvers. They are the forwarder's upstreams, and the kernel's fallback while the agent is down.
+ */
 
 import { readFile } from 'node:fs/promises'
 import { isIP } from 'node:net'
@@ -10,9 +12,9 @@ import { writtenText } from '../../wire/files/text.ts'
 import type { Forwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 
-/** As in the C library. */
+/** The C library also uses at most three resolvers. */
 const resolversMax = 3
-/** Where the C library looks if resolv.conf names no resolver. */
+/** The C library's default if resolv.conf lists no resolver. */
 const loopback = '127.0.0.1'
 
 type Read = (path: string) => Promise<ResolvConf | undefined>
@@ -26,7 +28,7 @@ export class Resolvers {
   #file: ResolvConf = { nameservers: [], search: [], options: {} }
   #fallbacks = ''
 
-  /** `setting`: the resolvers that take the place of those in resolv.conf. */
+  /** If `setting` is given, it overrides the resolvers in resolv.conf. */
   constructor(
     forwarder: Pick<Forwarder, 'follow' | 'usable'>,
     setting: readonly Address[] | undefined,
@@ -50,15 +52,18 @@ export class Resolvers {
     return this.#file.search
   }
 
-  /** `isOwn`: true for the agent's addresses, which a host may list to look up containers. */
+  /**
+   * Rereads resolv.conf and updates the resolvers. Skips the agent's own addresses (`isOwn`), which a host may list in
+   * order to resolve containers.
+   */
   async follow(isOwn: (address: Address) => boolean): Promise<void> {
-    // The file is missing for a moment while some programs replace it.
+    // Keep the previous contents if the file is missing, as it briefly is while some programs replace it.
     this.#file = (await this.#read(resolvConfPath)) ?? this.#file
     const { nameservers, options } = this.#file
     const written = nameservers.filter((text) => isIP(withoutZone(text))).slice(0, resolversMax)
     const listed = this.#setting ?? (written.length > 0 ? written : [loopback])
     const others = listed.filter((text) => !addressesIn([text]).some(isOwn))
-    // The file's options describe its own resolvers.
+    // The options in resolv.conf apply only to the resolvers listed there.
     this.#forwarder.follow(
       await Promise.all(others.map(withZoneName)),
       this.#setting ? {} : options,
@@ -83,7 +88,7 @@ export class Resolvers {
   }
 }
 
-/** The kernel forwards no packet to loopback, so the upstreams of a stub resolver take its place. */
+/** Replaces a stub resolver on loopback with its upstreams, because the kernel cannot forward packets to loopback. */
 async function pastLoopback(resolver: Address, read: Read): Promise<Address[]> {
   if (!isLoopback(resolver)) return [resolver]
   const upstreams = /^127\.0\.0\.5[34]$/.test(resolver.text)
@@ -94,7 +99,7 @@ async function pastLoopback(resolver: Address, read: Read): Promise<Address[]> {
 
 const withoutZone = (text: string): string => text.replace(/(?<=:.*)%.*/, '')
 
-/** The C library takes an interface's name or else its index for a zone, and Node only the name. */
+/** Converts a numeric IPv6 zone to an interface name. The C library accepts both forms, but Node accepts only names. */
 async function withZoneName(text: string): Promise<string> {
   const [, address, zone = ''] = /^(.*)%(\d+)$/.exec(text) ?? []
   if (!address) return text
@@ -103,7 +108,7 @@ async function withZoneName(text: string): Promise<string> {
   return `${address}%${name ?? zone}`
 }
 
-/** Leaves out addresses with a zone. */
+/** Parses and deduplicates addresses, dropping any with an IPv6 zone. */
 const addressesIn = (texts: readonly string[]): Address[] =>
   [...new Set(texts)].flatMap((text) => parseAddress(text) ?? [])
 

@@ -1,4 +1,4 @@
-/** Decides what each query gets: a refusal, an answer from the cluster's names, or that of the host's resolvers. */
+/** Decides whether to refuse a DNS query, answer it from the cluster's names, or forward it to the host's resolvers. */
 
 import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddress } from '../../core/ip/address.ts'
@@ -31,14 +31,16 @@ export interface ResponderParts {
 
 interface Client {
   readonly project: string
-  /** It belongs to a project, and asks through Docker's own resolver. */
+  /** True for a Compose container, whose queries come through Docker's embedded resolver. */
   readonly isOfCompose: boolean
   readonly container: DockerContainer | undefined
 }
 
 const projectless: Client = { project: '', isOfCompose: false, container: undefined }
 
-/** How long after a start lookups wait for other nodes, rather than get what the last run stored. */
+/**
+ * How long after start-up lookups wait for other nodes' names, rather than use the names stored by the previous run.
+ */
 const joiningMs = 3_000
 const recheckMs = 20
 const cachedMax = 4_096
@@ -47,9 +49,11 @@ export class NameResponder implements Responder {
   readonly #parts: ResponderParts
   readonly #joinedBy: Millis
   readonly #waiting = new Shares({ each: 32, all: 1_024 })
-  /** The caches end with this revision of the names and of Docker's containers, so they are never out of date. */
+  /**
+   * The revision of the names and Docker containers for which the caches are valid. They are cleared when it changes.
+   */
   #revision = -1
-  /** By the address of a container. */
+  /** Caches clients by their source address. */
   readonly #clients = new Map<string, Client>()
   /** The services and aliases of this host's Compose containers. */
   #composeAliases: ReadonlySet<string> | undefined

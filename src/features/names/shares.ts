@@ -1,4 +1,4 @@
-/** Counts what each client has open, so that one cannot take everything. */
+/** Limits concurrent work per client and in total, so that one client cannot use up all capacity. */
 
 export class Shares {
   readonly #limits: Record<'each' | 'all', number>
@@ -9,7 +9,9 @@ export class Shares {
     this.#limits = limits
   }
 
-  /** Returns undefined, and starts nothing, if the client may have no more. */
+  /**
+   * Runs `work` and counts it against the client's limit. Returns undefined without running it if a limit is reached.
+   */
   during<T>(client: string, work: () => Promise<T>): Promise<T> | undefined {
     const open = this.#open.get(client) ?? 0
     if (open >= this.#limits.each || this.#all >= this.#limits.all) return undefined

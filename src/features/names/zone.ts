@@ -5,51 +5,51 @@ import { domain, isName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NamesView, ServicesView } from '../offers.ts'
 
-/** An answer's owner is always the name in the question. */
+/** The data of an answer record. The record's name is always the queried name. */
 export type Data = Address | OtherData
 export type OtherData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
 
 export interface Finding {
   /** Undefined if the name does not exist. */
   readonly answers: readonly Data[] | undefined
-  /** The zone that a negative answer names. */
+  /** The zone whose SOA record goes in a negative response. */
   readonly zone: string
 }
 
 export interface Asker {
   readonly project: string
   readonly services?: ServicesView | undefined
-  /** Differs from call to call, so that clients spread over the containers of one name. */
+  /** A counter that changes with each query, to spread clients over the containers that share a name. */
   readonly turn: number
-  /** Looks the name up on the asker's networks other than starling's. */
+  /** Resolves a name on the client's networks other than starling's. */
   onOwnNetworks(name: string): readonly Address[]
-  /** True if the container with this address on such a network is on starling's too. */
+  /** True if the container that has this address on another network is also on starling's network. */
   isLeased(address: Address): boolean
-  /** True if the asker's Docker has this name for a container of another project. */
+  /** True if the client's Docker would resolve this name to a container of another project. */
   isOthersInDocker(name: string): boolean
 }
 
-/** Short, because a container that restarts gets another address. */
+/** The TTL is short, because a container gets a new address when it restarts. */
 export const ttlSeconds = 1
 
-/** Sets for caches how long a missing name stays missing. */
+/** The SOA record, which tells caches how long to keep a negative response. */
 export const soa: OtherData = {
   type: 'SOA',
   data: { mname: domain, rname: domain, serial: 1, minimum: ttlSeconds },
 }
 
 /**
- * A client that finds no `db.starling.internal` asks for `db`, which Docker answers with any project's container on the
- * host. Only an address ends that search, and no connection to these can be made.
+ * Addresses that accept no connections, returned to stop a client's search. After NXDOMAIN for `db.starling.internal`,
+ * the client would try `db`, which Docker resolves to any project's container on the host.
  */
 const nowhere = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
-/** False if the answer cannot depend on what the cluster knows. */
+/** Whether the answer to a question may depend on the cluster's names. */
 export function mayBeOurs({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 
-/** Returns undefined if the host's resolvers must answer. */
+/** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
 export function lookUp(names: NamesView, question: Question, asker: Asker): Finding | undefined {
   const { type } = question
   const name = question.name.toLowerCase()
@@ -57,7 +57,7 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
   if (relative === '') return { answers: isAsked('SOA', type) ? [soa] : [], zone: domain }
   if (relative !== undefined) {
     const answers = addressRecords(names, relative, type, asker)
-    // NXDOMAIN would deny the names below, too (RFC 8020).
+    // A name with children must not get NXDOMAIN, which would deny the children too (RFC 8020).
     const isParent = () => isName(relative) && names.hasBelow({ ...asker, name: relative })
     return { answers: answers ?? (isParent() ? [] : undefined), zone: domain }
   }
@@ -77,7 +77,7 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
   }
 }
 
-/** RFC 8482 lets a server choose one type for ANY. */
+/** Whether a record type matches the queried type. RFC 8482 lets a server answer ANY with a single type. */
 const isAsked = (type: string, asked: string): boolean => asked === type || asked === 'ANY'
 
 const inDomain = `.${domain}`
@@ -87,10 +87,15 @@ function relativeOf(name: string): string | undefined {
   return name.endsWith(inDomain) ? name.slice(0, -inDomain.length) : undefined
 }
 
-/** As in Swarm, `tasks.NAME` gives the containers, even if their service has an address. */
+/**
+ * As in Docker Swarm, `tasks.NAME` resolves to the individual containers, even if their service has its own address.
+ */
 const tasks = /^tasks\./
 
-/** Docker passes `db` and `tasks.db` on as they are, and musl then tries no search domain. */
+/**
+ * True for an address query without a domain, such as `db` or `tasks.db`. Docker forwards these unchanged, and musl
+ * then tries no search domain.
+ */
 const isBare = (name: string, type: string): boolean =>
   (type === 'A' || type === 'AAAA') &&
   !name.replace(tasks, '').includes('.') &&
@@ -114,10 +119,11 @@ function addressesOf(names: NamesView, name: string, asker: Asker): readonly Add
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
-  // The project's own network has only this host's containers of a service.
+  // Prefer the service's answer, because the project's Docker network knows only the containers on this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Docker shows a container there a moment before its labels make it part of its service.
+  // Ignore a match on the client's other networks if those containers are about to join the service. Docker lists a
+  // container shortly before its labels are known.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

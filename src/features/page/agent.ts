@@ -1,4 +1,4 @@
-/** Starts the server for the page. */
+/** Starts the server for the web status page. */
 
 import { clusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, Running } from '../../daemon/hooks.ts'

@@ -1,4 +1,4 @@
-/** Lists for the doctor the modules that the table for DNS needs. */
+/** Tells `starling doctor` which kernel modules the DNS redirect rules need. */
 
 import type { Need, Setup } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'

@@ -45,7 +45,7 @@ export async function findContainer({
     const message = `${replicas.length} containers are named ${name}, so give the address of one: ${listed(replicas)}`
     return { code: 'ambiguous-name', message }
   }
-  // Inside its project, a container is known by the first part of its name.
+  // Suggest the full names, because users know a container by the short name that it has inside its project.
   const longer = new Set(
     names.map((each) => each.name).filter((each) => each.startsWith(`${name}.`)),
   )

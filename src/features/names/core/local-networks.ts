@@ -12,10 +12,13 @@ import { memoized } from '../../../core/step/memoized.ts'
 
 export type ClientNetwork = Pick<Inbound, 'bridge' | 'from'>
 
-/** A container's query takes its default route, which may be on any of its networks. */
+/**
+ * Matches the bridges of container runtimes. A DNS query follows the container's default route, so it may arrive on any
+ * of them.
+ */
 const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdctl0|nomad)$/
 
-/** True for the host's own addresses, and for those on the other bridges of its runtimes. */
+/** True for the host's own addresses, and for addresses on a container runtime's bridge. */
 export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
   host.has(client) || networksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
 

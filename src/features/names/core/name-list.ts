@@ -1,6 +1,6 @@
 /**
- * The list of one node's names: a line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`.
- * Its pages are searched as they are, because objects would take ten times the memory.
+ * The format of a node's name list: one line per container, such as `10.48.0.2,fd00::2 shop-db-1 db.shop`. Lookups
+ * search the raw strings, because parsed objects would take ten times the memory.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -16,11 +16,11 @@ export interface NamedContainer {
   readonly names: readonly string[]
 }
 
-/** Limits on what a forged line can cost. */
+/** Limits on the work that a malicious line can cause. */
 const wordsMax = 16
 const suffixesMax = 4
 
-/** Expects the leases of one container. */
+/** Formats the lines for one container, given its leases. */
 export const nameLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
@@ -28,7 +28,9 @@ export const nameLines = memoized((leases: readonly Lease[]): string[] => {
   )
 })
 
-/** Returns the names and the keys of their parents, such as `.shop` for `db.shop`. May include words that are no names. */
+/**
+ * Returns a page's index keys: each name and its suffixes, such as `.shop` for `db.shop`. The names are not validated.
+ */
 export function wordsIn(page: string): string[] {
   const words: string[] = []
   for (const line of page.split('\n')) {
@@ -39,10 +41,10 @@ export function wordsIn(page: string): string[] {
   return words
 }
 
-/** Returns the word that is on every page with a name below `parent`. */
+/** Returns the index key that finds all pages with a name under `parent`. */
 export const parentKey = (parent: string): string => suffixesOf(`.${parent}`).at(-1) ?? ''
 
-/** Shortest first, each with its leading dot. */
+/** Returns a name's suffixes, shortest first, each with its leading dot. */
 function suffixesOf(name: string): string[] {
   const suffixes: string[] = []
   for (let at = name.length - 1; at >= 0 && suffixes.length < suffixesMax; at -= 1)
@@ -50,7 +52,9 @@ function suffixesOf(name: string): string[] {
   return suffixes
 }
 
-/** Returns the lines that have this name, or the address with this text. `.shop` finds the names below `shop`. */
+/**
+ * Returns the lines that contain `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`.
+ */
 export function linesWith(list: string, word: string): string[] {
   const lines: string[] = []
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
@@ -66,7 +70,7 @@ export function linesWith(list: string, word: string): string[] {
 
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
-/** Skips what it does not understand, which later versions may add. */
+/** Parses a line. Ignores unrecognized words, which later versions may add. */
 export const containerOn = (line: string): NamedContainer => ({
   addresses: addressesOn(line),
   names: line
@@ -75,7 +79,7 @@ export const containerOn = (line: string): NamedContainer => ({
     .filter(isName),
 })
 
-// Every lookup runs the next two, so they avoid `split`, which takes longer than all the rest.
+// The next two functions run on every lookup, so they avoid `split`, which would dominate its cost.
 
 export function addressesOn(line: string): Address[] {
   const end = endOf(line, ' ', 0)

@@ -27,9 +27,9 @@ import {
 } from './name-list.ts'
 import { Redirect } from './redirect.ts'
 
-/** Limits what one lookup costs. */
+/** The most containers that one lookup examines. */
 const containersMax = 128
-/** Its multiples spread evenly, so each turn begins far from the last. */
+/** Multiples of the golden ratio are spread evenly modulo 1, so successive lookups start at different pages. */
 const goldenRatio = (1 + Math.sqrt(5)) / 2
 
 export const createPart = (context: Context, base: Base): FeaturePart => new Names(context, base)
@@ -41,7 +41,7 @@ class Names implements FeaturePart, NamesView {
   readonly #redirect: Redirect
   readonly #list: OwnList
   readonly #index = new WordIndex(wordsIn)
-  /** Caches the holders by the numbers of their subnets. */
+  /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
   #listed: readonly ContainerLeases[] | undefined
@@ -142,8 +142,8 @@ class Names implements FeaturePart, NamesView {
   }
 
   /**
-   * Returns undefined if no node has the name. One on a host that is down gives no addresses, and still hides the same
-   * name outside its project.
+   * Returns a name's addresses, or undefined if no node has the name. A name on a host that is down yields an empty
+   * list, so that it still shadows the same name outside its project.
    */
   #find(name: string, turn: number): Address[] | undefined {
     const places = this.#index.placesOf(name)
@@ -175,25 +175,28 @@ class Names implements FeaturePart, NamesView {
     return holder
   }
 
-  /** A node can name only addresses whose packets go to it. */
+  /**
+   * Keeps only the addresses that are routed to `node`, so that a node cannot publish names for another node's
+   * addresses.
+   */
   #routedTo(node: NodeId, addresses: readonly Address[]): Address[] {
     return addresses.filter((address) => this.ownerOf(address) === node)
   }
 
-  /** Containers outlive their agent, so only the end of the host counts. */
+  /** Whether a node's host is gone. A stopped agent does not count, because its containers keep running. */
   readonly #isGone = (node: NodeId): boolean => isGone(this.#base.liveness.of(node))
 
   #listOwnNames(): void {
-    // A new container must never push an older one out of a list that is cut.
+    // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
     const { added } = this.#list.set(gathered(oldestFirst(this.#base.ipam.containers), nameLines))
-    // Clients wait for a new name, so containers that end must not use up its turn.
+    // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
     this.#index.update(this.#context.config.self, this.#list.current)
     this.touched()
   }
 }
 
-/** Returns the name in the asker's project, then in those around it. */
+/** Returns the full names to try, in order: in the client's project, in each parent project, and unqualified. */
 function scoped({ name, project }: NameQuery): string[] {
   if (project === '') return [name]
   const labels = project.split('.')

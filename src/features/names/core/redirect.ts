@@ -1,4 +1,7 @@
-/** Keeps the rules that lead containers' DNS queries to the agent, and checks that the host's firewall lets them in. */
+/**
+ * Maintains the rules that redirect containers' DNS queries to the agent, and checks that the host's firewall accepts
+ * the queries.
+ */
 
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { FeatureKernel } from '../../../core/host/feature-kernel.ts'
@@ -21,7 +24,7 @@ declare module '../../../core/event.ts' {
 type RedirectEvent =
   /** `fallbacks`: the host's resolvers to which the kernel can forward a container's query, the best first. */
   | { readonly type: 'resolvers-changed'; readonly fallbacks: readonly Address[] }
-  /** The addresses of containers on other networks, from which they may ask the agent's resolver. */
+  /** Containers' addresses on other networks, from which they may also query the agent. */
   | { readonly type: 'dns-clients-changed'; readonly addresses: readonly Address[] }
 
 export class Redirect {
@@ -30,7 +33,7 @@ export class Redirect {
   readonly #bridge: string
   readonly #kernel: FeatureKernel
   #fallbacks: readonly Address[] = []
-  /** Returns the other networks that have clients, and remembers them for each list of the host's addresses. */
+  /** Returns the other networks that contain DNS clients. Memoized on the list of the host's addresses. */
   #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
 
   constructor(context: Context, kernel: FeatureKernel) {

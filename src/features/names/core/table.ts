@@ -1,4 +1,9 @@
-/** The table that leads DNS queries to the agent, and to the host's resolver once the agent has fallen silent. */
+/**
+ * The nftables table that redirects DNS queries to the agent.
+ *
+ * A heartbeat from the agent refreshes the set `alive`. If its elements expire, queries go to the host's resolver, so
+ * containers can still resolve outside names while the agent is down.
+ */
 
 import { nameserver } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -10,29 +15,35 @@ import {
   type TableContents,
 } from '../../../core/kernel/tables/table.ts'
 
-/** The agent's sockets have this port, which leaves port 53 to other programs. */
+/** The port on which the agent listens, which leaves port 53 free for other programs. */
 export const dnsListenPort = 7853
-/** Longer than a restart takes, during which clients must ask again rather than learn that a name does not exist. */
+/**
+ * How long a heartbeat is valid. It outlasts a restart, during which clients should retry rather than get NXDOMAIN from
+ * the fallback resolver.
+ */
 const aliveSeconds = 12
 /**
- * Queries that pass the agent by are tracked apart. Otherwise a client that keeps its socket, as nginx does, would stay
- * with whoever got its first query.
+ * The conntrack zone for queries that bypass the agent. Without it, a client that reuses its socket, as nginx does,
+ * would stick to the server that got its first query.
  */
 const zone = 8353
-/** An ICMP error quotes the packet. This is the bit at which its destination port begins. */
+/** The bit offset of the original destination port within an ICMP error. */
 const quotedPort = { 4: 240, 6: 400 } as const
 const icmp = { 4: 'icmp', 6: 'icmpv6' } as const
 
-/** The port comes first, because it is the cheapest test and rules out nearly every packet of the host. */
+/** Matches a DNS query. The port is tested first, because that is cheapest and rules out nearly every packet. */
 const query = 'th dport 53 meta l4proto { tcp, udp }'
 const fromContainer = 'meta iifkind "bridge"'
 
-/** DNS queries to the gateways and to the common address reach the agent, or a fallback while the agent is down. */
+/**
+ * The input of the table. Queries to the gateways and to the cluster-wide resolver address go to the agent, or to a
+ * fallback while it is down.
+ */
 export interface DnsRedirect {
-  /** The first of each family also gets the queries to the common address. */
+  /** The gateway addresses. The first of each family also receives the queries to the cluster-wide resolver address. */
   readonly gateways: readonly Address[]
   readonly bridge: string
-  /** The first of each family counts. */
+  /** The resolvers to use while the agent is down. Only the first of each family is used. */
   readonly fallbacks: readonly Address[]
 }
 
@@ -68,7 +79,9 @@ function contentsOf(redirect: DnsRedirect): TableContents {
   }
 }
 
-/** A dead man's switch. The agent holds it with a datagram to itself, every second. */
+/**
+ * A dead man's switch: queries move to the fallback zone unless the agent keeps sending its heartbeat, once a second.
+ */
 const switchChains: readonly TableChain[] = [
   {
     name: 'switch',
@@ -83,7 +96,10 @@ const switchChains: readonly TableChain[] = [
   },
 ]
 
-/** The first translation of a flow wins, so these come before Docker's, which publish port 53 at every address. */
+/**
+ * The NAT chains. The first DNAT of a flow wins, so they run before Docker's, which may publish port 53 on all
+ * addresses.
+ */
 function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
   const destinations = families.flatMap((v) => {
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
@@ -104,14 +120,14 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
   })
   return [
     { name: 'destination', rules: destinations },
-    // Each of several agents on a host gets the queries of its own bridge.
+    // Match our own bridge first, so that with several agents on a host each gets its own containers' queries.
     entry('own-bridge', 'prerouting priority -111', `iifname "${bridge}"`),
     entry('other-bridges', 'prerouting priority -110', fromContainer),
     entry('host', 'output priority -110', ''),
     {
       name: 'source',
       base: 'type nat hook postrouting priority 110',
-      // The resolver may have no route to containers.
+      // Masquerade, because the fallback resolver may have no route to the containers.
       rules: families.map(
         (v) =>
           `ct original zone ${zone} oif != "lo" ct original ${ip[v]} daddr @nameservers${v} masquerade`,
@@ -121,8 +137,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
 }
 
 /**
- * The port changes after the host's firewall on the way in, and before connection tracking on the way out. So the
- * operator's rules see port 53, which NAT could not achieve.
+ * Rewrites port 53 to the agent's port after the host's firewall, and back again before conntrack. The operator's rules
+ * therefore see port 53, which would not be the case with NAT.
  */
 const portChains: readonly TableChain[] = [
   {
@@ -139,12 +155,12 @@ const portChains: readonly TableChain[] = [
   {
     name: 'agent-port',
     rules: [
-      // The agent's heartbeat holds the switch.
+      // The agent's heartbeat refreshes the `alive` set.
       ...families.map(
         (v) =>
           `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${ip[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
       ),
-      // Only the reset that answers a SYN has this sequence number.
+      // Drop "connection refused" resets. Only a reset in reply to a SYN has sequence number 0.
       ...families.map((v) =>
         silencing(`tcp sport ${dnsListenPort} tcp flags & rst == rst tcp sequence 0`, v),
       ),
@@ -157,8 +173,8 @@ const portChains: readonly TableChain[] = [
 ]
 
 /**
- * Every packet that the host sends passes this chain, including the tunnel's. So each rule begins with a comparison
- * that the kernel makes without a function call.
+ * Every outgoing packet traverses this chain, including tunnel packets. So each rule starts with a comparison that the
+ * kernel evaluates inline.
  */
 const outputChain: TableChain = {
   name: 'output',
@@ -175,7 +191,10 @@ const outputChain: TableChain = {
   ],
 }
 
-/** While the agent restarts, a refusal would make lookups fail at once. */
+/**
+ * Returns a rule that drops a "port closed" reply. While the agent restarts, such a reply would make lookups fail
+ * immediately rather than retry.
+ */
 function silencing(refusal: string, v: 4 | 6): string {
   return `${refusal} ${ip[v]} saddr @gateways${v} drop`
 }

@@ -1,4 +1,4 @@
-/** Determines the content of each cell in a pool's drawing. */
+/** Computes the state of each cell in the map of a pool. */
 
 import { bitsOf } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
@@ -6,7 +6,7 @@ import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../messages.ts
 import type { PoolMessage } from '../pool-map.ts'
 import type { Shown } from './snapshot.ts'
 
-/** The most severe first. A cell for several subnets shows the first state that applies. */
+/** The cell states, most severe first. A cell that covers several subnets shows the first state that applies. */
 export const cellStates = [
   'contested',
   'host-down',
@@ -23,10 +23,10 @@ export type CellState = (typeof cellStates)[number]
 
 export interface Cell {
   readonly state: CellState
-  /** The winner comes first. */
+  /** The claims in this cell, winning claim first. */
   readonly claims: readonly PlacedClaim[]
   readonly excluded: ExcludedMessage | undefined
-  /** The node that held it earlier while the page was open. May be empty. */
+  /** The name of a node that held this subnet earlier, while the page was open. Empty if there was none. */
   readonly former: string
 }
 
@@ -63,7 +63,7 @@ export function cellPrefix({ family, first, cellLength }: PoolMessage, at: numbe
   return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
 }
 
-/** Returns `172.16.4.0/22, confirmed, node-7`. */
+/** Describes a cell, such as `172.16.4.0/22, confirmed, node-7`. */
 export function cellText(message: PoolMessage, at: number, cell: Cell): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
@@ -100,7 +100,9 @@ function stateOf(
   return holder?.draining ? 'left' : 'confirmed'
 }
 
-/** In a cell for several subnets, only a losing claim proves a conflict. */
+/**
+ * Whether any claim has lost a conflict. Several claims alone prove nothing, because a cell may cover several subnets.
+ */
 const isContested = (claims: readonly PlacedClaim[]): boolean =>
   claims.some(({ standing }) => standing !== 'winner')
 

@@ -1,6 +1,6 @@
 /**
- * Explains the address, prefix or node that the viewer chose. The choice is part of the page's address, so that it can
- * be shared.
+ * Fetches the explanation of the selected address, prefix or node. The selection is kept in the URL fragment, so that
+ * it can be shared.
  */
 
 import { signal } from '@preact/signals'

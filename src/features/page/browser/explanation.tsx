@@ -41,7 +41,7 @@ export function Explanation() {
   const { value } = explained
   const section = useRef<HTMLElement>(null)
   useEffect(() => {
-    // The question may have been asked far away on the page.
+    // Scroll to the result, because the click may have been far away on the page.
     if (value.kind !== 'nothing') section.current?.scrollIntoView({ block: 'nearest' })
   }, [value])
   return (
@@ -58,7 +58,7 @@ export function Explanation() {
         </h2>
         {'at' in value && <p>{`as of ${timeText(value.at)}`}</p>}
       </div>
-      {/* One sentence is read out; the facts below are there to be read. */}
+      {/** Screen readers announce only this sentence, not the details below. */}
       <p role="status" class="answer">
         {sentence(value)}
       </p>
@@ -99,7 +99,7 @@ function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefi
   return `Nobody claims ${prefix}.`
 }
 
-/** Returns `; host down`, for example. */
+/** Returns a suffix such as `; host down` if the claim's node is not alive. */
 function missedText({ node, own }: api.ClaimMessage): string {
   const liveness = own ? 'alive' : (nodes.value.get(node)?.liveness ?? 'alive')
   return liveness === 'alive' ? '' : `; ${livenessText(liveness)}`

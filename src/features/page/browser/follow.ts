@@ -32,7 +32,7 @@ export interface ShownEvent extends SnapshotEvent {
 }
 /** The latest comes last. */
 export const events = signal<readonly ShownEvent[]>([])
-/** Events omitted because there were too many at once. */
+/** How many events were dropped because too many occurred at once. */
 export const missed = signal(0)
 
 /** The agent's wall clock, updated every few seconds. Durations are relative to it. */
@@ -52,7 +52,7 @@ export function follow(): void {
 function connect(): void {
   const source = new EventSource('api/watch')
   let isOver = false
-  // A browser does not reconnect after an error status, and never notices an interrupted connection.
+  // Reconnect manually: EventSource does not retry after an error status, and never detects a stalled connection.
   const again = (afterMs: number): void => {
     if (isOver) return
     isOver = true
@@ -105,6 +105,6 @@ function connect(): void {
 
 const retryMs = 2_000
 const refusedMs = 10_000
-/** The agent sends a beat every 15 s. */
+/** The connection counts as lost after this long without a message. The agent sends a heartbeat every 15 s. */
 const silenceMs = 40_000
 const eventsMax = 500

@@ -6,7 +6,7 @@ import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/pro
 import { Ask } from './lists.tsx'
 import { type Column, Table } from './table.tsx'
 
-/** Each question reaches every host, so only a visible page asks. */
+/** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
 const refreshMs = 10_000
 
 const health = signal<ClusterHealthResponse | 'asking' | 'failed'>('asking')
