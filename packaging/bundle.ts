@@ -6,7 +6,7 @@ import { pathToFileURL } from 'node:url'
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 import { readProto } from '../src/api/read-proto.ts'
 import { buildPage, buildPageInMemory } from './page.ts'
-import { editing, parsersAlone, plainOrder, quietEnd } from './source-edits.ts'
+import { editing, plainOrder, quietEnd } from './source-edits.ts'
 
 /** Packages outside the bundle. A native addon must be next to its own files. */
 export const outside: readonly string[] = ['netlink']
@@ -89,7 +89,7 @@ const modules = {
   plugins: [
     requiredHttp,
     parsedProtos,
-    editing(parsersAlone),
+
     agentApart,
     leavingOut(/^[.]\/(agent[.]|core\/)/),
   ],
@@ -117,7 +117,7 @@ const script = {
   plugins: [
     requiredHttp,
     parsedProtos,
-    ...[parsersAlone, plainOrder, quietEnd].map(editing),
+    ...[plainOrder, quietEnd].map(editing),
     leavingOut(/^[.]\/cli\//),
   ],
   // The list of features is part of the script, because the code that it loads late must be.

@@ -9,7 +9,7 @@ import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild'
 const withoutParser: Plugin = {
   name: 'without-parser',
   setup: ({ onResolve, resolve }) => {
-    onResolve({ filter: /^ip-num$/ }, async ({ path, pluginData, ...from }) => {
+    onResolve({ filter: /^ip-num\// }, async ({ path, pluginData, ...from }) => {
       if (pluginData === resolved) return undefined
       const { importer, kind, resolveDir } = from
       const found = await resolve(path, { importer, kind, resolveDir, pluginData: resolved })

@@ -14,18 +14,6 @@ export interface SourceEdit {
 }
 
 /**
- * When it is loaded, ip-num creates objects for all special ranges, which takes 12 ms of CPU time. Only its parsers are
- * used here, which do not need them.
- */
-export const parsersAlone: SourceEdit = {
-  name: 'parsers-alone',
-  files: /\/ip-num\/dist\/src\/IPNumber\.js$/,
-  from: /^IPv[46]\.\w+_RANGES? = (\[[^\]]*\]|[^;]*);$/gm,
-  to: '',
-  count: 12,
-}
-
-/**
  * The first call of `localeCompare` loads collation rules, which takes 9 ms of CPU time and 2.6 MB. It is only used to
  * sort addresses and protocols.
  */

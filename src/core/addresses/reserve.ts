@@ -1,6 +1,6 @@
 /** Addresses that are granted only on request. */
 
-import { type Address, compareAddresses, type Family, parseAddress } from '../ip/address.ts'
+import { type Address, type Family, parseAddressRange } from '../ip/address.ts'
 import { type Prefix, parsePrefix } from '../ip/prefix.ts'
 
 /** Both ends are included. */
@@ -24,12 +24,8 @@ export function parseReserve(text: string): Reserve | undefined {
   }
   const prefix = parsePrefix(text)
   if (prefix) return { type: 'addresses', ...prefix }
-  const [first, last, ...rest] = text.split('-').map(parseAddress)
-  if (!first || rest.length > 0) return undefined
-  if (!text.includes('-')) return addresses(first, first)
-  return last && last.family === first.family && compareAddresses(first, last) <= 0
-    ? addresses(first, last)
-    : undefined
+  const range = parseAddressRange(text)
+  return range && addresses(range.first, range.last)
 }
 
 export function reservedUntil(

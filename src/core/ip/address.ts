@@ -1,6 +1,9 @@
 /** One IPv4 or IPv6 address: parsed strictly, printed canonically (RFC 5952), compared as an integer. */
 
-import { IPv6 } from 'ip-num'
+// The package's index also builds objects for all special-purpose ranges, which would add 12 ms to every start.
+import { dottedDecimalNotationToBinaryString } from 'ip-num/dist/src/BinaryUtils.js'
+import { expandIPv6Number } from 'ip-num/dist/src/IPv6Utils.js'
+import { Validator } from 'ip-num/dist/src/Validator.js'
 
 export type Family = 4 | 6
 
@@ -16,12 +19,21 @@ export const bitsOf = (family: Family): number => (family === 4 ? 32 : 128)
 /** The address written as `text`, or undefined: no zones, no leading zeros, no surrounding space. */
 export function parseAddress(text: string): Address | undefined {
   if (text.length > 45) return undefined
-  try {
-    return text.includes(':') ? parseV6(text) : parseV4(text)
-  } catch {
-    // ip-num throws on malformed text, which is an expected failure here.
-    return undefined
-  }
+  return text.includes(':') ? parseV6(text) : parseV4(text)
+}
+
+/** Parses an inclusive range, such as `10.0.0.5-10.0.0.9`. A single address counts as a range too. */
+export function parseAddressRange(text: string): { first: Address; last: Address } | undefined {
+  const ends = text.split('-').map(parseAddress)
+  const first = ends[0]
+  const last = ends.at(-1)
+  if (!first || !last || ends.length > 2) return undefined
+  const [isValid] =
+    first.family === 4
+      ? Validator.isValidIPv4RangeString(text)
+      : Validator.isValidIPv6RangeString(text)
+  // ip-num rejects a range that contains only one address.
+  return isValid || first.text === last.text ? { first, last } : undefined
 }
 
 export function address(family: Family, value: bigint): Address {
@@ -71,24 +83,16 @@ const privateV4: readonly (readonly [bigint, number])[] = [
   [0x6440n >> 6n, 10],
 ]
 
-const dottedQuad = /^(?:(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(?:\.(?!$)|$)){4}$/
-
-/** Each DNS answer needs this, and ip-num takes longer than all the rest of one. */
 function parseV4(text: string): Address | undefined {
-  if (!dottedQuad.test(text)) return undefined
-  let value = 0
-  let octet = 0
-  for (let at = 0; at < text.length; at += 1) {
-    const isDot = text[at] === '.'
-    if (isDot) value = (value + octet) * 256
-    octet = isDot ? 0 : octet * 10 + text.charCodeAt(at) - 48
-  }
-  return address(4, BigInt(value + octet))
+  const [isValid] = Validator.isValidIPv4String(text)
+  return isValid ? address(4, BigInt(`0b${dottedDecimalNotationToBinaryString(text)}`)) : undefined
 }
 
 function parseV6(text: string): Address | undefined {
-  if (text.includes('%') || text.includes('/')) return undefined
-  return address(6, new IPv6(text).getValue())
+  const [isValid] = Validator.isValidIPv6String(text)
+  // ip-num accepts a zone, such as `%eth0`, which has no meaning on other hosts.
+  if (!isValid || text.includes('%')) return undefined
+  return address(6, BigInt(`0x${expandIPv6Number(text).replaceAll(':', '')}`))
 }
 
 function printV4(value: number): string {

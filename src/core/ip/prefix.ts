@@ -1,5 +1,6 @@
 /** Parses, prints and compares canonical CIDR prefixes. */
 
+import { Validator } from 'ip-num/dist/src/Validator.js'
 import { type Address, address, bitsOf, type Family, parseAddress } from './address.ts'
 
 /** A prefix without its text, which takes more memory than the rest. */
@@ -40,9 +41,16 @@ export function parseInterface(text: string): { address: Address; prefix: Prefix
   if (slash < 0) return undefined
   const parsed = parseAddress(text.slice(0, slash))
   const lengthText = text.slice(slash + 1)
-  if (!parsed || !/^(0|[1-9][0-9]{0,2})$/.test(lengthText)) return undefined
   const length = Number(lengthText)
-  if (length > bitsOf(parsed.family)) return undefined
+  // ip-num would accept a length with leading zeros.
+  if (!parsed || String(length) !== lengthText) return undefined
+  // The canonical address is validated, because ip-num rejects CIDR notation such as `::ffff:10.0.0.0/104`.
+  const cidr = `${parsed.text}/${length}`
+  const [isValid] =
+    parsed.family === 4
+      ? Validator.isValidIPv4CidrNotation(cidr)
+      : Validator.isValidIPv6CidrNotation(cidr)
+  if (!isValid) return undefined
   return { address: parsed, prefix: prefix(parsed.family, parsed.value, length) }
 }
 

@@ -1,7 +1,7 @@
 /** Decides whether to refuse a DNS query, answer it from the cluster's names, or forward it to the host's resolvers. */
 
 import type { Lease } from '../../core/addresses/lease.ts'
-import { parseAddress } from '../../core/ip/address.ts'
+import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import { type Clock, until } from '../../ports/clock.ts'
@@ -107,7 +107,7 @@ export class NameResponder implements Responder {
     }
     const known = this.#clients.get(client)
     if (known) return known
-    const address = parseAddress(client)
+    const address = parseAddressFast(client)
     if (!address) return undefined
     const container = docker?.at(client)
     const lease = view.ipam.at(container?.leased ?? address)

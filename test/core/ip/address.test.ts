@@ -13,6 +13,7 @@ import {
   isUnroutable,
   parseAddress,
 } from '../../../src/core/ip/address.ts'
+import { parseAddressFast } from '../../../src/core/ip/fast-parser.ts'
 import { fc } from '../../seed.ts'
 import { addressIn, anyAddress, family } from '../arbitraries.ts'
 import { addressOf } from '../specimens.ts'
@@ -95,6 +96,23 @@ describe('an address', () => {
         // Node's URL parser prints IPv6 by the same rules.
         if (of === 6) assert.equal(new URL(`http://[${text}]`).hostname, `[${text}]`)
       }),
+    )
+  })
+
+  it('is parsed alike by the fast parser', () => {
+    const octet = fc.constantFrom('0', '7', '25', '255', '256', '00', '01', '', ' 1', '1\n', '0x1')
+    const dotted = fc.array(octet, { minLength: 3, maxLength: 5 }).map((all) => all.join('.'))
+    fc.assert(
+      fc.property(
+        fc.oneof(
+          dotted,
+          anyAddress.map(({ text }) => text),
+        ),
+        (text) => {
+          assert.deepEqual(parseAddressFast(text), parseAddress(text))
+        },
+      ),
+      { numRuns: 2_000 },
     )
   })
 

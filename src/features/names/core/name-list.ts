@@ -5,7 +5,8 @@
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
-import { type Address, parseAddress } from '../../../core/ip/address.ts'
+import type { Address } from '../../../core/ip/address.ts'
+import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { plainKind } from '../../../core/lists/list-kind.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
@@ -86,7 +87,7 @@ export function addressesOn(line: string): Address[] {
   const addresses: Address[] = []
   for (let at = 0, count = 0; at < end && count < wordsMax; count += 1) {
     const until = Math.min(end, endOf(line, ',', at))
-    const address = parseAddress(line.slice(at, until))
+    const address = parseAddressFast(line.slice(at, until))
     if (address) addresses.push(address)
     at = until + 1
   }

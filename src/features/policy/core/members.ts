@@ -6,7 +6,7 @@
  */
 
 import type { Base } from '../../../core/feature-part.ts'
-import { parseAddress } from '../../../core/ip/address.ts'
+import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
 import { holds, type Prefix } from '../../../core/ip/prefix.ts'
 import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
 import { type Place, WordIndex } from '../../../core/lists/word-index.ts'
@@ -198,7 +198,7 @@ export class Members {
     const held = this.#held.get(node) ?? this.#subnetsOf(node)
     this.#held.set(node, held)
     return texts.flatMap((text) => {
-      const address = parseAddress(text)
+      const address = parseAddressFast(text)
       if (!address) return []
       const isOwn = this.#base.cluster.keepers.isEmpty
         ? held.some((subnet) => holds(subnet, address))
