@@ -20,7 +20,7 @@ export async function manifestOf(project: string): Promise<Manifest> {
 /** Also removes scripts, which need the sources. */
 export async function shippedManifest(project: string): Promise<Manifest> {
   const manifest = await manifestOf(project)
-  const dropped = ['scripts', 'devDependencies']
+  const dropped = ['scripts', 'devDependencies', 'overrides']
   const kept = Object.entries(manifest).filter(([key]) => !dropped.includes(key))
   const needed = Object.entries(manifest.dependencies).filter(([name]) => outside.includes(name))
   return {

@@ -1,10 +1,11 @@
 /** Noise encryption followed by an exchange of certificates. A peer that is not admitted gets the reason. */
 
-import type { MultiaddrConnection, SecuredConnection } from '@libp2p/interface'
+import type { MessageStream, SecuredConnection } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import type { Encrypter } from './own-identity.ts'
+import { asConnection } from './internals/connection.ts'
+import type { Encrypter } from './internals/own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
 
 export interface Credentials {
@@ -85,8 +86,7 @@ function prover({ required, own, refusal }: Credentials, watcher: CertificateWat
   }
 }
 
-/** The upgrader passes a connection with an address, although the type does not show that. */
-const addressBelow = (below: unknown): string => remoteAddress(below as MultiaddrConnection)
+const addressBelow = (below: MessageStream): string => remoteAddress(asConnection(below))
 
 /** Makes a stranger's text safe to print. */
 const plain = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)

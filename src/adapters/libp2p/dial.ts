@@ -7,7 +7,8 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { codeOf, reasonOf } from '../../ports/thrown.ts'
 import { notAdmittedBy } from './certified.ts'
-import { ownProcess } from './own-identity.ts'
+import { isEncryptionTimeout } from './internals/error-messages.ts'
+import { ownProcess } from './internals/own-identity.ts'
 import type { Sentinels } from './sentinels.ts'
 
 export type DialOutcome =
@@ -39,8 +40,8 @@ export interface DialHost {
   /** How many cluster keys this node can offer. */
   readonly keyCount: () => number
   readonly sentinels: Pick<Sentinels, 'post' | 'stands'>
-  /** Resolves with an empty text once the peer has proved to be in this cluster, otherwise with the reason. */
-  readonly prove: (peer: NodeId) => Promise<string>
+  /** Resolves with undefined once the peer has proved to be in this cluster, otherwise with the reason. */
+  readonly prove: (peer: NodeId) => Promise<string | undefined>
 }
 
 interface ReachOptions {
@@ -223,7 +224,7 @@ export class Dialler {
         isReached = true
       })
       const fault = await this.#host.prove(peer)
-      return fault === ''
+      return fault === undefined
         ? { type: 'connected', peer }
         : { type: 'failed', code: 'handshake-failed', reason: fault }
     } catch (thrown) {
@@ -295,8 +296,7 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
   const failed = { type: 'failed', code: 'handshake-failed' } as const
   if (error instanceof KeyRefused) return { ...failed, reason: error.message, keysDiffer: true }
-  // libp2p keeps only the message of an error that ends the encryption.
-  const isLate = isTimeout(error) || messageOf(error).includes('due to timeout')
+  const isLate = isTimeout(error) || isEncryptionTimeout(error)
   const how = isLate ? 'timed out' : `failed (${messageOf(error)})`
   return { ...failed, reason: `the host answers, but the handshake ${how}` }
 }
@@ -337,9 +337,7 @@ const rootOf = (thrown: unknown): unknown => causesOf(thrown)[0]
 const isOwnProcess = (thrown: unknown): boolean => messageOf(rootOf(thrown)).includes(ownProcess)
 
 /** True if the peer has this node's identity. */
-const isSelf = (thrown: unknown): boolean =>
-  hasName(thrown, 'InvalidPeerIdError') ||
-  causesOf(thrown).some((cause) => messageOf(cause) === 'Tried to dial self')
+const isSelf = (thrown: unknown): boolean => hasName(thrown, 'InvalidPeerIdError')
 
 const hasName = (thrown: unknown, name: string): boolean =>
   causesOf(thrown).some((cause) => cause instanceof Error && cause.name === name)

@@ -3,7 +3,6 @@
  * nodes. Known nodes are always accepted.
  */
 
-import type { Socket } from 'node:net'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
@@ -12,6 +11,7 @@ import type { NodeId } from '../../core/records/record.ts'
 import { Bucket, type Rate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Accounts } from './accounts.ts'
+import { socketOf } from './internals/connection.ts'
 import { Shares, type SharesLimits } from './shares.ts'
 
 export interface GateLimits {
@@ -86,7 +86,7 @@ export class Gate {
     if (!admitted) return true
     this.#visitors.set(connection, visitor)
     connection.addEventListener('close', () => this.#closed(visitor))
-    this.#weigh(visitor)
+    this.#limitBytes(visitor)
     return false
   }
 
@@ -151,10 +151,10 @@ export class Gate {
   }
 
   /** Pauses the socket, which the layers above resume only if they paused it. Unread data stays with the sender. */
-  #weigh(visitor: Visitor): void {
+  #limitBytes(visitor: Visitor): void {
     const { connection, bytes } = visitor
-    const { socket } = connection as unknown as { socket?: Socket }
-    socket?.on('data', ({ length }: Buffer) => {
+    const socket = socketOf(connection)
+    socket.on('data', ({ length }: Buffer) => {
       if (visitor.peer === undefined) {
         visitor.handshakeBytes += length
         if (visitor.handshakeBytes > this.#limits.handshakeBytes)

@@ -10,7 +10,7 @@ import {
   multicodec,
   TopicValidatorResult,
 } from '@chainsafe/libp2p-gossipsub'
-import type { Connection, PeerId } from '@libp2p/interface'
+import type { Connection } from '@libp2p/interface'
 import type { Verdict } from '../../core/effect.ts'
 import { type Entry, type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
@@ -20,6 +20,7 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
 import type { SignatureLimit, Verified } from '../../wire/verified.ts'
 import type { Inbox } from './inbox.ts'
+import { openStreamsConcurrently } from './internals/gossip-streams.ts'
 
 /** The protocol that all agents of this version support. */
 export const gossipProtocol = multicodec
@@ -28,33 +29,9 @@ export const gossipService =
   (topic: string) =>
   (components: Parameters<ReturnType<typeof gossipsub>>[0]): GossipSub => {
     const router = limited(topic)(components)
-    openStreamsAtOnce(router as unknown as StreamOpener)
+    openStreamsConcurrently(router)
     return router
   }
-
-/** A method that gossipsub's types hide. */
-interface StreamOpener {
-  createOutboundStream?(peer: PeerId, connection: Connection): Promise<void>
-}
-
-/**
- * gossipsub opens streams one after the other, so a suspended peer would delay all others. Here only streams to the
- * same peer wait for each other.
- */
-function openStreamsAtOnce(router: StreamOpener): void {
-  // The compiler cannot notice an upgrade that changes a private method.
-  if (router.createOutboundStream?.length !== 2)
-    throw new Error('gossipsub has changed createOutboundStream(peer, connection)')
-  const open = router.createOutboundStream.bind(router)
-  const pending = new Map<string, Promise<void>>()
-  router.createOutboundStream = async (peer, connection) => {
-    const key = peer.toString()
-    const opened = (pending.get(key) ?? Promise.resolve()).then(() => open(peer, connection))
-    pending.set(key, opened)
-    // Never rejects, because gossipsub logs errors.
-    void opened.then(() => pending.get(key) === opened && pending.delete(key))
-  }
-}
 
 /** Configures gossipsub. The defaults of several limits could silence a whole cluster. */
 const limited = (topic: string) =>

@@ -5,30 +5,23 @@
 
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { handshakeTimeoutSetter } from './internals/handshake-timeout.ts'
 
 /** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
 export const handshakeMs = { usual: 5_000, max: 25_000 } as const
 /** The starvation is over if it has not been noticed for this long. */
 const calmMs = 30_000
 
-/** Fields that libp2p's types hide. It reads them for each connection. */
-interface Limited {
-  readonly components: {
-    readonly upgrader: { inboundUpgradeTimeout: Millis }
-    readonly connectionManager: { readonly dialQueue: { addressDialTimeout: Millis } }
-  }
-}
-
 export class HandshakeLimit {
   ms: Millis = handshakeMs.usual
   readonly #clock: Clock
-  readonly #node: Limited
+  readonly #setTimeout: (timeoutMs: Millis) => void
   #since: Millis | undefined
   #cancelEnd: (() => void) | undefined
 
   constructor(clock: Clock, node: object) {
     this.#clock = clock
-    this.#node = node as Limited
+    this.#setTimeout = handshakeTimeoutSetter(node)
   }
 
   /** The limit grows by as much as the starvation has lasted. */
@@ -48,9 +41,7 @@ export class HandshakeLimit {
   }
 
   #set(ms: Millis): void {
-    const { upgrader, connectionManager } = this.#node.components
     this.ms = ms
-    upgrader.inboundUpgradeTimeout = ms
-    connectionManager.dialQueue.addressDialTimeout = ms
+    this.#setTimeout(ms)
   }
 }

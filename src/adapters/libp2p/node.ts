@@ -1,15 +1,7 @@
 /** Creates the libp2p node with TCP, the cluster's key, Noise and yamux, and sets all limits explicitly. */
 
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
-import {
-  type ComponentLogger,
-  type ConnectionGater,
-  type Libp2pEvents,
-  type Logger,
-  serviceCapabilities,
-  type TypedEventTarget,
-} from '@libp2p/interface'
-import type { Registrar } from '@libp2p/interface-internal'
+import type { ComponentLogger, ConnectionGater, Logger } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
@@ -18,8 +10,9 @@ import type { KeyPair } from '../../wire/signature.ts'
 import { type CertificateWatcher, type Credentials, encrypters } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeMs } from './handshake-limit.ts'
-import { thriftyYamux } from './muxer.ts'
-import { selfAwareNoise } from './own-identity.ts'
+import { assumeProtocol } from './internals/identify.ts'
+import { selfAwareNoise } from './internals/own-identity.ts'
+import { yamuxWithFewerUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
 import { addressOf } from './seeds.ts'
 
@@ -63,7 +56,7 @@ export function createNode(options: NodeOptions) {
     connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
     connectionEncrypters: encrypters(selfAwareNoise(options.selfMet), options.credentials, options),
     streamMuxers: [
-      thriftyYamux({
+      yamuxWithFewerUpdates({
         // Not needed, because heartbeats keep the connection busy.
         enableKeepAlive: false,
         // A connection normally has two gossip and two sync streams.
@@ -94,10 +87,10 @@ export function createNode(options: NodeOptions) {
       inboundStreamProtocolNegotiationTimeout: handshakeMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeMs.max,
     },
-    // The heartbeats in `Links` are cheaper and safer.
+    // The heartbeats in heartbeats.ts are cheaper and safer.
     connectionMonitor: { enabled: false },
     services: {
-      introduction: introduction(gossipProtocol),
+      identify: assumeProtocol(gossipProtocol),
       gossip: gossipService(options.topic),
     },
   })
@@ -135,28 +128,3 @@ const silent: Logger = Object.assign(() => undefined, {
 
 /** Disables libp2p's log, which creates several loggers for each stream. Important events are reported as notes. */
 export const silence: ComponentLogger = { forComponent: () => silent }
-
-interface Components {
-  readonly events: TypedEventTarget<Libp2pEvents>
-  readonly registrar: Registrar
-}
-
-/**
- * Replaces libp2p's identify service, which asks every peer over two streams for its protocols. All agents speak the
- * same ones, and asking would take a third of a connection's set-up and inform strangers. Every peer is assumed to
- * speak `protocol`. One that does not refuses the stream.
- */
-export const introduction =
-  (protocol: string) =>
-  ({ events, registrar }: Components) => {
-    events.addEventListener('connection:open', ({ detail: connection }) => {
-      for (const topology of registrar.getTopologies(protocol))
-        topology.onConnect?.(connection.remotePeer, connection)
-    })
-    // libp2p reports only peers that opened a stream.
-    events.addEventListener('peer:disconnect', ({ detail: peer }) => {
-      for (const topology of registrar.getTopologies(protocol)) topology.onDisconnect?.(peer)
-    })
-    // gossipsub requires a service with this capability.
-    return { [serviceCapabilities]: ['@libp2p/identify'] }
-  }

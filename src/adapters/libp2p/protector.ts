@@ -1,12 +1,12 @@
 /** libp2p's pre-shared key (pnet 1.0.0 on the wire) with several keys at once, so that a cluster can change its key. */
 
 import { randomBytes } from 'node:crypto'
-import type { Socket } from 'node:net'
 import type { AbortOptions, ConnectionProtector, MultiaddrConnection } from '@libp2p/interface'
 import { AbstractMultiaddrConnection, byteStream, type SendResult } from '@libp2p/utils'
 import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
 import xsalsa20, { type Xor } from 'xsalsa20'
+import { asConnection, socketOf } from './internals/connection.ts'
 
 const nonceBytes = 24
 /** Both sides start with this header of multistream-select, which shows whether the key is right. */
@@ -37,8 +37,7 @@ export function clusterKeyProtector(
   const offers = new QuickLRU<string, Uint8Array>({ maxSize: 4_096, maxAge: offerMs })
   return () => ({
     async protect(connection, options) {
-      // The upgrader passes the connection itself, although the type does not show that.
-      const whole = connection as MultiaddrConnection
+      const whole = asConnection(connection)
       const keys = currentKeys()
       if (connection.direction === 'inbound')
         return keys.length > 0 ? accept(whole, keys, watcher, options) : whole
@@ -50,7 +49,7 @@ export function clusterKeyProtector(
       const offered = keys[index] as Uint8Array
       watcher.protectedBy(whole, offered)
       let refusableUntil = performance.now() + refusalMsMax
-      socketOf(whole)?.prependOnceListener('end', refused).prependOnceListener('error', refused)
+      socketOf(whole).prependOnceListener('end', refused).prependOnceListener('error', refused)
       function refused(): void {
         if (refusableUntil > 0) offers.set(address, keys[(index + 1) % keys.length] as Uint8Array)
         if (performance.now() > refusableUntil) return
@@ -70,16 +69,13 @@ export function clusterKeyProtector(
 
 /** An agent with a key opens with its nonce, and would then wait for ours until its time is up. */
 function plain(connection: MultiaddrConnection, watcher: HandshakeWatcher): MultiaddrConnection {
-  socketOf(connection)?.prependOnceListener('data', (first: Buffer) => {
+  socketOf(connection).prependOnceListener('data', (first: Buffer) => {
     if (first.length !== nonceBytes || first.includes(header)) return
     watcher.keyRefused(connection.remoteAddr, 'it asks for a cluster key, and this node has none')
     queueMicrotask(() => connection.abort(new Error('no cluster key')))
   })
   return connection
 }
-
-const socketOf = (connection: MultiaddrConnection): Socket | undefined =>
-  (connection as unknown as { socket?: Socket }).socket
 
 /** Waits for the first bytes and finds the key that decrypts them. */
 async function accept(

@@ -32,7 +32,7 @@ function world() {
     self: 'self' as NodeId,
     keyCount: () => 1,
     dial,
-    prove: async () => '',
+    prove: async () => undefined,
   })
   return { clock, dials, dialler }
 }

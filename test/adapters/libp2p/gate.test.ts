@@ -1,7 +1,7 @@
 /** Tests the limits on incoming connections: at each limit, above it, and below it again. */
 
 import assert from 'node:assert/strict'
-import { EventEmitter } from 'node:events'
+import { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -14,18 +14,7 @@ import { FakeClock } from './fake-clock.ts'
 
 class FakeConnection extends EventTarget {
   readonly remoteAddr
-  readonly socket = Object.assign(new EventEmitter(), {
-    paused: false,
-    pause() {
-      this.paused = true
-    },
-    resume() {
-      this.paused = false
-    },
-    isPaused() {
-      return this.paused
-    },
-  })
+  readonly socket = new Socket()
   aborted = false
 
   constructor(ip: string) {
@@ -119,11 +108,19 @@ test('a connection that sends too much is read more slowly, and continues', asyn
   const loud = knock('10.0.1.9')
   enter(loud, 'p')
   loud.socket.emit('data', Buffer.alloc(gateLimits.bytes.burst))
-  assert.equal(loud.socket.paused, false)
+  assert.equal(loud.socket.isPaused(), false)
   loud.socket.emit('data', Buffer.alloc(gateLimits.bytes.perMinute / 60))
-  assert.equal(loud.socket.paused, true)
+  assert.equal(loud.socket.isPaused(), true)
   await clock.advance(1_000)
-  assert.equal(loud.socket.paused, false)
+  assert.equal(loud.socket.isPaused(), false)
+})
+
+test('a connection whose bytes cannot be counted is refused', () => {
+  const connection = Object.assign(new FakeConnection('10.0.1.9'), { socket: undefined })
+  assert.throws(
+    () => world().gate.denyInboundConnection(connection as unknown as MultiaddrConnection),
+    /@libp2p\/tcp has changed/,
+  )
 })
 
 test('a node may have only a few connections, until one of them ends', () => {

@@ -1,15 +1,11 @@
 /** Tells this process from a copy when a peer shows this node's own identity. Addresses cannot: NAT changes them. */
 
 import { randomBytes } from 'node:crypto'
-import type {
-  ConnectionEncrypter,
-  MultiaddrConnection,
-  PeerId,
-  SecuredConnection,
-} from '@libp2p/interface'
+import type { ConnectionEncrypter, PeerId, SecuredConnection } from '@libp2p/interface'
 import { type NoiseExtensions, noise } from '@libp2p/noise'
 import QuickLRU from 'quick-lru'
-import { type Address, parseAddress } from '../../core/ip/address.ts'
+import { type Address, parseAddress } from '../../../core/ip/address.ts'
+import { asConnection } from './connection.ts'
 
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 
@@ -39,8 +35,7 @@ export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
       protocol: inner.protocol,
       async secureInbound(below, options) {
         const secured = await shake(() => inner.secureInbound(below, options), peerId)
-        // The upgrader passes a connection with an address, although the type does not show that.
-        const { remoteAddr } = below as unknown as MultiaddrConnection
+        const { remoteAddr } = asConnection(below)
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')
         // libp2p closes such a connection without a word.

@@ -1,0 +1,216 @@
+/**
+ * Detects silent peers. A connection that has been idle for a while gets a ping, and any frame counts as a reply. A
+ * watched peer that does not reply is reported as overdue within seconds; any peer is disconnected after 25 s of
+ * silence. Time during which our own event loop was stalled never counts against a peer.
+ *
+ * Heartbeats are frames on the sync stream. libp2p's connection monitor would open a stream for each heartbeat (2 ms of
+ * CPU time at both ends), and abort healthy connections after a stall.
+ */
+
+import type { Connection } from '@libp2p/interface'
+import type { WantedPeer } from '../../core/effect.ts'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { Clock } from '../../ports/clock.ts'
+import { count, type Traffic } from '../../ports/traffic.ts'
+import type { TransportEvent } from '../../ports/transport.ts'
+import type { PeerConnection, PeerLink } from './link.ts'
+import { beatBytes, decodeBeat } from './sync-stream.ts'
+
+export interface HeartbeatDeps {
+  readonly clock: Clock
+  readonly watchMs: Millis
+  readonly traffic: Traffic
+  readonly deliver: (event: TransportEvent) => void
+  /** Called when an overdue peer answers again. */
+  readonly recovered: (peer: NodeId) => void
+  /** True if gossip flows in both directions over the peer's connections. */
+  readonly gossips: (peer: NodeId, connections: Iterable<Connection>) => boolean
+}
+
+/** Durations for watched peers, in multiples of `watchMs`. */
+const factors = {
+  firstPing: 1.3,
+  nextPing: 0.5,
+  overdue: 2.3,
+  /** Deadlines that are this close share one wake-up. */
+  slack: 0.1,
+  /** An overdue peer is pinged less often: TCP retransmits earlier pings, and a slow peer would have to read them all. */
+  overduePing: 5,
+  /** When a peer becomes overdue, all peers are watched for this long, because this host itself may be cut off. */
+  alarm: 4,
+  /** After a false alarm, none is raised for this long. Among overloaded hosts, each alarm would cause the next. */
+  alarmPause: 15,
+  /** A wake-up that is later than this means that our own event loop was stalled. */
+  stall: 0.5,
+}
+const unwatchedPingMs = 18_000
+const disconnectMs = 25_000
+/** A wake-up this late means that the process cannot keep up. */
+const starvedMs = 500
+/** How long gossipsub may take to attach to a connection, even on an overloaded host. */
+const gossipMsMax = 30_000
+/** Interval between checks that gossip reaches all peers. Each costs as much as a heartbeat. */
+const gossipCheckMs = 10_000
+
+const emptyRoot = '0'.repeat(16)
+
+export class Heartbeats {
+  /** The digest of this node's records, which every heartbeat carries. */
+  root = emptyRoot
+  readonly #deps: HeartbeatDeps
+  readonly #links: ReadonlyMap<NodeId, PeerLink>
+  readonly #drop: (link: PeerLink, reason: string) => void
+  #watched: ReadonlySet<NodeId> = new Set()
+  #alarmUntil: Millis = 0
+  #alarmPausedUntil: Millis = 0
+  #wakeAt: Millis = Number.POSITIVE_INFINITY
+  #cancelWaking: (() => void) | undefined
+  #gossipCheckAt: Millis = 0
+  #stopped = false
+
+  constructor(
+    deps: HeartbeatDeps,
+    links: ReadonlyMap<NodeId, PeerLink>,
+    drop: (link: PeerLink, reason: string) => void,
+  ) {
+    this.#deps = deps
+    this.#links = links
+    this.#drop = drop
+  }
+
+  stop(): void {
+    this.#stopped = true
+    this.#cancelWaking?.()
+  }
+
+  /** Takes the complete list of wanted peers. */
+  watch(peers: readonly WantedPeer[]): void {
+    const now = this.#deps.clock.now()
+    const before = this.#watched
+    this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
+    for (const id of this.#watched) if (!before.has(id)) this.#pingSoon(id, now)
+    this.schedule()
+  }
+
+  /** Counts any frame as a sign of life. Returns true if the frame was a heartbeat, which needs no further handling. */
+  received({ peer }: PeerLink, lane: PeerConnection, frame: Uint8Array): boolean {
+    const { clock, traffic, deliver } = this.#deps
+    if (lane.overdue) this.#recovered(peer)
+    this.#noteReceipt(lane, clock.now())
+    const beat = decodeBeat(frame)
+    if (!beat) return false
+    count(traffic.sync.received.beat, frame.length)
+    if (beat.asks) this.#beat(lane, 'pong')
+    deliver({ type: 'digest-received', peer, root: beat.root })
+    return true
+  }
+
+  /** Waking up too early does no harm: it only sets the next deadline. */
+  schedule(): void {
+    const { clock, watchMs } = this.#deps
+    const at = this.#nextDue(clock.now())
+    if (this.#stopped || at >= this.#wakeAt) return
+    this.#cancelWaking?.()
+    this.#wakeAt = at
+    this.#cancelWaking = clock.schedule(at, () => {
+      this.#wakeAt = Number.POSITIVE_INFINITY
+      const lateMs = clock.now() - at
+      if (lateMs > starvedMs) this.#deps.deliver({ type: 'starved' })
+      this.#checkAll(lateMs > watchMs * factors.stall)
+      this.schedule()
+    })
+  }
+
+  #nextDue(now: Millis): Millis {
+    let next = this.#gossipCheckAt
+    for (const link of this.#links.values()) {
+      for (const lane of link.lanes.values()) {
+        const { pingAt, overdueAt, endAt } = this.#timesOf(link, lane, now)
+        next = Math.min(next, pingAt, overdueAt, endAt)
+      }
+    }
+    return Math.max(now, next)
+  }
+
+  #timesOf({ peer }: PeerLink, { receivedAt, pingedAt, overdue }: PeerConnection, now: Millis) {
+    const { watchMs } = this.#deps
+    const isWatched = this.#watched.has(peer) || now < this.#alarmUntil
+    const idleMs = isWatched ? watchMs * factors.firstPing : unwatchedPingMs
+    const canBecomeOverdue = isWatched && !overdue
+    return {
+      pingAt: Math.max(
+        receivedAt + idleMs,
+        pingedAt + watchMs * (overdue ? factors.overduePing : factors.nextPing),
+      ),
+      overdueAt: canBecomeOverdue
+        ? receivedAt + watchMs * factors.overdue
+        : Number.POSITIVE_INFINITY,
+      endAt: receivedAt + disconnectMs,
+    }
+  }
+
+  #checkAll(stalled: boolean): void {
+    const now = this.#deps.clock.now()
+    const isCheckDue = now >= this.#gossipCheckAt
+    if (isCheckDue) this.#gossipCheckAt = now + gossipCheckMs
+    for (const link of this.#links.values()) {
+      for (const lane of link.lanes.values()) {
+        if (stalled) this.#noteReceipt(lane, now)
+        this.#check(link, lane, now)
+      }
+      // If its stream breaks, gossipsub drops the peer, but neither closes the connection nor tries again.
+      if (
+        isCheckDue &&
+        now - link.openedAt > gossipMsMax &&
+        !this.#deps.gossips(link.peer, link.lanes.keys())
+      )
+        this.#drop(link, 'gossip does not reach the peer')
+    }
+  }
+
+  #check(link: PeerLink, lane: PeerConnection, now: Millis): void {
+    const { watchMs, deliver } = this.#deps
+    const { pingAt, overdueAt, endAt } = this.#timesOf(link, lane, now)
+    if (endAt <= now) return this.#drop(link, 'the peer is silent')
+    if (pingAt <= now + watchMs * factors.slack) {
+      lane.pingedAt = now
+      this.#beat(lane, 'ping')
+    }
+    if (overdueAt > now) return
+    lane.overdue = true
+    if (link.met) deliver({ type: 'peer-overdue', peer: link.peer })
+    if (now >= this.#alarmPausedUntil) this.#raiseAlarm(now)
+  }
+
+  #recovered(peer: NodeId): void {
+    const { clock, watchMs, recovered } = this.#deps
+    this.#alarmPausedUntil = clock.now() + watchMs * factors.alarmPause
+    recovered(peer)
+  }
+
+  #raiseAlarm(now: Millis): void {
+    const { watchMs } = this.#deps
+    const isNew = now >= this.#alarmUntil
+    this.#alarmUntil = now + watchMs * factors.alarm
+    if (isNew) for (const peer of this.#links.keys()) this.#pingSoon(peer, now)
+  }
+
+  /** A peer that has not been asked so far is not late yet. */
+  #pingSoon(peer: NodeId, now: Millis): void {
+    const idleMs = this.#deps.watchMs * factors.firstPing
+    for (const lane of this.#links.get(peer)?.lanes.values() ?? []) {
+      if (!lane.overdue) lane.receivedAt = Math.max(lane.receivedAt, now - idleMs)
+    }
+  }
+
+  #beat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
+    const isSent = outbox.beat({ asks: kind === 'ping', root: this.root })
+    if (isSent) count(this.#deps.traffic.sync.sent.beat, beatBytes)
+  }
+
+  #noteReceipt(lane: PeerConnection, now: Millis): void {
+    lane.receivedAt = Math.max(lane.receivedAt, now)
+    lane.overdue = false
+  }
+}

@@ -1,0 +1,29 @@
+/**
+ * Replaces libp2p's identify service, which opens two streams to ask each peer for its protocols. All agents speak the
+ * same protocols, so asking would only reveal information to strangers, and take a third of a connection's setup time.
+ * The replacement has to notify gossipsub through libp2p's internal registrar.
+ */
+
+import { type Libp2pEvents, serviceCapabilities, type TypedEventTarget } from '@libp2p/interface'
+import type { Registrar } from '@libp2p/interface-internal'
+
+interface Components {
+  readonly events: TypedEventTarget<Libp2pEvents>
+  readonly registrar: Registrar
+}
+
+/** Assumes that every peer speaks `protocol`. A peer that does not speak it refuses the stream. */
+export const assumeProtocol =
+  (protocol: string) =>
+  ({ events, registrar }: Components) => {
+    events.addEventListener('connection:open', ({ detail: connection }) => {
+      for (const topology of registrar.getTopologies(protocol))
+        topology.onConnect?.(connection.remotePeer, connection)
+    })
+    // libp2p reports only peers that opened a stream.
+    events.addEventListener('peer:disconnect', ({ detail: peer }) => {
+      for (const topology of registrar.getTopologies(protocol)) topology.onDisconnect?.(peer)
+    })
+    // gossipsub requires a service with this capability.
+    return { [serviceCapabilities]: ['@libp2p/identify'] }
+  }

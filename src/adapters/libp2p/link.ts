@@ -1,0 +1,35 @@
+/** The state of a connected peer. A link consists of one lane for each TCP connection to the peer. */
+
+import type { Connection } from '@libp2p/interface'
+import type { NodeId } from '../../core/records/record.ts'
+import type { Millis } from '../../core/step/rng.ts'
+import type { Outbox } from './sync-stream.ts'
+
+export interface PeerLink {
+  readonly peer: NodeId
+  /** The connections, oldest first. Heartbeats are sent on all of them. */
+  readonly lanes: Map<Connection, PeerConnection>
+  /**
+   * The connection on which the peer's last message arrived. Replies go there, so that two agents with the same
+   * identity each get the replies to their own requests.
+   */
+  replyLane: PeerConnection | undefined
+  readonly openedAt: Millis
+  /** Resolves with undefined once the peer has used a protocol of this cluster, or else with why it was disconnected. */
+  readonly proof: PromiseWithResolvers<string | undefined>
+  /** True once the peer has used a protocol of this cluster, and has been reported to the core. */
+  met: boolean
+  /** True once gossip has flowed in both directions. */
+  gossips: boolean
+}
+
+export interface PeerConnection {
+  readonly connection: Connection
+  readonly outbox: Outbox
+  hasReceived: boolean
+  /** True if the peer did not answer a heartbeat in time. */
+  overdue: boolean
+  /** The time from which the peer's silence is measured. */
+  receivedAt: Millis
+  pingedAt: Millis
+}

@@ -1,0 +1,55 @@
+/** Decodes the frames of a peer's sync stream into events for the core. */
+
+import type { Connection } from '@libp2p/interface'
+import { count, type Traffic } from '../../ports/traffic.ts'
+import type { TransportEvent } from '../../ports/transport.ts'
+import { decodeMessage, splitDelta } from '../../wire/codec.ts'
+import type { Verified } from '../../wire/verified.ts'
+import type { Account } from './accounts.ts'
+import { entriesPerTurn, type Reading, weightOf } from './inbox.ts'
+
+import type { PeerConnection, PeerLink } from './link.ts'
+
+export interface SyncReaderDeps {
+  readonly verified: Verified
+  readonly traffic: Traffic
+  readonly deliver: (event: TransportEvent) => void
+  readonly account: (connection: Connection) => Account
+  /** True while this node is joining the cluster. */
+  readonly joins: () => boolean
+}
+
+interface FrameSource {
+  readonly link: PeerLink
+  readonly lane: PeerConnection
+  isConnected(): boolean
+  disconnect(reason: string): void
+}
+
+/** Yields between the parts of a large delta, so that the inbox can serve other peers in the meantime. */
+export function* readSyncFrame(
+  frame: Uint8Array,
+  source: FrameSource,
+  deps: SyncReaderDeps,
+): Reading {
+  const { link, lane } = source
+  const { peer } = link
+  const { verified, traffic, deliver } = deps
+  // A joining node has nothing more urgent to do, and would ask other peers for the same entries during a pause.
+  const pauses = !deps.joins()
+  for (const [at, part] of (pauses ? splitDelta(frame, entriesPerTurn) : [frame]).entries()) {
+    if (!source.isConnected()) return
+    link.replyLane = lane
+    const account = deps.account(lane.connection)
+    const decoded = decodeMessage(part, verified, account)
+    if (at === 0)
+      count(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
+    if (account.isBanned) return source.disconnect('the peer forges')
+    if (!decoded.ok) return
+    const message = decoded.value
+    // The core checks the signatures. Dropped credentials are offered again at the next comparison.
+    if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
+    deliver({ type: 'sync-received', peer, message })
+    if (pauses) yield weightOf(message)
+  }
+}
