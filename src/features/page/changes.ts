@@ -2,13 +2,13 @@
 
 import { printable } from '../../core/text/printable.ts'
 
-/** A head, and lists of rows with keys. */
+/** A snapshot as the diff sees it: a header object, and named lists of keyed rows. */
 export interface Snapshot {
   readonly head: object
   readonly lists: Readonly<Record<string, ReadonlyMap<string, object>>>
 }
 
-/** The rows as text, which makes them easy to compare. */
+/** A snapshot with each row serialized as JSON, so that rows are easy to compare. */
 export interface SnapshotText {
   readonly head: string
   readonly lists: ReadonlyMap<string, ReadonlyMap<string, string>>
@@ -26,7 +26,7 @@ export function snapshotText({ head, lists }: Snapshot): SnapshotText {
   }
 }
 
-/** Unchanged rows are the same objects, so their text can be cached. */
+/** Serializes a row. The result is cached by identity, because unchanged rows are the same objects. */
 function textOf(row: object): string {
   const known = texts.get(row)
   if (known !== undefined) return known
@@ -72,8 +72,8 @@ function part(
 }
 
 /**
- * Escapes characters in texts from other machines that could hide text or change its direction. In JSON, control
- * characters are already escaped.
+ * Sanitizes JSON that contains strings from other hosts, replacing characters that could hide text or change its
+ * direction. Control characters must be matched in their escaped form.
  */
 function printableJson(json: string): string {
   if (plain.test(json)) return json

@@ -9,18 +9,18 @@ export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   /** The full length of each list, which may be longer than what is sent. */
   readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
   readonly problemsTotal: number
-  /** Empty if containers have no names. */
+  /** The cluster's DNS domain, or an empty string if DNS is off. */
   readonly domain: string
-  /** More containers have names than are sent. Counting them would mean reading them all. */
+  /** True if the list of names is truncated. There is no total, because counting would mean reading all names. */
   readonly hasMoreNames: boolean
 }
 
 export type PlacedClaim = api.ClaimMessage & PlaceMessage
 
-/** A part of a pool that hosts use themselves. */
+/** A part of a pool that is excluded because hosts use it for other networks. */
 export interface ExcludedMessage extends PlaceMessage {
   readonly prefix: string
-  /** Names of the first few nodes. */
+  /** The names of the first few nodes that exclude the prefix. */
   readonly by: readonly string[]
   readonly nodes: number
 }

@@ -1,4 +1,4 @@
-/** Maps prefixes to a drawing of the used part of a pool, with up to 4096 cells of equal size. */
+/** Lays out the used part of a pool as a map of up to 4096 equal cells, and locates prefixes on it. */
 
 import { bitsOf } from '../../core/ip/address.ts'
 import { type Pool, subnetCount } from '../../core/ip/pool.ts'
@@ -7,25 +7,25 @@ import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.
 export interface PoolMessage {
   readonly prefix: string
   readonly family: 4 | 6
-  /** The first address of the drawing, in decimal. */
+  /** The first address on the map, as a decimal string. */
   readonly first: string
   readonly subnetLength: number
-  /** The number of subnets in decimal, because IPv6 has more than a number can represent. */
+  /** The number of subnets, as a decimal string because an IPv6 pool can exceed the range of a number. */
   readonly subnets: string
-  /** The drawing has 2 to this power cells. */
+  /** The map has 2^cellBits cells. */
   readonly cellBits: number
   /** The prefix length of one cell: that of a subnet, or shorter in a large pool. */
   readonly cellLength: number
 }
 
-/** A range of cells in the drawing of one pool. `pool` is its index, or -1 if the prefix is in none. */
+/** A range of cells on a pool's map. `pool` is the pool's index, or -1 if the prefix is on no map. */
 export interface PlaceMessage {
   readonly pool: number
   readonly at: number
   readonly span: number
 }
 
-/** If the used part has more than 4096 subnets, each cell covers several. */
+/** Lays out a pool's map. If the used part has more than 4096 subnets, each cell covers several. */
 export function poolMessage(pool: Pool, taken: readonly Prefix[]): PoolMessage {
   const { prefix, subnetLength } = pool
   const part = usedPart(pool, taken)

@@ -1,4 +1,4 @@
-/** Keeps rows of a list as the same objects until their content changes. */
+/** Caches the rows of a list, so that a row keeps its identity until its content changes. */
 
 import { isEqual } from '../../core/step/equal.ts'
 
@@ -11,7 +11,10 @@ export class Rows<T extends object, R extends object> {
   #made: ReadonlyMap<string, Made<T, R>> = new Map()
   #context: object = {}
 
-  /** Returns at most `rowsMax` rows. `context`: other plain data that rows depend on. */
+  /**
+   * Converts a list to at most `rowsMax` rows. `context` is any other data that rows depend on: if it changes, all rows
+   * are rebuilt.
+   */
   of(
     list: readonly T[],
     context: object,

@@ -16,7 +16,7 @@ export interface PageOptions extends PageSource {
   readonly explainAddress: (address: Address) => Promise<object>
   readonly explainPrefix: (prefix: Prefix) => object
   readonly health: () => Promise<object>
-  /** The directory of the page's files. Undefined for the one that the build uses. */
+  /** The directory with the page's static files. Defaults to the build's output directory. */
   readonly directory?: string
 }
 
@@ -33,7 +33,8 @@ export async function openPage(options: PageOptions): Promise<Listener> {
       const file = files.get(pathname)
       if (file) sendFile(request, response, file)
       else if (!pathname.startsWith('/api/')) reply(response, 404, 'Not found.')
-      // Pages of other sites could not read the answer, but would use up resources.
+      // Reject cross-site requests. The other site could not read the response, but the request would still consume
+      // resources.
       else if (isForeign(request))
         answer(response, 403, { problem: 'Only the page itself may request this.' })
       else if (pathname === '/api/watch') watch(stream, request, response)
@@ -53,7 +54,10 @@ export async function openPage(options: PageOptions): Promise<Listener> {
   }
 }
 
-/** Allows only resources from this server and nothing inline, and prevents text from becoming markup. */
+/**
+ * Security headers. They allow only same-origin resources, forbid inline code, and use Trusted Types to prevent HTML
+ * injection.
+ */
 const cautions: Readonly<Record<string, string>> = {
   'content-security-policy': [
     "default-src 'none'",
@@ -98,7 +102,7 @@ function watch(stream: PageStream, request: IncomingMessage, response: ServerRes
 
 const full = `${viewersMax} viewers are already connected: close one of them.`
 
-/** Each survey reaches every host, so all viewers share one for this long. */
+/** How long a cluster health result is cached for all viewers, because each query contacts every host. */
 const healthMs = 5_000
 
 function healthSharer({ health, clock }: PageOptions): (response: ServerResponse) => Promise<void> {
@@ -121,7 +125,7 @@ function explainer({
   return async (of, response) => {
     const address = parseAddress(of)
     const prefix = address ? undefined : parsePrefix(of)
-    // Status 200, because a typing error is not a failure.
+    // Respond with status 200, because a typo in the search is not a failure.
     if (!address && !prefix) return answer(response, 200, { problem: notUnderstood })
     if (pending >= explainsMax) return answer(response, 503, { problem: busy })
     pending += 1
@@ -140,7 +144,7 @@ function explainer({
 const notUnderstood =
   'This is not an address, a prefix or a known node. A prefix is written with zero host bits: 172.16.4.0/22.'
 const busy = 'Too many requests at once: try again.'
-/** Each search may wait for another node. */
+/** The limit on concurrent searches, each of which may wait for another node. */
 const explainsMax = 8
 
 function answer(response: ServerResponse, status: number, body: object): void {
@@ -154,7 +158,7 @@ export interface PageFile {
   readonly gzip: Buffer
 }
 
-/** By request path. The files are created by `npm run build`. Throws a WebError if they are missing. */
+/** Reads the page's static files, keyed by URL path. Throws a WebError if `npm run build` has not created them. */
 export function readPageFiles(directory: string = builtPage): ReadonlyMap<string, PageFile> {
   if (!existsSync(directory)) {
     throw new WebError(`the page is not built: there is no ${directory}`, 'run npm run build')

@@ -77,7 +77,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
   let named = namedIn(undefined)
   let served = servedIn(undefined)
   return (live, host) => {
-    // Copied, because each property is computed when it is read.
+    // Take a snapshot, because the live view recomputes each property on every read.
     const view: AgentView = { ...live }
     const { own, phase, ipam, kept } = view
     const { links, inabilities } = host
@@ -142,7 +142,10 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
   }
 }
 
-/** Reads no more containers than it returns, so the cost does not grow with the cluster. */
+/**
+ * Returns the first `containersMax` named containers. It stops reading there, so the cost does not grow with the
+ * cluster.
+ */
 function namedIn(view: NamesView | undefined) {
   const first = Iterator.from(view?.all() ?? [])
     .take(containersMax + 1)
@@ -162,13 +165,16 @@ function servedIn(view: ServicesView | undefined) {
   return { revision: view?.revision, rows }
 }
 
-/** If the list is too long, the routes without problems are left out. */
+/** If the list will be truncated, sorts the routes with problems first so that they are kept. */
 const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
   routes.length <= rowsMax
     ? routes
     : routes.toSorted((a, b) => Number(a.state === 'installed') - Number(b.state === 'installed'))
 
-/** Includes only exclusions that other nodes respect. Excluding a whole pool is the host's own problem. */
+/**
+ * Collects the exclusions that other nodes honour. An exclusion of a whole pool is omitted, because it affects only its
+ * own host.
+ */
 function exclusionsOf(
   { nodes, own }: AgentView,
   pools: readonly PoolMessage[],
@@ -189,7 +195,7 @@ function exclusionsOf(
   return found
 }
 
-/** Maximum age of facts about the host. */
+/** How long link names and the agent's limitations are cached. */
 const hostMs = 15_000
 const problemsMax = 100
 const namesMax = 3

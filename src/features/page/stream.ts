@@ -25,13 +25,13 @@ export interface PageSource {
   watch(listener: (note: Note) => void): () => void
   readonly clock: Clock
   readonly wallMs: () => number
-  /** Called with unexpected errors. The agent goes on. */
+  /** Called with unexpected errors, which do not stop the agent. */
   failed(thrown: unknown): void
 }
 
 /**
- * Uses server-sent events: `snapshot` has everything, `change` only differences, `events` a list, and `beat` shows that
- * the connection works.
+ * Streams server-sent events: `snapshot` has the full state, `change` a diff, `events` a batch of log events, and
+ * `beat` is a heartbeat.
  */
 export class PageStream {
   readonly #source: PageSource
@@ -55,7 +55,7 @@ export class PageStream {
     return this.#viewers.isFull
   }
 
-  /** The headers must have been sent. */
+  /** Adds a viewer. The response headers must already have been sent. */
   join(stream: Stream): void {
     const { clock } = this.#source
     if (!this.#written) {
@@ -65,7 +65,7 @@ export class PageStream {
       this.#beatAt = clock.now() + beatMs
       this.#arm()
     }
-    // Later changes refer to this state.
+    // Send the last broadcast state, because the next diff is relative to it.
     this.#whole ??= message('snapshot', wholeSnapshot(this.#written))
     const recent = this.#source
       .recent(recentMax)
@@ -94,7 +94,7 @@ export class PageStream {
     this.#missed += 1
   }
 
-  /** `costMs`: how long the last update took. */
+  /** Schedules the next update. `costMs` is how long the last update took. */
   #arm(costMs = 0): void {
     const { clock } = this.#source
     // Limits the CPU time in large clusters.
@@ -142,7 +142,7 @@ export class PageStream {
     return JSON.stringify({ nowMs: this.#source.wallMs() })
   }
 
-  /** Frees the snapshot, because nobody is watching. */
+  /** Stops the updates and frees the snapshot. Called when the last viewer has left. */
   #rest(): void {
     this.#cancel()
     this.#snapshot = undefined
@@ -156,7 +156,10 @@ const message = (event: string, data: string): Buffer =>
   Buffer.from(`event: ${event}\ndata: ${data}\n\n`)
 
 const paceMs = 1_000
-/** Updates take at most 1 % of a CPU, but come at least every few seconds. */
+/**
+ * The pause after an update is this multiple of its duration, which limits updates to 1% of a CPU. `pauseMsMax` caps
+ * the pause.
+ */
 const restPerWork = 100
 const pauseMsMax = 5_000
 const beatMs = 15_000

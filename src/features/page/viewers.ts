@@ -5,7 +5,9 @@ import type { ServerResponse } from 'node:http'
 export type Stream = Pick<ServerResponse, 'write' | 'destroy' | 'writableLength' | 'on'>
 
 interface Viewer {
-  /** Larger for the first message, which contains the whole cluster and may take longer on a slow connection. */
+  /**
+   * The limit on unsent bytes. It includes room for the initial snapshot, which may take a while on a slow connection.
+   */
   readonly bytesMax: number
   /** The number of messages that were not read yet. */
   waiting: number
@@ -36,7 +38,7 @@ export class Viewers {
   /** The buffers are shared by all viewers. */
   send(messages: readonly Buffer[]): void {
     for (const [stream, viewer] of [...this.#viewers]) {
-      // Only earlier messages count, because a single update may exceed the limit.
+      // Check the backlog before writing, because a single update may exceed the limit by itself.
       if (stream.writableLength > viewer.bytesMax) this.#drop(stream)
       else for (const message of messages) write(stream, viewer, message)
     }
@@ -54,7 +56,7 @@ export class Viewers {
     for (const stream of [...this.#viewers.keys()]) this.#drop(stream)
   }
 
-  /** The page reconnects automatically and gets everything again. */
+  /** Disconnects a viewer. The page reconnects automatically and receives a full snapshot. */
   #drop(stream: Stream): void {
     stream.destroy()
     this.#remove(stream)

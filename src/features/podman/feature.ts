@@ -1,4 +1,4 @@
-/** Connects podman's containers. Its plugin for netavark is that of CNI, under another name. */
+/** Connects podman's containers. The netavark plugin is the CNI plugin binary under another name. */
 
 import { feature } from '../feature.ts'
 import { codes } from './codes.ts'

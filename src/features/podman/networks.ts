@@ -1,4 +1,4 @@
-/** Lists, creates and removes networks with the command `podman`, which has no daemon to ask. */
+/** Lists, creates and removes networks by running `podman`, which has no daemon to query. */
 
 import { execFile } from 'node:child_process'
 import { shellWord } from '../../core/text/shell-word.ts'
@@ -12,7 +12,7 @@ export interface Network {
   readonly options: ReadonlyMap<string, string>
 }
 
-/** podman names a driver after its file. */
+/** The driver's name, which podman takes from the plugin's file name. */
 export const driver = 'starling'
 
 /** Returns `netavark` or `cni`. */
@@ -46,7 +46,7 @@ export async function ownNetworks(): Promise<readonly string[]> {
   }
 }
 
-/** Includes those that do not run. */
+/** Returns the names of a network's containers, including stopped ones. */
 export async function containersOn(network: string): Promise<readonly string[]> {
   const names = await podman(['ps', '--all', `--filter=network=${network}`, '--format={{.Names}}'])
   return names.match(/\S+/g) ?? []
@@ -79,7 +79,7 @@ function podman(words: readonly string[]): Promise<string> {
         const message = 'podman is not in the PATH: install it, or get the command with --print'
         return reject(new PodmanError('no-podman', message))
       }
-      // Warnings come before the error.
+      // The error is the last line of stderr. Warnings come before it.
       const last = stderr
         .trim()
         .split('\n')

@@ -1,4 +1,4 @@
-/** Does the input and output of network policy, and offers it to runtimes, the API and metrics. */
+/** The I/O side of network policy. It also exposes the policy to container runtimes, the API and metrics. */
 
 import { isFound } from '../../core/addresses/lease.ts'
 import { isAmong } from '../../core/ip/address.ts'

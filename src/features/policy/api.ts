@@ -18,9 +18,9 @@ declare module '../../ports/offers.ts' {
 }
 
 export interface PolicyLists {
-  /** This host's containers. Never rejects. */
+  /** Returns the policy of each container on this host. Never rejects. */
   containers(): Promise<readonly ContainerPolicyMessage[]>
-  /** Returns the containers of the cluster that a person may mean by the name. */
+  /** Returns the cluster's containers that match a name given by the user. */
   find(name: string): readonly FoundContainersMessage[]
 }
 

@@ -26,12 +26,15 @@ interface ConntrackCallbacks {
 }
 
 export class Conntrack {
-  /** By leased address: why its earlier connections could not be removed. */
+  /** For each leased address whose old connections could not be removed, the error message. */
   readonly #errors = new Map<string, string>()
   readonly #callbacks: ConntrackCallbacks
   #opened: RequestSocket | undefined
   readonly #pools: readonly Pool[]
-  /** The removals that have not begun. An address is there once, so leases that come faster than that do not pile up. */
+  /**
+   * The pending removals. They are deduplicated by address, so the queue stays bounded even if leases arrive faster
+   * than it drains.
+   */
   readonly #waiting = new Map<string, Removal>()
   #isBusy = false
 
@@ -49,7 +52,10 @@ export class Conntrack {
     return addresses.map(({ text }) => this.#errors.get(text)).find(Boolean)
   }
 
-  /** Names the module if the kernel does not know these requests. Otherwise empty, also after any other failure. */
+  /**
+   * Returns a message that names the missing module if the kernel lacks conntrack over netlink. Returns an empty string
+   * otherwise, even after other errors.
+   */
   async lack(): Promise<string> {
     const code = await this.#check().catch(codeOf)
     const modules = ['nf_conntrack_netlink']
@@ -61,8 +67,10 @@ export class Conntrack {
   }
 
   /**
-   * `all`: for a new lease. The earlier holder's connections would let their servers reach the new one.
-   * `unanswered`: for a new side address. Its first calls to other hosts would keep the wrong source.
+   * Removes the connections that originate from an address.
+   * - `all` is for a new lease: the previous holder's connections would let their servers reach the new container.
+   * - `unanswered` is for a container's new address on another network: its first connections to other hosts would keep
+   *   the wrong source address.
    */
   forget(from: Address, which: Removal['which']): void {
     this.#waiting.set(`${from.text} ${which}`, { from, which })

@@ -24,9 +24,9 @@ import {
 export const namespaceFacts = ({ metadata }: core.Namespace): Pairs =>
   pairsOf(Object.entries(metadata?.labels ?? {}))
 
-/** `node`: the name of this node. */
+/** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function podReader(node: string): (pod: core.Pod) => Pod {
-  // A list has the replicas of a workload one after the other.
+  // A small cache is enough to share profiles, because a workload's replicas are adjacent in a list.
   const profiles = new QuickLRU<string, Profile>({ maxSize: 4_096 })
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
@@ -36,7 +36,7 @@ export function podReader(node: string): (pod: core.Pod) => Pod {
     const key = `${namespace}${labels} ${ports}`
     const profile = profiles.get(key) ?? { namespace, labels, ports }
     profiles.set(key, profile)
-    // A finished Pod still shows the address that it has given back.
+    // A finished Pod's status still has the address that it released.
     const hasOwn = !spec?.hostNetwork && !['Succeeded', 'Failed'].includes(status?.phase ?? '')
     const addresses = (hasOwn ? (status?.podIPs ?? []) : [])
       .flatMap(({ ip = '' }) => canonical(ip))
@@ -50,18 +50,18 @@ export function podReader(node: string): (pod: core.Pod) => Pod {
       createdSeconds: Math.floor(Date.parse(creationTimestamp) / 1_000) | 0,
     }
     if (pod.node !== node) return pod
-    // The runtime knows a static Pod by another uid than its mirror in the API.
+    // For a static Pod, the runtime uses the uid in this annotation, not the mirror Pod's uid.
     return { ...pod, uid: annotations?.['kubernetes.io/config.mirror'] ?? uid }
   }
 }
 
 const canonical = (text: string): string[] => {
   const address = parseAddress(text)
-  // Printed text consists of pieces, each of which would stay in memory.
+  // Prefer the original string: the formatted one is built by concatenation, and would keep all its pieces in memory.
   return address ? [address.text === text ? text : address.text] : []
 }
 
-/** A sidecar is an init container that keeps running. */
+/** Returns the named ports of a Pod's containers and sidecars. A sidecar is an init container that keeps running. */
 function namedPorts(spec: core.PodSpec | undefined): (readonly [string, number])[] {
   const sidecars = spec?.initContainers?.filter(({ restartPolicy }) => restartPolicy === 'Always')
   return [...(spec?.containers ?? []), ...(sidecars ?? [])]
@@ -88,7 +88,7 @@ export function policyFacts({ metadata, spec }: networking.NetworkPolicy): Netwo
   }
 }
 
-/** An empty list allows everything. An entry that this version cannot read allows nothing. */
+/** Converts a rule. An empty list of peers or ports allows everything, and an unrecognized entry allows nothing. */
 const ruleOf = (
   namespace: string,
   peers: readonly networking.NetworkPolicyPeer[] | undefined,

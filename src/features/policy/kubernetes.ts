@@ -10,7 +10,10 @@ import { addressesOf } from './core/pod-index.ts'
 import type { ObjectChange } from './core/pods.ts'
 import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
 
-/** A healthy server has answered by then, unless the cluster is very large. */
+/**
+ * An initial list that takes longer than this is reported. A healthy server is faster, unless the cluster is very
+ * large.
+ */
 const listingMs = 5_000
 
 export function followKubernetes({
@@ -22,7 +25,7 @@ export function followKubernetes({
   const stop = new AbortController()
   const server = new ApiServer(stop.signal)
   const unlisted = new Set<string>()
-  /** Each returns all objects of one kind. */
+  /** One function per resource kind, which returns all its current objects. */
   const copies: (() => ObjectChange[])[] = []
   let changes: ObjectChange[] = []
   let isLate = false
@@ -41,7 +44,7 @@ export function followKubernetes({
       clock,
       reportProblem,
       rng: Math.random,
-      // Rules from only some kinds would be wrong. Until all are listed, the copies alone follow the changes.
+      // Deliver nothing until all kinds have been listed, because rules built from only some kinds would be wrong.
       each(key, after) {
         if (unlisted.size === 0) changes.push(changeOf(key, after))
       },

@@ -1,4 +1,7 @@
-/** Reads the ports of the bridge, and what is behind them: often while a new container has none, otherwise seldom. */
+/**
+ * Polls the bridge's ports and the containers behind them. Polls quickly while a new container has no port yet, and
+ * slowly otherwise.
+ */
 
 import { existsSync } from 'node:fs'
 import { solicit } from '../../adapters/netlink/neighbours.ts'
@@ -17,9 +20,9 @@ import { reasonOf } from '../../ports/thrown.ts'
 import type { Links, SeenPort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
-/** Docker has usually made a container's port by then. */
+/** How long Docker usually takes to create a container's port. */
 const portMs = 1_000
-/** A container's kernel answers at once. */
+/** How long to wait for neighbour replies. A container's kernel replies immediately. */
 const answerMs = 20
 
 export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
@@ -63,7 +66,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   }
 }
 
-/** The core looks only at the ports that are other objects than at the last read. */
+/** Caches the port objects, because the core detects changed ports by identity. */
 const lastSeen = new WeakMap<LinkFacts, SeenPort>()
 
 interface LinkSources {
@@ -72,7 +75,7 @@ interface LinkSources {
   readonly name: string
 }
 
-/** `dueMs`: a container whose lease is older than this time should have its port. */
+/** Reads the bridge's state. A lease granted before the time `dueMs` is expected to have a port. */
 async function readLinks(
   { socket, reader, name }: LinkSources,
   {
@@ -82,7 +85,7 @@ async function readLinks(
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
 ): Promise<{ links: Links; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
-  // CNI makes the port before the lease, and Docker afterwards.
+  // CNI creates the port before requesting the lease, and Docker afterwards.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
     !port && mac !== '' && (attachment.door === 'cni' || sinceMs < dueMs)
   const found = await reader.read({
@@ -148,7 +151,10 @@ async function askNeighbours(
   return answers
 }
 
-/** Returns the neighbours' addresses in `subnets`, by port. A machine becomes a neighbour when it looks for its gateway. */
+/**
+ * Returns the neighbours' addresses in `subnets`, by port index. A machine appears in the neighbour table once it
+ * resolves its gateway.
+ */
 async function addressesBehind(
   socket: RequestSocket,
   ports: readonly LinkFacts[],

@@ -40,7 +40,7 @@ async function describer(
     .flatMap(({ addresses }) => addresses)
   const dropped = new Map<string | undefined, number>()
   for (const v of families.filter((each) => isolated.some(({ family }) => family === each))) {
-    // Without the table nothing is dropped, and status gives the reason.
+    // If the table is missing, no packets were dropped. `starling status` reports why it is missing.
     const listing = await run([
       'nft',
       'list',

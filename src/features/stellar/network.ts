@@ -11,7 +11,7 @@ import { nodeNameOf } from '../../core/records/node-name.ts'
 import type { Claim, NodeRecord } from '../../core/records/record.ts'
 import type { Operator } from '../../ports/operator.ts'
 
-/** Stellar's clients recognize errors by these texts. */
+/** Stellar's clients match these exact error messages. */
 const text = {
   noSubnets: 'no available subnets in network configuration',
   noSubnet: 'subnet not found',
@@ -109,7 +109,7 @@ export class StellarNetwork {
     return { ip: lease?.address.text ?? '', node: node || record.name }
   }
 
-  /** An unknown id is not an error. Otherwise Stellar's plugin could not delete it. */
+  /** Returns an empty address for an unknown id. An error would keep Stellar's plugin from deleting the container. */
   async GetIP(request: Words<'id' | 'node'>): Promise<Words<'ip'>> {
     const record = this.#find(request.node)
     if (!record) return { ip: '' }
@@ -178,7 +178,7 @@ export class StellarNetwork {
     return { routes: routes.sort((a, b) => (a.cidr < b.cidr ? -1 : a.cidr > b.cidr ? 1 : 0)) }
   }
 
-  /** Makes the call to the node that it concerns, identified by its id. */
+  /** Forwards a call to a node, replacing the request's `node` field with that node's id. */
   #ask(record: NodeRecord, method: string, request: object): Promise<object> {
     return this.#forward(record, method, { ...request, node: record.origin })
   }
@@ -187,7 +187,7 @@ export class StellarNetwork {
     accepted(await this.#operator.command(command))
   }
 
-  /** Finds a node by id or name. An empty text means this node. */
+  /** Finds a node by id or name. An empty string means this node. */
   #find(named: string): NodeRecord | undefined {
     const records = this.#records()
     const byId = named === '' ? records[0] : records.find(({ origin }) => origin === named)
@@ -229,7 +229,7 @@ export class StellarNetwork {
     return [...this.#claimants(prefix), ...announcers]
   }
 
-  /** This node comes first. */
+  /** Returns the records of all nodes, starting with this node's. */
   #records(): readonly NodeRecord[] {
     const { own, self, nodes } = this.#operator.view()
     return [own, ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self)]
@@ -246,7 +246,7 @@ export class StellarNetwork {
     throw new Refused('address-outside', message)
   }
 
-  /** Stellar only knows IPv4. A node without it grants IPv6 addresses. */
+  /** The family to allocate from. Stellar only knows IPv4, but a node without an IPv4 subnet grants IPv6 addresses. */
   #family(): Family {
     const [first, ...more] = this.#operator.view().ipam.subnets.map(({ prefix }) => prefix.family)
     return more.includes(4) ? 4 : (first ?? 4)

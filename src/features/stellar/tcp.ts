@@ -1,4 +1,4 @@
-/** Listens on TCP for Stellar's clients: unencrypted from this host, with certificates on both sides from others. */
+/** Listens on TCP for Stellar's clients: in plaintext for local clients, or with mutual TLS for remote ones. */
 
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'

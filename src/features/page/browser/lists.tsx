@@ -1,4 +1,4 @@
-/** Lists of nodes, routes, names, claims and leases. Problems come first. */
+/** The page's tables of nodes, routes, names, claims and leases. Rows with problems come first. */
 
 import { computed, type Signal, useSignal } from '@preact/signals'
 import { pathText } from '../../../core/text/path.ts'
@@ -19,7 +19,7 @@ import { tintOf } from './paint.ts'
 import { type Column, Table } from './table.tsx'
 import { counted, grouped, holderText, kernelText, timeText } from './words.ts'
 
-/** A link to the explanation of something. */
+/** A link that opens the explanation of an address, prefix or node. */
 export function Ask({ of, children = of }: { readonly of: string; readonly children?: string }) {
   return (
     <a

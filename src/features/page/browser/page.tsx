@@ -43,7 +43,7 @@ function Page() {
   )
 }
 
-/** Not a link, because the page's address contains the viewer's choice. */
+/** Moves the focus to the map. An anchor link would overwrite the URL fragment, which holds the viewer's selection. */
 function skip(): void {
   document.querySelector<HTMLElement>('.map')?.focus()
 }
@@ -130,7 +130,7 @@ function State({ head: known }: { readonly head: HeadMessage }) {
   )
 }
 
-/** Shows problems below their cause, without a fix of their own. */
+/** Shows each problem nested under its cause. Only top-level problems show a fix. */
 function Problems({ problems }: { readonly problems: readonly NestedProblem[] }) {
   const [{ depth } = { depth: 0 }] = problems
   const starts = problems.flatMap((problem, at) => (problem.depth === depth ? [at] : []))

@@ -47,7 +47,7 @@ export function paintCell(
   context.fillStyle = colourOf(mark.colour)
   context.strokeStyle = colourOf(mark.colour)
   context.lineWidth = Math.max(1, size / 9)
-  // Only a closed path has an area.
+  // Fill closed paths, and stroke open ones.
   if (mark.path.endsWith('Z')) context.fill(path)
   else context.stroke(path)
 }
@@ -57,7 +57,7 @@ type Colour = (typeof colours)[number] | 'node'
 
 interface Style {
   readonly ground: Colour
-  /** The path is in the notation of SVG, in a square of side 1. */
+  /** A symbol drawn on the cell, as an SVG path in a unit square. */
   readonly mark?: { readonly colour: Colour; readonly path: string }
 }
 

@@ -32,7 +32,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   const { columns, rows } = extentOf(pool.cellBits)
   const canvas = useCanvas(cells, pool.cellBits)
   useEffect(() => {
-    // In another part of the pool, the same position is another subnet, or none.
+    // Reset the cursor when the map shows a different part of the pool, because its position would mean another subnet.
     cursor.value = undefined
   }, [pool.first, pool.cellBits, pool.cellLength])
   const describe = (at: number): string => {
@@ -118,7 +118,7 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
 
 const isClaimed = (state: CellState): boolean => state !== 'free' && state !== 'excluded'
 
-/** Free and excluded cells get no count, because the pool has more of them outside the map. */
+/** The map's legend. Free and excluded cells are not counted, because the map may show only part of the pool. */
 function Legend({ cells }: { readonly cells: readonly Cell[] }) {
   const counts = new Map<CellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
@@ -197,7 +197,7 @@ function paintAll(
 /** The largest width of a cell in px. */
 const sideMax = 24
 
-/** Sets the canvas to `side` pixels of the screen per cell. */
+/** Resizes the canvas to `side` device pixels per cell, and returns its context. */
 function sized(
   element: HTMLCanvasElement | null,
   { columns, rows, side }: { columns: number; rows: number; side: number },

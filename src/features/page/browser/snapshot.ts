@@ -42,7 +42,7 @@ export const nothing: Shown = {
   former: new Map(),
 }
 
-/** Unchanged lists stay the same objects. */
+/** Applies a change to the snapshot. Unchanged lists keep their identity. */
 export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
   const { nodes, claims, excluded, routes, leases, names, services } = before.lists
   const after: SnapshotLists = {

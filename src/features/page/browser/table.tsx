@@ -7,7 +7,7 @@ import { grouped } from './words.ts'
 export interface Column<R> {
   readonly title: string
   readonly cell: (row: R) => ComponentChildren
-  /** `mono`: for addresses and the like. `wide`: hidden on narrow screens. */
+  /** CSS classes: `mono` for addresses and similar values, `wide` to hide the column on narrow screens. */
   readonly class?: string
 }
 
@@ -22,12 +22,12 @@ export function Table<R>({
 }: {
   readonly label: string
   readonly rows: readonly R[]
-  /** Set if the page does not have all rows. */
+  /** The total number of rows, if the agent sent only some of them. */
   readonly total?: number
   readonly columns: readonly Column<R>[]
   readonly keyOf: (row: R) => string
   readonly none: string
-  /** The number of leading rows that matter. The others are shown only on request. */
+  /** How many leading rows are important. The rest are hidden until the viewer expands the table. */
   readonly urgent?: number
 }) {
   const all = useSignal(false)

@@ -1,4 +1,4 @@
-/** Formats facts for the page, with the time of day and grouped digits. */
+/** Formats times, numbers, leases and addresses for the page. */
 
 import { namesText } from '../../../messages/status/facts.ts'
 import { kernelRouteText } from '../../../messages/status/route.ts'

@@ -51,7 +51,7 @@ export async function install(options: PluginOptions): Promise<number> {
 }
 
 export async function uninstall(options: PluginOptions): Promise<number> {
-  // Without the plugin, podman could not release the addresses and ports of their containers.
+  // Keep the plugin while networks use it. Without it, podman could not release their containers' addresses and ports.
   const names = (await ownNetworks()).join(' ')
   if (names === '')
     return printRemoved(options, await removePlugin(resolve(options.pluginDir), driver))
@@ -61,13 +61,13 @@ export async function uninstall(options: PluginOptions): Promise<number> {
 
 const usualMtu = 1_500
 
-/** In podman's words, or in those of netavark 2, which creates networks for it. */
+/** Matches the "plugin not found" errors of podman, and of netavark 2, which creates networks for podman. */
 const lacksPlugin = /(unsupported|find) driver|not found in plugin directories/
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
   installPlugin(resolve(pluginDir), unusualCniSocket(socket), driver)
 
-/** The network has no subnet, so it stays right if the host gets another one. */
+/** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
   { name, bridge, mtu = usualMtu }: Place,
   { binDir }: NetworkOptions,

@@ -1,4 +1,4 @@
-/** Finds podman for `starling up`, and takes starling's networks and plugin away for `starling down`. */
+/** Detects podman for `starling up`, and removes starling's networks and plugin for `starling down`. */
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** Lists for the doctor the modules that network policy needs. */
+/** Tells `starling doctor` which kernel modules network policy needs. */
 
 import type { Need, Setup } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'

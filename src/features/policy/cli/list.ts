@@ -41,7 +41,7 @@ function directionLines(
   ]
 }
 
-/** Network policy knows containers without `dns` too, and Pods. */
+/** Resolves a container name through network policy, which also knows Pods and works without `dns`. */
 export async function findContainer({
   agent,
   status: { isolate },

@@ -1,4 +1,7 @@
-/** Writes the rules that admit a container's peers. They grow with peers plus ports, and containers share what they have in common. */
+/**
+ * Generates the nftables rules that admit a container's peers. The rule count grows with peers plus ports, not their
+ * product, and rules common to several containers go in shared chains.
+ */
 
 import { rangeText } from '../../../core/addresses/label-text.ts'
 import { address, type Family } from '../../../core/ip/address.ts'
@@ -16,7 +19,7 @@ export interface Scope {
   readonly v: Family
   /** The expression for the peer's address. */
   readonly peer: string
-  /** The gateways that stand for their hosts. */
+  /** Other hosts' gateway addresses. A packet from a gateway is treated as coming from its host. */
   readonly gateways: readonly NodeGateway[]
   readonly shared: SharedObjects
   readonly pool: string
@@ -25,7 +28,7 @@ export interface Scope {
 export const gatewaySet = (v: Family): string => `gateways${v}`
 export const hostSet = (v: Family): string => `host${v}`
 
-/** Expects the rules of each container, and returns the lines of its chain. */
+/** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function admittingRules(containers: readonly (readonly Rule[])[], scope: Scope): string[][] {
   const linesByRule = new Map<Rule, readonly string[]>()
   const usersByLine = new Map<string, number[]>()
@@ -65,7 +68,7 @@ function peerMatches(peer: Peer, scope: Scope): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
-  // The pool's other addresses are translated for services, which admit nobody.
+  // Match published ports only. DNAT from any other pool address belongs to a service, which grants no access.
   const called = `ct status dnat ct original ${ip[scope.v]} daddr`
   return [`${called} != ${scope.pool}`, `${called} @${hostSet(scope.v)}`]
 }
@@ -85,7 +88,7 @@ function blockMatches(blocks: readonly Block[], { v, peer, gateways, shared }: S
 interface Networks {
   readonly v: Family
   readonly intervals: readonly Interval<bigint>[]
-  /** The addresses that have a block of their own. */
+  /** The addresses that are listed as single-address blocks. */
   readonly singles: ReadonlySet<bigint>
   readonly contents: SetContents
   judged?: Judged
@@ -94,11 +97,16 @@ interface Networks {
 interface Judged {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: SetContents
-  /** The networks alone would admit other gateways than those. */
+  /**
+   * True if matching the gateways' own addresses against the networks would give a different result than `admitted`.
+   */
   readonly isAnyWrong: boolean
 }
 
-/** The rules are written anew for each changed Pod, and a policy's blocks seldom change. */
+/**
+ * Caches the parsed blocks, because the rules are regenerated for each Pod change while a policy's blocks seldom
+ * change.
+ */
 const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<object, Networks>() }
 
 function networksOf(blocks: readonly Block[], v: Family): Networks {
@@ -147,7 +155,10 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
   return found !== undefined && found.first <= value
 }
 
-/** The set of ports has a name, because nft lists one without a name in a form that it cannot read again. */
+/**
+ * Returns the port matches. Uses named sets, because nft prints an anonymous port set in a form that it cannot parse
+ * again.
+ */
 function portMatches(ports: readonly Port[], { v, shared }: Scope): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')
   const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {

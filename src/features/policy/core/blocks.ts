@@ -1,11 +1,14 @@
-/** Peers that are named by address. A host that calls from its gateway, as it does through a tunnel, counts by its own address. */
+/**
+ * Policy peers that are given as IP blocks. Tunnelled traffic from a host has its gateway as the source, but is matched
+ * by the host's own address.
+ */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
 
 export interface Block {
   readonly prefix: Prefix
-  /** An exception belongs to its own block. It takes nothing from the others. */
+  /** Ranges that are excluded from this block only. Another block may still include them. */
   readonly except: readonly Prefix[]
 }
 
@@ -15,7 +18,10 @@ export interface Interval<T> {
   readonly last: T
 }
 
-/** `node`: the host whose gateway `peer` is. A block of just the gateway still means that address. */
+/**
+ * Whether any block admits `peer`. If `peer` is a gateway, `node` is its host's address, which is matched in its place.
+ * A block of exactly the gateway address matches too.
+ */
 export const blocksAdmit = (blocks: readonly Block[], peer: Address, node = peer): boolean =>
   blocks.some(
     (block) =>
@@ -42,7 +48,7 @@ export function intervalsOf(blocks: readonly Block[], family: Family): Interval<
   return merged(parts)
 }
 
-/** Joins the intervals that overlap, because the kernel refuses those. */
+/** Merges overlapping intervals, which the kernel would reject. */
 export function merged<T extends bigint | number>(all: readonly Interval<T>[]): Interval<T>[] {
   const result: Interval<T>[] = []
   for (const next of all.toSorted(

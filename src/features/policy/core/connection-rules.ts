@@ -1,6 +1,8 @@
 /**
- * Writes the rules that decide which connections pass. They read a connection's ends from conntrack, which has them
- * after DNAT and alike for both directions. So every packet is judged, and a withdrawn permission ends its connections.
+ * Generates the nftables rules that decide which connections are allowed.
+ *
+ * The rules read the client and server from conntrack, which has the addresses after DNAT and is the same for both
+ * directions. So every packet is checked, not just the first, and revoking a permission also cuts existing connections.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -38,12 +40,12 @@ const ends = {
   egress: { own: client, peer: server, header: 'saddr' },
 } as const
 
-/** Each element counts the packets that were dropped for its address. */
+/** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
 export const isolatedSet = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
 export function contentsOf(given: Layout): TableContents {
-  // The chains that all packets pass name only these.
+  // The common chains mention only containers that have addresses on other networks, have routes, or are held back.
   const unusual = given.containers.filter(
     ({ side, routes, isHeld }) => side.addresses.length > 0 || routes?.length || isHeld,
   )
@@ -68,7 +70,7 @@ export function contentsOf(given: Layout): TableContents {
     { name: hostSet(v), type: `type ipv${v}_addr`, elements: textsIn(v, layout.hostAddresses) },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // Pods share large policies, and are all classified again at each change.
+  // Do not partition Pods: they share large policies, and are all reclassified on each change anyway.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)
@@ -87,7 +89,7 @@ export function contentsOf(given: Layout): TableContents {
 const servedIn = ({ pools }: Layout): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
-/** Containers that share a port must be in one block, because they have elements in common. */
+/** Partitions the containers by port, because containers that share a port also share set elements. */
 const blocksOfContainers = inBlocks(
   ({ port, addresses }: Container) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
@@ -111,7 +113,7 @@ function containerParts(
   }
 }
 
-/** By the version of a group. */
+/** Caches each group's sets by the group's `version`. */
 const groupParts = new WeakMap<object, TableObjects>()
 
 function groupPart(
@@ -152,11 +154,12 @@ function sourceCheck(layout: Layout): TableChain[] {
     },
     {
       name: 'prerouting',
-      // Right after conntrack, so that no other program's rule for marks sees ours.
+      // Run right after conntrack, so that our packet mark is cleared before other programs' rules can see it.
       base: 'type filter hook prerouting priority -199',
       rules: [
         `iifname "${bridge}" goto from_bridge`,
-        // A container on two networks may answer through the other one, so only new connections are checked.
+        // Check the reverse path only in the original direction, because a container on two networks may reply through
+        // the other network.
         ...pools.map(
           ({ family, text }) =>
             `meta iifkind "bridge"${notUplink} ${ip[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
@@ -210,7 +213,7 @@ function isolationOf(
       own.map(({ container }) => container[direction].rules ?? []),
       scope,
     )
-    // A container may call itself through a Service.
+    // Always admit the container itself, because it may connect to itself through a Service.
     return own.map(
       ({ text }, at): TableChain => ({
         name: chainOf(text),
@@ -247,8 +250,8 @@ function filter(layout: Layout, direction: DirectionName): TableChain[] {
 }
 
 /**
- * Such a packet would wait for ARP, and reach whichever container gets the address meanwhile. A part of the subnet that
- * a container routes has that container as its next hop.
+ * Drops packets to addresses without a lease. They would wait for ARP, and then reach whichever container gets the
+ * address next. Ranges that a container routes are exempt, because that container is their next hop.
  */
 function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
@@ -261,7 +264,10 @@ function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
   })
 }
 
-/** A Pod must also not get to another node's Pods through a host port, which a project opens to everybody anyway. */
+/**
+ * Drops traffic between held-back containers and other hosts. For Pods this covers all addresses, since a host port
+ * could lead to another node's Pods. For projects the pool is enough, since published ports are open to everyone.
+ */
 function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
   return pools.flatMap(({ family, text: pool }) => {
@@ -277,8 +283,8 @@ function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
 }
 
 /**
- * A container whose default route is on another network would reach other hosts with this host's address, which they
- * do not admit. It gets its own.
+ * Rewrites the source of packets that a container sends through another network to its starling address. Otherwise they
+ * would reach other hosts with this host's address, which is not admitted there.
  */
 function sideTranslation({ containers, remote }: Layout): TableObjects {
   const sets = families.map((v) => {

@@ -1,4 +1,4 @@
-/** Reports the containers that lose packets although no rule demands that. */
+/** Reports containers whose traffic is dropped because of a fault, such as an invalid label or a missing lease. */
 
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -7,9 +7,12 @@ import type { LocalContainer } from './layout.ts'
 import type { Placement } from './placement.ts'
 import type { SeenPort } from './ports.ts'
 
-/** Docker describes a container once it has started. */
+/** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
 const describedMs = 10_000
-/** Longer than the pause between two reads of the links, because a port may have gone with its lease. */
+/**
+ * How long a port may lack a lease before it is reported. This exceeds the interval between link reads, because the
+ * port may already have been removed.
+ */
 const leasedMs = 15_000
 
 export class ContainerProblems {
@@ -19,14 +22,17 @@ export class ContainerProblems {
   /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
-  /** `recheck` leads to another `report`. */
+  /** `recheck` is a timer that causes `report` to be called again. */
   constructor(context: Context, placement: Placement, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck
   }
 
-  /** `isKnown`: the source of the rules has been read. `isEnforced`: the kernel has rules. */
+  /**
+   * Updates the problems. `isKnown` is true once the policy source has been read, and `isEnforced` once the kernel has
+   * the rules.
+   */
   report({ isKnown, isEnforced }: Record<'isKnown' | 'isEnforced', boolean>): void {
     const placement = this.#placement
     const containers = isKnown ? [...placement.unsettled] : []
@@ -82,7 +88,7 @@ export class ContainerProblems {
   }
 
   #hasPassed(dueAt: Millis): boolean {
-    // The wall clock of leases is rounded.
+    // Allow 1 ms, because lease timestamps are rounded.
     const hasPassed = dueAt <= this.#context.now + 1
     if (!hasPassed) this.#recheck.dueBy(dueAt)
     return hasPassed

@@ -1,7 +1,7 @@
 /**
- * Knows the hosts whose agents identify projects by DNS names, as one build of 0.2.0 does. To such an agent, a project
- * without a DNS name is no project, and its containers are open.
- * So any of their containers without a project may belong to it.
+ * Compatibility with one build of 0.2.0, which identifies projects by their DNS names. Such an agent lists the
+ * containers of a project without a DNS name as having no project. So any project-less container on its host may belong
+ * to such a project, and must be admitted.
  */
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
@@ -14,7 +14,7 @@ import { isExact, linesIn } from './member-text.ts'
 
 export class EarlierHosts {
   readonly #records = new Map<NodeId, NodeRecord>()
-  /** Undefined while no container has asked for them since the last change. */
+  /** The cached rules. Undefined if no container has needed them since the last change. */
   #rules: readonly Rule[] | undefined
 
   /** Returns true if rules that are in use have changed. */
@@ -27,7 +27,7 @@ export class EarlierHosts {
     return wasUsed
   }
 
-  /** Admits their containers that have no project. */
+  /** The rules that admit the project-less containers on those hosts. */
   get rules(): readonly Rule[] {
     if (this.#rules) return this.#rules
     const blocks = [...this.#records.values()].flatMap(blocksOf)

@@ -1,4 +1,4 @@
-/** Declares the list of members. Every process loads this file, so its lines are written elsewhere. */
+/** Declares the member list. Every process loads this file, so the code that builds the list is in member-list.ts. */
 
 import type { Extension } from '../../../core/records/record.ts'
 

@@ -1,6 +1,8 @@
 /**
- * Writes the rules that tie each address to its container's port. They see the frames of all bridges, and not every
- * kernel can name a frame's bridge, so each rule that drops names a port or an address of this host's containers.
+ * Generates the anti-spoofing rules that bind each address to its container's bridge port.
+ *
+ * The rules see the frames of all bridges, and not every kernel can match on a frame's bridge. So each drop rule
+ * matches a port or an address of our own containers.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -16,11 +18,17 @@ import { checked, type Layout, linkControl, textsIn } from './layout.ts'
 
 const pass = `meta mark set meta mark | ${checked} accept`
 
-/** Docker starts a container as soon as its port exists. Until the agent has found that, the hardware address stands for it. */
+/**
+ * Matches a new container by its MAC address until the agent has found its port, because Docker starts a container as
+ * soon as the port exists.
+ */
 const isExpected = (end: 'saddr' | 'daddr'): string[] =>
   families.map((v) => `ether ${end} . ${ip[v]} ${end} @expected${v}`)
 
-/** Needs only the containers that have routes or side addresses. `portRulesOf` has the rest. */
+/**
+ * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
+ * networks. Per-container objects come from `portRulesOf`.
+ */
 export function framesOf(layout: Layout): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
@@ -30,7 +38,7 @@ export function framesOf(layout: Layout): TableObjects {
       ...sets.map((each) => (each.name === 'known' ? { ...each, elements: others } : each)),
       set('trusted', 'ifname', others),
       ...families.flatMap((v) => sideSets(layout, v)),
-      // For these destinations, a side address counts as the container's own.
+      // The destinations for which a container's address on another network is treated as its starling address.
       ...prefixSets({
         remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
       }),
@@ -39,7 +47,7 @@ export function framesOf(layout: Layout): TableObjects {
   }
 }
 
-/** Returns the part of the table for some containers. `suffix` keeps its chain apart from those of the others. */
+/** Returns the table objects for a subset of the containers. `suffix` makes the subset's chain name unique. */
 export function portRulesOf(layout: Layout, suffix: string): TableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
@@ -48,7 +56,7 @@ export function portRulesOf(layout: Layout, suffix: string): TableObjects {
     ...routesOf(layout).filter(({ pools }) => pools.length === 0),
   ].filter(({ prefix }) => prefix.family === 6)
   const name = `advertised${suffix}`
-  // nft 1.0.2 cannot look up the target, which is at bit 64, in a set.
+  // One rule per address, because nft 1.0.2 cannot look up a neighbour advertisement's target (at bit 64) in a set.
   const rules = advertised.map(
     ({ port, prefix }) => `iifname "${port}" @th,64,128 ${bitsText(prefix)} return`,
   )
@@ -198,7 +206,7 @@ function delivering(layout: Layout): TableChain[] {
     {
       name: 'new_source',
       rules: [
-        // Its own solicitations show the others where it is.
+        // A new container needs no advertisements, because its neighbours learn its MAC address from its solicitations.
         'icmpv6 type { nd-neighbor-advert, nd-router-advert, nd-redirect } drop',
         ...isExpected('saddr').map((match) => `${match} return`),
         'ether saddr . arp saddr ip @expected4 return',
@@ -222,7 +230,7 @@ function delivering(layout: Layout): TableChain[] {
           (route) =>
             `oifname "${route.port}" ${within(route, `${ip[route.prefix.family]} daddr`)} accept`,
         ),
-        // The rules for connections do not know which ports a multicast goes to.
+        // Drop multicast for isolated containers here, because the connection rules cannot tell which ports it goes to.
         ...unjudged,
         'ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 accept',
         'drop',
@@ -232,7 +240,8 @@ function delivering(layout: Layout): TableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // The `inet` table clears the mark. It has not seen a frame with a VLAN tag, or any without br_netfilter.
+        // A frame that still has the mark bypassed the `inet` table, which clears it. That happens to VLAN-tagged
+        // frames, and to all frames without br_netfilter.
         `meta mark & ${checked} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
@@ -258,7 +267,7 @@ function delivering(layout: Layout): TableChain[] {
 interface Route {
   readonly port: string
   readonly prefix: Prefix
-  /** The pools inside the prefix, which stay protected. */
+  /** The pools inside the prefix. They are excluded from the route, so that their addresses cannot be spoofed. */
   readonly pools: readonly Prefix[]
 }
 

@@ -1,4 +1,7 @@
-/** Knows the other hosts' gateways. A tunnel carries only sources of a node's own prefixes, so the host's packets come from there. */
+/**
+ * Maps other hosts' gateways to their host addresses. A tunnel carries only source addresses from a node's own
+ * prefixes, so a host's tunnelled packets come from its gateway.
+ */
 
 import type { Base } from '../../../core/feature-part.ts'
 import { type Address, compareAddresses, isLinkLocal } from '../../../core/ip/address.ts'
@@ -7,11 +10,14 @@ import type { NodeId } from '../../../core/records/record.ts'
 
 export interface NodeGateway {
   readonly gateway: Address
-  /** The address that the same packets have on a direct path. */
+  /** The host's own address, which its packets have on a direct path. */
   readonly node: Address
 }
 
-/** Ascending by `node`. A gateway stands for itself if its host has only a link-local address in that family, or none. */
+/**
+ * Returns the other hosts' gateways, sorted by `node`. Omits a gateway whose host has no routable address in that
+ * family.
+ */
 export const gatewaysOf = ({ cluster }: Base, self: NodeId): NodeGateway[] =>
   cluster.records
     .records()

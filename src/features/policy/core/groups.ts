@@ -1,4 +1,4 @@
-/** The sets of addresses that rules refer to. Only those that a container of this host needs exist. */
+/** The sets of addresses that policy rules refer to. A group exists only while a local container needs it. */
 
 import type { Family } from '../../../core/ip/address.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
@@ -12,14 +12,20 @@ export class Groups {
   readonly #names = new Set<string>()
   readonly #holds = new WeakMap<Group, number>()
 
-  /** Equal texts mean the same members. `hasPorts`: the elements are addresses with a port. */
+  /**
+   * Returns the group identified by `text`, creating it if needed. With `hasPorts`, its elements are address and port
+   * pairs.
+   */
   use(text: string, { hasPorts = false } = {}): Group {
     const group = this.#used.get(text) ?? this.#byText.get(text) ?? this.#create(text, { hasPorts })
     this.#used.set(text, group)
     return group
   }
 
-  /** Like `use`, but the group stays until each call is matched by one of `release`. Not to be mixed with `settle`. */
+  /**
+   * Like `use`, but reference-counted: the group remains until each call is matched by a `release`. Must not be mixed
+   * with `settle`.
+   */
   hold(text: string): Group {
     const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })
     this.#byText.set(text, group)
@@ -64,12 +70,12 @@ export class Groups {
 
 export class Group {
   readonly text: string
-  /** Describes it to people. */
+  /** A description of the group for users. */
   title: string
-  /** Its name in the kernel. */
+  /** The name of the group's nftables set. */
   readonly name: string
   readonly hasPorts: boolean
-  /** Another object after each change. */
+  /** A token that is replaced on each change, for use as a cache key. */
   version: object = {}
   readonly #groups: Groups
   readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }
@@ -91,7 +97,10 @@ export class Group {
     return this.#sets[familyOf(element)].has(element)
   }
 
-  /** Returns the same list for as long as nothing changes, so that the table's writer can skip it. */
+  /**
+   * Returns the elements of one family. The array keeps its identity until the group changes, so the table writer can
+   * skip it.
+   */
   elements(family: Family): readonly string[] {
     const list = this.#lists[family] ?? [...this.#sets[family]]
     this.#lists[family] = list

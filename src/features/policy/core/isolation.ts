@@ -1,4 +1,7 @@
-/** The one form of network policy: what a container admits in each direction. Labels and NetworkPolicies compile to it. */
+/**
+ * The internal model of network policy: what a container admits in each direction. Both labels and NetworkPolicies
+ * compile to it.
+ */
 
 import { type PortRange, type Protocol, portText } from '../../../core/addresses/label-text.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
@@ -13,20 +16,23 @@ export type Attached = ContainerLeases
 
 export interface Isolation {
   readonly name: string
-  /** Equal for two containers that others admit alike. Undefined until the runtime has described the container. */
+  /**
+   * A key that is equal for two containers if all policies treat them as the same peer. Undefined until the runtime has
+   * described the container.
+   */
   readonly identity: string | undefined
   readonly ingress: Direction
   readonly egress: Direction
   /** Prefixes that the container may send from and receive for, besides its addresses. */
   readonly routes?: readonly Prefix[]
-  /** The first mistake in its labels. */
+  /** The first error in the container's labels. */
   readonly mistake?: string
-  /** The keys of its image's labels, which grant nothing. */
+  /** The keys of labels inherited from the image, which grant no access. */
   readonly ignored?: readonly string[]
 }
 
 export interface Direction {
-  /** Undefined if the container is open. */
+  /** The allow rules, or undefined if the container is not isolated in this direction. */
   readonly rules: readonly Rule[] | undefined
   readonly reason: string
 }
@@ -35,13 +41,13 @@ export interface Direction {
 export interface Rule {
   readonly peers: readonly Peer[]
   readonly ports: readonly Port[] | 'all'
-  /** The label, project or policy that it comes from. */
+  /** The label, project or policy that the rule comes from. */
   readonly by: string
 }
 
 export type Peer =
   | { readonly kind: 'anyone' }
-  /** Whoever comes through a port that the container's host forwards to it. */
+  /** Any client that connects through a port published on the container's host. */
   | { readonly kind: 'published' }
   | { readonly kind: 'group'; readonly group: Group }
   | { readonly kind: 'blocks'; readonly blocks: readonly Block[] }
@@ -50,13 +56,16 @@ export type { PortRange, Protocol }
 
 export type Port =
   | PortRange
-  /** The number depends on the server. The group has an element for each server with such a port. */
+  /**
+   * A named port, whose number depends on the server. The group has an address and port for each server that defines
+   * the name.
+   */
   | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: Group }
 
 export interface Connection {
-  /** The end that is not the container. */
+  /** The other end of the connection, as seen from the container. */
   readonly peer: Address
-  /** If the peer calls from another host's gateway: that host's own address. */
+  /** If `peer` is another host's gateway, that host's own address. */
   readonly node?: Address | undefined
   readonly server: Address
   /** Absent for any port. */
@@ -76,7 +85,7 @@ export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[]
       (ports === 'all' || ports.some((port) => isPort(port, connection))),
   )
 
-/** Leaves out named ports. */
+/** Returns the ports on which a connection would be allowed. Named ports are omitted. */
 export function admittedPorts({ rules }: Direction, connection: Connection): PortRange[] | 'all' {
   const ports = rules ? rulesFor(rules, connection).map((rule) => rule.ports) : ['all' as const]
   if (ports.includes('all')) return 'all'
@@ -106,14 +115,16 @@ export function peerTexts(peer: Peer): string[] {
   return [peer.kind === 'anyone' ? 'anyone' : 'clients of published ports']
 }
 
-/** Empty for all ports and protocols. */
+/** Formats a rule's ports. Returns an empty string if all ports and protocols are allowed. */
 export const portsText = (ports: Rule['ports']): string =>
   ports === 'all' ? '' : shown(ports, anyPortText, 'port').join(', ')
 
 const anyPortText = (port: Port): string =>
   port.kind === 'named' ? port.group.text : portText(port)
 
-/** A list is shown with each Pod that has it, and all must fit into one answer of the API. */
+/**
+ * The most items shown per list. A list is repeated for each Pod that uses it, and all must fit in one API response.
+ */
 const shownMax = 32
 
 const shown = <T>(all: readonly T[], textOf: (each: T) => string, noun: string): string[] => [

@@ -1,4 +1,4 @@
-/** Reads a container's labels as people write them. */
+/** Parses a container's `starling.allow` and `starling.routes` labels. */
 
 import {
   entriesIn,
@@ -27,11 +27,11 @@ export interface Allowed {
 }
 
 export interface Mistake {
-  /** Completes "its label". */
+  /** The error, worded to follow "its label" in a message. */
   readonly mistake: string
 }
 
-/** Each is a rule that packets pass one after the other. */
+/** The most entries per label. Each entry becomes a rule, and rules are evaluated sequentially. */
 const entriesMax = 256
 
 export function parseLabels(labels: readonly Label[]): Labels | Mistake {
@@ -54,7 +54,7 @@ export function parseLabels(labels: readonly Label[]): Labels | Mistake {
   return { allowed, routes }
 }
 
-/** Returns what is wrong with the entry. */
+/** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
 function addAllowed(allowed: Allowed[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // `web:80,443` gives web two ports.

@@ -1,4 +1,4 @@
-/** Everything that the rules of one host follow from. */
+/** The complete input from which a host's policy rules are generated. */
 
 import type { BridgePort } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
@@ -16,13 +16,16 @@ export interface Layout {
   readonly subnets: readonly Prefix[]
   readonly containers: readonly Container[]
   readonly groups: readonly Group[]
-  /** Empty unless a container admits callers by their addresses. */
+  /** The other hosts' gateways. Empty unless a container admits peers by IP block. */
   readonly gateways: readonly NodeGateway[]
   /** Ports of the bridge that lead to no container. */
   readonly trusted: readonly string[]
-  /** The subnets of other hosts. Empty unless a container has side addresses. */
+  /** The subnets of other hosts. Empty unless a container also has addresses on other networks. */
   readonly remote: readonly Prefix[]
-  /** The parts of the pools whose addresses this host translates. Empty unless a container has side addresses. */
+  /**
+   * The parts of the pools whose addresses this host translates. Empty unless a container also has addresses on other
+   * networks.
+   */
   readonly reserved: readonly Prefix[]
   /** This host's own addresses in the pools. */
   readonly hostAddresses: readonly Address[]
@@ -30,19 +33,26 @@ export interface Layout {
 
 export interface Container extends Isolation {
   readonly addresses: readonly Address[]
-  /** Without one, the container is cut off, unless it is expected. */
+  /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
-  /** Set until its port is found, if it may call anybody. Meanwhile it may do so from any new port. */
+  /**
+   * The MAC address with which the container may send from any new port until its own port is found. Set only if its
+   * egress is unrestricted.
+   */
   readonly expectedMac?: string
-  /** Other hosts may still take it for an earlier holder of its address, so it exchanges no packets with their containers. */
+  /**
+   * True while other hosts may still mistake the container for the previous holder of its address. Its traffic with
+   * their containers is dropped until then.
+   */
   readonly isHeld: boolean
-  /** Its addresses on the host's other bridges, and its ports there. */
+  /** The container's addresses and ports on the host's other bridges. */
   readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
 }
 
 /**
- * A container calls a translated address by its default route, and so from a side address. That then stands for its own
- * address, as a gateway does for its host.
+ * Maps containers' addresses on other networks (`gateway`) to their starling addresses (`node`). A container reaches a
+ * translated address through its default route, so its source may be the other address, which policy must treat as its
+ * own.
  */
 export const sidesOf = ({ containers, reserved }: Layout): NodeGateway[] =>
   (reserved.length > 0 ? containers : []).flatMap(({ side, addresses }) =>
@@ -56,7 +66,7 @@ export interface LocalContainer extends Container {
   readonly leases: Attached
 }
 
-/** `siblings`: the container's ports on other bridges. */
+/** Combines a container's leases, isolation and port. `siblings` are its ports on other bridges. */
 export function localContainer(
   leases: Attached,
   isolation: Isolation,
@@ -64,7 +74,8 @@ export function localContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // Its packets from a side address would get the held one.
+  // Omit the other addresses of a held-back container, because packets from them would be translated to its held
+  // address.
   const sideTexts = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {
@@ -78,12 +89,12 @@ export function localContainer(
   }
 }
 
-/** The bit of the packet mark that shows the `inet` table that the bridge's table has checked the source. */
+/** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
 export const checked = 0x1000
 
 export const neighbourDiscovery = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 
-/** Neighbour discovery and MLD come from link-local addresses too. */
+/** Matches neighbour discovery and MLD, which may also come from link-local addresses. */
 export const linkControl =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 

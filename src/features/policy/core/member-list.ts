@@ -1,10 +1,11 @@
 /**
- * One node's containers by project and name. Each has a line with its addresses and its words:
+ * The format of a node's member list, which gives each container's project and names. Each container has one line, with
+ * its addresses followed by words:
  *
  *     172.16.8.2,fd00::a =@Shop @shop db.shop
  *
- * A word is `@PROJECT` or a name, spelled as in DNS. Most exact words are their own DNS names. The others follow a `=`,
- * and replace the project or all the names that the plain words give.
+ * A plain word is `@PROJECT` or a name, in its DNS spelling. Where the exact spelling differs, it is added with a
+ * leading `=`. An exact project overrides the plain project, and exact names override all plain names.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -12,21 +13,21 @@ import { isName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import { nameWords, projectWord, spellingOf } from './member-words.ts'
 
-/** The first word of a container whose agent knows only DNS names. */
+/** The first word on a line whose agent publishes only DNS spellings. */
 export const inexactMark = '~'
 
 export interface Member {
-  /** Not yet parsed, because few lines are wanted. */
+  /** The addresses, left unparsed because most lines are never needed. */
   readonly addresses: readonly string[]
-  /** False if one word may stand for several projects. */
+  /** False if the line has only DNS spellings, which several projects may share. */
   readonly isExact: boolean
-  /** Its project and names as exactly as they are known, without any `=`. */
+  /** The container's project and names in their most exact known spelling, without the `=`. */
   readonly words: readonly string[]
   /** The words that are spelled as in DNS. */
   readonly plain: readonly string[]
 }
 
-/** Expects the leases of one container. */
+/** Formats the lines for one container, given its leases. */
 export const memberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
   return [...Map.groupBy(named, (lease) => wordsOf(lease).join(' '))].map(
@@ -49,11 +50,14 @@ export function memberOn(line: string): Member {
 
 export const isProject = (word: string): boolean => word.startsWith('@')
 
-/** The key under which a project is looked up. A DNS name does not prove the exact project, so it has other keys. */
+/**
+ * The index key of a project. Inexact lines use separate keys, because a DNS spelling does not identify the exact
+ * project.
+ */
 export const projectKey = (word: string, { isExact }: Pick<Member, 'isExact'>): string =>
   isExact ? word : `${inexactMark}${word}`
 
-/** The key under which a label finds a name or a project, in any letter case. */
+/** The case-insensitive index key by which a label finds a name or a project. */
 export const nameKey = (word: string): string => spellingOf(word).toLowerCase()
 
 /** Returns all keys of the members on a page. */
@@ -71,7 +75,7 @@ export function keysIn(page: string): string[] {
   return keys
 }
 
-/** The container's project, as an agent knows it that reads only DNS names. */
+/** The container's project word in DNS spelling, as agents without exact spellings know it. */
 export const dnsProjectWord = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
@@ -86,11 +90,11 @@ function projectWords(lease: Lease): string[] {
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 
-/** A lease without a workload was made by hand, with a DNS name. */
+/** Returns a lease's name words. A lease without a workload was allocated manually, and has only DNS names. */
 function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? nameWords(workload) : plain
   if (exact.every(isName) && plain.every((name) => exact.includes(name))) return exact
-  // Even a container without any exact name must disown its plain ones.
+  // Emit a bare `=` if there are no exact names, so that the plain names are still overridden.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

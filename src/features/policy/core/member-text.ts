@@ -1,13 +1,14 @@
 /**
- * The list of members as agents before 0.3.0 carry it in their records:
+ * The legacy format of the member list, which agents before 0.3.0 carry in their records:
  *
  *     workloads 172.16.8.2 fd00::a
  *     =@Shop 1 1
  *     @shop 0,1 0,1
  *     db.shop 0 0
  *
- * The first line has the lowest address in use of each subnet. Every other line has a word, and a column for each of
- * those addresses, with the distances from it in hex. One build of 0.2.0 knows only DNS names, and begins with `projects`.
+ * The first line has a base address for each subnet, the lowest in use. Every other line has a project or name, and
+ * then one column per base address with its members' offsets in hex. One build of 0.2.0 publishes only DNS spellings,
+ * and starts with `projects`.
  */
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
@@ -17,9 +18,9 @@ import { fittingLines } from '../../../core/lists/pages.ts'
 import { membersField } from './fields.ts'
 import { inexactMark } from './member-list.ts'
 
-/** One per family, and four lost subnets. */
+/** The most base addresses: one per family, plus four for lost subnets. */
 const basesMax = 6
-/** Limits what a forged text can cost. No honest word is longer. */
+/** Limits the work that a malicious list can cause. No legitimate word is longer. */
 const wordLengthMax = 2_048
 
 type TextLine = readonly [word: string, addresses: readonly Address[]]
@@ -44,10 +45,10 @@ export const membersKind = (subnetOf: (address: Address) => Prefix | undefined):
   },
 })
 
-/** False for a text of DNS names, in which one word may stand for several projects. */
+/** False for a list with only DNS spellings, which several projects may share. */
 export const isExact = (text: string): boolean => !text.startsWith('projects')
 
-/** Returns the wanted lines as they stand. Skips what it does not understand. */
+/** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
 export function linesIn(text: string, isWanted: (word: string) => boolean): TextLine[] {
   const [first = '', ...rest] = text.split('\n')
   const bases = first
@@ -61,7 +62,10 @@ export function linesIn(text: string, isWanted: (word: string) => boolean): Text
   })
 }
 
-/** The lines that matter most come first: projects, then services, then containers. */
+/**
+ * Converts lines to the legacy format. Orders them by importance in case of truncation: projects, then services, then
+ * containers.
+ */
 function textLines(
   lines: readonly string[],
   subnetOf: (address: Address) => Prefix | undefined,
@@ -92,7 +96,10 @@ function textLines(
   return [['workloads', ...bases.map(({ text }) => text)].join(' '), ...ofWords]
 }
 
-/** A plain line must not be published without the exact one that corrects it. */
+/**
+ * The sort order of words. Exact words come first, so that truncation never keeps a plain word without the exact word
+ * that overrides it.
+ */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')
   const rest = isExact ? word.slice(1) : word

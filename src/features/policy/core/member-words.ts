@@ -1,15 +1,17 @@
-/** The words by which hosts publish exactly which project a container is in and what labels may call it. */
+/** Encodes a container's exact project and names as words for the member list. */
 
 import { nameLengthMax, namesMax } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { printable } from '../../../core/text/printable.ts'
 
-/** A character that a name in a label cannot have. */
+/** Matches a character that is not allowed in a name in a label. */
 const foreign = /[^\p{L}\p{N}\p{M}_.-]/gu
 const foreignRun = new RegExp(`(?:-*${foreign.source})+-*`, 'u')
 
-/** Different for different projects: `@shop`, `@shop/prod` or `@my%20;job`. Undefined without a project. */
+/**
+ * Encodes a project as a unique word, such as `@shop`, `@shop/prod` or `@my%20;job`. Undefined if there is no project.
+ */
 export function projectWord({ project, namespace }: Workload): string | undefined {
   if (project === undefined) return undefined
   const word = [project, ...(namespace ? [namespace] : [])].map(escaped).join('/')
@@ -20,29 +22,30 @@ export function projectWord({ project, namespace }: Workload): string | undefine
 /** Returns the names by which a label admits the container, apart from that of its project. */
 export function nameWords(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
-  // A launch of a Nomad job is called like the job, with more after a slash. No container of Compose has a slash.
+  // Detect a Nomad job: its name is the project, plus a slash and a suffix for each launch. Compose names never contain
+  // a slash.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, namesMax)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
-  // With a hyphen, as in DNS, the launch needs no exact lines of its own.
+  // Replace the slash with a hyphen, as DNS does, so that the launch needs no separate exact words.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? within(own) : []), own, ...within(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
   return [...new Set(full)].filter((text) => text && text.length <= nameLengthMax).map(escaped)
 }
 
-/** Returns how a label writes the word. Several words may be written alike. */
+/** Returns the name by which a label refers to a word. Different words may have the same spelling. */
 export const spellingOf = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
 
-/** Nearly all words are, and spelling them would take most of the time in which a list is read. */
+/** Whether a word needs no decoding. Nearly all qualify, and decoding them would dominate the time to read a list. */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
-/** True if the name in a label has the word's own characters, and in the same letter case. */
+/** True if a name in a label matches a word exactly, including case. */
 export const isExactly = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
-/** Describes a project to people. */
+/** Formats a project word for display. */
 export const projectText = (word: string): string =>
   printable(partsOf(word).join(' in the namespace '))
 
@@ -62,7 +65,7 @@ const partsOf = (word: string): string[] =>
       ),
     )
 
-/** Other characters become one hyphen, or are dropped beside a dot and at the ends. */
+/** Replaces each run of disallowed characters with a hyphen, or drops it next to a dot or at either end. */
 const spelled = (text: string): string =>
   text
     .slice(0, 3 * nameLengthMax)

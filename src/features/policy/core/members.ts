@@ -1,8 +1,9 @@
 /**
- * Fills the groups of projects and names from the member lists of all nodes.
+ * Fills the address groups of projects and names from the member lists of all nodes.
  *
- * Only the groups that this host's containers need exist. A page is read when it changes, when a group wants one of its
- * words, or when its addresses may be routed elsewhere. Each page remembers what it has added, so that this can be undone.
+ * Only the groups that local containers need exist. A page of a list is read again when it changes, when a group starts
+ * or stops using one of its words, or when its addresses may have moved to another node. Each page's contributions are
+ * recorded, so that they can be removed again.
  */
 
 import type { Base } from '../../../core/feature-part.ts'
@@ -16,11 +17,11 @@ import { type Group, Groups } from './groups.ts'
 import { isProject, keysIn, memberOn, nameKey, projectKey } from './member-list.ts'
 import { isExactly, projectText, spellingOf } from './member-words.ts'
 
-/** How a label spells a name. */
+/** Tracks whether the name in a label has exact matches. */
 interface Spelling {
-  /** The pages on which a container is called exactly so. */
+  /** The pages that have a container with exactly this name. */
   readonly places: Set<Place>
-  /** The group leaves out other spellings. */
+  /** True if an exact match exists, in which case the group excludes other spellings. */
   isBinding: boolean
 }
 
@@ -40,7 +41,7 @@ export class Members {
   /** The subnets that each node held when its pages were read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
   readonly #stale = new Set<Place>()
-  /** By key, the groups that want it, with the number of their uses. */
+  /** For each index key, the groups that use it and their reference counts. */
   readonly #wanted = new Map<string, Map<Group, number>>()
   readonly #spellings = new WeakMap<Group, Spelling>()
   #isTouched = false
@@ -50,14 +51,20 @@ export class Members {
     this.#base = base
   }
 
-  /** Only containers of the project, not those that have its name by chance. `dnsWord`: what inexact lists call it. */
+  /**
+   * Acquires the group of a project's containers, which excludes containers that merely share its name. `dnsWord` is
+   * the project's word in lists with only DNS spellings.
+   */
   useProject(word: string, dnsWord: string | undefined): GroupUse {
     const group = this.groups.hold(`project ${word.slice(1)}`)
     group.title = `project ${projectText(word)}`
     return this.#use(group, dnsWord ? [word, projectKey(dnsWord, { isExact: false })] : [word])
   }
 
-  /** The containers with this name, and the project. Another spelling counts only while nobody has this one. */
+  /**
+   * Acquires the group of the containers and the project with this name. Other spellings match only while there is no
+   * exact match.
+   */
   useName(name: string): GroupUse {
     const group = this.groups.hold(name)
     if (!this.#spellings.has(group)) {
@@ -97,7 +104,10 @@ export class Members {
     this.#readStale()
   }
 
-  /** Returns the name itself if it exists, and otherwise that name in any letter case, or else in each project. */
+  /**
+   * Finds containers by name. Prefers an exact match, then a case-insensitive match, and otherwise returns that name in
+   * every project.
+   */
   find(name: string): { name: string; addresses: string[] }[] {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
@@ -137,7 +147,7 @@ export class Members {
     for (const place of this.index.placesOf(key)) this.#stale.add(place)
   }
 
-  /** Returns the groups that the pages have or had addresses in. */
+  /** Rereads the stale pages, and returns the groups that they affect. */
   #readStale(): Set<Group> {
     const concerned = new Set<Group>()
     const additions: [Group, ReadonlySet<string>][] = []
@@ -153,7 +163,7 @@ export class Members {
       else this.#added.delete(place)
     }
     this.#stale.clear()
-    // After all removals, because an address may go from one page to another.
+    // Add only after all removals, because an address may move from one page to another.
     for (const [group, texts] of additions) for (const text of texts) group.add(text)
     return concerned
   }
@@ -193,7 +203,7 @@ export class Members {
     return added
   }
 
-  /** A node can list only addresses whose packets go to it. */
+  /** Keeps only the addresses that are routed to `node`, so that a node cannot list another node's addresses. */
   #routedTo(node: NodeId, texts: readonly string[]): string[] {
     const held = this.#held.get(node) ?? this.#subnetsOf(node)
     this.#held.set(node, held)

@@ -1,4 +1,7 @@
-/** Finds the projects that DNS cannot tell from one of this host's. A lookup may then give a container that admits nobody. */
+/**
+ * Finds projects that have the same DNS name as a project on this host. A lookup may then return a container that does
+ * not admit the caller.
+ */
 
 import { type LineChange, linesOf } from '../../../core/lists/pages.ts'
 import type { Place, WordIndex } from '../../../core/lists/word-index.ts'
@@ -10,15 +13,15 @@ export interface Collision {
   readonly projects: readonly string[]
 }
 
-/** A DNS word, and a project that has it. */
+/** A DNS name, and a project that uses it. */
 type Holding = readonly [word: string, project: string]
 
 export class NameCollisions {
   readonly #index: WordIndex
   readonly #stale = new Set<Place>()
-  /** By DNS word, this host's projects that have it, with the number of their containers. */
+  /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
-  /** The pages that have other projects under those words. */
+  /** For each page, the other projects on it that use one of our DNS names. */
   readonly #rivals = new Map<Place, readonly Holding[]>()
 
   constructor(index: WordIndex) {
@@ -72,7 +75,10 @@ export class NameCollisions {
   }
 }
 
-/** A project without a Latin letter or digit has no DNS name, so its services' own names can collide. */
+/**
+ * Returns the DNS names that a line's project uses. A project without a Latin letter or digit has no DNS name, so its
+ * services' names are used.
+ */
 function holdingsOn(line: string): Holding[] {
   const { words, plain } = memberOn(line)
   const project = words.find(isProject)

@@ -1,6 +1,6 @@
-/** Names sets and chains after what they mean, so that a name means the same before and after a restart. */
+/** Names sets and chains by a hash of their meaning, so that the names are stable across restarts. */
 
-/** Adds the name to `taken`. */
+/** Returns an unused name based on `hash`, and adds it to `taken`. */
 export function freeName(kind: string, hash: number, taken: Set<string>): string {
   for (let number = hash; ; number += 1) {
     const name = `${kind}_${number.toString(16)}`

@@ -1,26 +1,29 @@
-/** The facts of Kubernetes' objects that network policy needs, and their selectors. */
+/** The fields of Kubernetes objects that network policy needs, and label selector matching. */
 
 import type { Peer, PortRange, Protocol } from './isolation.ts'
 
-/** Labels or ports as `\nKEY=VALUE\nKEY=VALUE\n`. Maps for 100,000 Pods would take ten times the memory. */
+/**
+ * Labels or ports as one string of `KEY=VALUE` pairs, each surrounded by newlines. Maps for 100,000 Pods would take ten
+ * times the memory.
+ */
 export type Pairs = string
 
-/** The replicas of a workload share this object. */
+/** The attributes of a Pod that policies match on. All replicas of a workload share one object. */
 export interface Profile {
   readonly namespace: string
   readonly labels: Pairs
-  /** Each as `NAME/PROTOCOL=NUMBER`. */
+  /** The named ports, each as `NAME/PROTOCOL=NUMBER`. */
   readonly ports: Pairs
 }
 
 export interface Pod {
   readonly profile: Profile
-  /** Separated by commas. Empty until kubelet has reported them. */
+  /** The Pod's addresses, comma-separated. Empty until kubelet has reported them. */
   readonly addresses: string
   readonly createdSeconds: number
-  /** The name of its node. Empty until it has one. */
+  /** The name of the Pod's node. Empty until the Pod is scheduled. */
   readonly node: string
-  /** Only for the Pods of this node. */
+  /** Set only for Pods on this node. */
   readonly uid?: string
 }
 
@@ -61,7 +64,7 @@ export interface PortName {
 export const pairsOf = (entries: readonly (readonly [string, unknown])[]): Pairs =>
   ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
 
-/** Several containers of a Pod may give their ports the same name. */
+/** Returns all values of a key. There may be several, because a Pod's containers can use the same port name. */
 export function valuesIn(pairs: Pairs, key: string): string[] {
   const start = `\n${key}=`
   const values: string[] = []
@@ -70,7 +73,7 @@ export function valuesIn(pairs: Pairs, key: string): string[] {
   return values
 }
 
-/** An operator that a later Kubernetes adds matches nothing. */
+/** Whether labels satisfy a selector. An unknown operator matches nothing. */
 export const matches = (selector: Selector, labels: Pairs): boolean =>
   selector.every(({ key, operator, values }) => {
     const [value] = valuesIn(labels, key)
@@ -79,7 +82,7 @@ export const matches = (selector: Selector, labels: Pairs): boolean =>
     return operator === (value === undefined ? 'DoesNotExist' : 'Exists')
   })
 
-/** Different selections have different texts. */
+/** Describes a selection. The result is unique, so it also serves as a key. */
 export function selectionText({ namespaces, pods }: Selection): string {
   const place =
     typeof namespaces === 'string'
@@ -90,7 +93,7 @@ export function selectionText({ namespaces, pods }: Selection): string {
   return `Pods${pods.length === 0 ? '' : ` with ${selectorText(pods)}`} in ${place}`
 }
 
-/** In the notation of kubectl. */
+/** Formats a selector in kubectl's notation. */
 const selectorText = (selector: Selector): string =>
   selector
     .map(({ key, operator, values }) => {

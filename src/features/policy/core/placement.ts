@@ -1,8 +1,8 @@
 /**
- * Joins each container's isolation with its port on the bridge.
+ * Matches each container's isolation with its port on the bridge.
  *
- * Most containers are settled: they have their port, nothing holds them back, and there is nothing to report about them.
- * A settled container is looked at again only if its leases, its isolation or its port change.
+ * Most containers are settled: they have a port, are not held back, and have no problem to report. A settled container
+ * is re-evaluated only if its leases, isolation or port change.
  */
 
 import { commonEnds, type Difference, difference } from '../../../core/step/difference.ts'
@@ -17,9 +17,9 @@ import type { Reuse } from './reuse.ts'
 type Holds = Pick<Reuse, 'update' | 'waitsUntil'>
 
 export class Placement {
-  /** Stays the same list while no container changes. */
+  /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
-  /** In the order of `containers`. */
+  /** The containers that are not settled, in the order of `containers`. */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** The ports that are not the veth of a container with a lease. */
   otherPorts: readonly SeenPort[] = []
@@ -28,7 +28,7 @@ export class Placement {
   readonly #placed = new WeakMap<Isolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
   readonly #portsByName = new Map<string, SeenPort>()
-  /** The number of leases on each port, by its name. */
+  /** The number of leases on each port, by port name. */
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers that admit callers by their addresses. */
   readonly #withBlocks = new Set<LocalContainer>()
@@ -38,7 +38,7 @@ export class Placement {
   /** True if the port of some container has changed since the last update. */
   #isOutdated = false
 
-  /** `recheck` leads to another `update`. */
+  /** `recheck` is a timer that causes `update` to be called again. */
   constructor(reuse: Holds, recheck: Pick<Timer, 'dueBy'>) {
     this.#reuse = reuse
     this.#recheck = recheck
@@ -52,7 +52,7 @@ export class Placement {
     return this.#byAddress.get(address)
   }
 
-  /** True if the container no longer has the MAC address that its port was found by. */
+  /** True if the container's MAC address has changed since its port was identified. */
   hasOtherMac({ port }: LocalContainer): boolean {
     return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
   }
@@ -73,7 +73,10 @@ export class Placement {
     return ![...added, ...unsettled].every((leases) => this.#havePorts(leases))
   }
 
-  /** Expects all containers, and one isolation for each. */
+  /**
+   * Updates the placement from the full list of containers. `isolations` has one entry per container, in the same
+   * order.
+   */
   update(attached: readonly Attached[], isolations: readonly Isolation[]): void {
     const before = this.containers
     const ofLeases = commonEnds(this.#attached, attached)
@@ -108,7 +111,7 @@ export class Placement {
     const isHeld = waitsUntil !== undefined
     const port = leases.find((each) => each.port && this.#portsByName.has(each.port.name))?.port
     const siblings = this.#portsByName.get(port?.name ?? '')?.siblings ?? []
-    // The rules of a container are derived again only if it is another object.
+    // Reuse the previous object if nothing changed, because a new object causes its rules to be regenerated.
     const known = this.#placed.get(isolation)
     const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
     if (isSame && isEqual(known.side.ports, siblings)) return known

@@ -1,4 +1,6 @@
-/** Keeps the groups of Pods up to date. One changed Pod changes only its own elements. */
+/**
+ * Maintains the address groups for Pod selectors and named ports. A change to a Pod updates only that Pod's elements.
+ */
 
 import { type Group, Groups } from './groups.ts'
 import { namedPortElement } from './isolation.ts'
@@ -30,7 +32,7 @@ export class PodGroups {
     return group
   }
 
-  /** Returns the text of the group, and how many elements it has or would have. */
+  /** Returns a group's key and its size, without creating the group. */
   sizeOf(meaning: Meaning): readonly [text: string, members: number] {
     const text = textOf(meaning)
     const known = this.groups.find(text)
@@ -49,7 +51,7 @@ export class PodGroups {
     return [text, size]
   }
 
-  /** Called when the rules have named all their groups. */
+  /** Drops unused groups and fills new ones. Call it after `use` has been called for all rules. */
   settle(): void {
     const added = this.groups.settle()
     if (added.length === 0) return
@@ -106,7 +108,7 @@ export class PodGroups {
     else this.#addresses.delete(profile.namespace)
   }
 
-  /** Matches each namespace and each profile only once. */
+  /** Returns a function that finds a profile's groups. It evaluates each namespace and each profile only once. */
   #matcher(groups: readonly Group[]): (profile: Profile) => readonly Group[] {
     const byNamespace = new Map<string, readonly Group[]>()
     const byProfile = new Map<Profile, readonly Group[]>()
@@ -124,7 +126,10 @@ export class PodGroups {
     }
   }
 
-  /** A namespace that is not known yet matches no selector, not even one that asks for a missing label. */
+  /**
+   * Whether a group's selector covers a namespace. An unknown namespace matches no selector, not even one that requires
+   * a label to be absent.
+   */
   #covers(meaning: Meaning | undefined, namespace: string): boolean {
     if (meaning?.kind !== 'pods') return true
     if (typeof meaning.namespaces === 'string') return meaning.namespaces === namespace

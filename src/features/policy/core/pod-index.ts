@@ -1,9 +1,15 @@
-/** Knows the Pod at each address. This node's leases count first, then the word of the address's node, then the API server's. */
+/**
+ * Maps addresses to Pods. This node's leases take precedence, then the list published by the address's node, then the
+ * API server.
+ */
 
 import { isEqual } from '../../../core/step/equal.ts'
 import type { Pod } from './objects.ts'
 
-/** A Pod as its node names it. A node can name only its own Pods, and a later one with the same key is another. */
+/**
+ * A reference to a Pod in a node's published list. It matches only a Pod on that node with the same creation time, so a
+ * recreated Pod does not match.
+ */
 export interface PodPlace extends Pick<Pod, 'node' | 'createdSeconds'> {
   readonly key: string
 }
@@ -13,9 +19,12 @@ export type Moved = (address: string, before: Pod | undefined, after: Pod | unde
 export class PodIndex {
   readonly #moved: Moved
   readonly #pods = new Map<string, Pod>()
-  /** By address: the newest Pod that shows it. */
+  /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
-  /** By address: the other Pods that show it, the newest first. One may stay listed while its node is down. */
+  /**
+   * For each address, the other Pods whose status has it, newest first. A dead Pod may remain listed while its node is
+   * down.
+   */
   readonly #rivals = new Map<string, Pod[]>()
   readonly #published = new Map<string, PodPlace>()
   /** The addresses in `#published`, by the key of their Pod. */
@@ -34,7 +43,7 @@ export class PodIndex {
     return this.#reported.get(address)
   }
 
-  /** Returns true if the Pod shows, or has shown, an address of this node's leases. */
+  /** Updates a Pod. Returns true if its old or new status has an address that this node has leased. */
   podChanged(key: string, after: Pod | undefined): boolean {
     const before = this.#pods.get(key)
     const had = addressesOf(before)

@@ -1,7 +1,8 @@
 /**
- * Publishes who has this node's addresses, wherever the API server would mislead them: kubelet reports an address
- * only when all containers of its Pod have started, and a Pod that is long gone may still show one. A line has the
- * address, and unless that belongs to no Pod, the Pod's key and its time of creation:
+ * Publishes which Pod has each of this node's addresses, wherever the API server is wrong. kubelet reports an address
+ * only once all of a Pod's containers have started, and a Pod that is long gone may still show its address.
+ *
+ * A line has the address, followed by the Pod's key and creation time if the address belongs to a Pod:
  *
  *     172.16.8.2 shop/web-0 1798500000
  */
@@ -22,16 +23,18 @@ import type { PodIndex, PodPlace } from './pod-index.ts'
 
 export const podsKind = plainKind({ name: 'pods', bytesMax: 16_384 })
 
-/** Other nodes may get the API server's word later than this one. */
+/**
+ * How long a line is kept after the API server has caught up, because other nodes may see that update later than we do.
+ */
 const lingerMs = 30_000
-/** Other nodes have usually written their rules by then. */
+/** How long other nodes usually take to update their rules after we publish a line. */
 const admittedMs = 100
 
 interface Line {
   readonly text: string
-  /** When the API server began to show the same. */
+  /** When the API server started to agree with this line. */
   readonly agreedAt?: Millis
-  /** When it first was in this node's record. */
+  /** When the line was first published. */
   sentAt?: Millis | undefined
 }
 
@@ -71,7 +74,9 @@ export class PodList {
     return (line.sentAt ?? Number.POSITIVE_INFINITY) + admittedMs
   }
 
-  /** `leased`: the keys of the Pods at this node's addresses, or an empty text for other containers. */
+  /**
+   * Updates the list. `leased` maps each local address to its Pod's key, or to an empty string for other containers.
+   */
   set(leased: ReadonlyMap<string, string>): void {
     const before = this.#own
     this.#own = new Map()
@@ -85,7 +90,7 @@ export class PodList {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // A new line also takes the address from the Pod that had it before.
+    // A new line is as urgent as a stop, because it also revokes the address from its previous Pod.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 
@@ -103,7 +108,7 @@ export class PodList {
     const nodes = [...this.#stale]
     this.#stale.clear()
     const changes = new Map<string, PodPlace | undefined>()
-    // Removals come first, because an address may go from one node to another.
+    // Process removals first, because an address may move from one node to another.
     for (const node of nodes)
       for (const [address] of this.#places.get(node) ?? []) changes.set(address, undefined)
     for (const node of nodes) {
@@ -133,7 +138,7 @@ export class PodList {
       if (texts.has(line.text)) line.sentAt ??= this.#context.now
   }
 
-  /** The lines that are still needed come first, in case not all fit. */
+  /** Publishes the list. Lines that are still needed come first, in case the list is truncated. */
   #publish(urgency: Urgency): void {
     const needed: string[] = []
     const lingering: string[] = []
@@ -146,7 +151,7 @@ export class PodList {
         endsAt = Math.max(endsAt ?? 0, agreedAt + lingerMs)
       }
     }
-    // Waiting for the last line to expire lets one record remove them all.
+    // Wait for the last line to expire, so that a single update removes them all.
     this.#expiry.dueAt(endsAt ?? Number.POSITIVE_INFINITY)
     this.#list.set([...needed, ...lingering])
     this.#list.publish(urgency)

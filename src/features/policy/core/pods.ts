@@ -35,7 +35,7 @@ import { unknownIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    pods: /** The first one comes when all three kinds have been listed. */
+    pods: /** First delivered once Pods, namespaces and NetworkPolicies have all been listed. */
       | { readonly type: 'objects-changed'; readonly changes: readonly ObjectChange[] }
       | { readonly type: 'lists-late'; readonly kinds: readonly string[] }
   }
@@ -56,24 +56,27 @@ export const createPart: CreatePart = (context, base) =>
 export class Pods implements Source {
   readonly mode = 'policies'
   isKnown = false
-  /** The kinds that should have been listed by now. */
+  /** The resource kinds whose initial list is overdue. */
   #late: readonly string[] = []
   readonly #groups = new PodGroups()
   readonly #list: PodList | undefined
-  /** This node's, by key. */
+  /** The Pods on this node, by key. */
   readonly #pods = new Map<string, Pod>()
-  /** By namespace and key. */
+  /** The NetworkPolicies, by namespace and then by key. */
   readonly #policies = new Map<string, Map<string, NetworkPolicy>>()
   /** The namespaces of this node's Pods. */
   #namespaces: ReadonlySet<string> = new Set()
   /** The policies that are left out, each with the limit that it exceeds. */
   #oversized: ReadonlyMap<string, string> = new Map()
-  /** The changes since those were counted. */
+  /** How many objects have changed since `#oversized` was computed. */
   #changes = 0
-  /** The Pods of one classification share their rules. The key of a variant is the named ports of its Pods. */
+  /**
+   * Caches the compiled rules during one classification, so that Pods share them. The inner key is the Pod's named
+   * ports.
+   */
   #rules = new Map<PolicyRule, Map<string, Rule>>()
 
-  /** Without a list, only the API server reports other nodes' Pods. */
+  /** Without `listOf`, other nodes' Pods are known only from the API server. */
   constructor(listOf?: (index: PodIndex) => PodList) {
     this.#list = listOf?.(this.#groups.index)
   }
@@ -93,7 +96,8 @@ export class Pods implements Source {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // Other nodes' Pods can take the groups over their limit, and back. Counting a policy that is left out takes long.
+    // Changes to remote Pods can push the groups over their limit or back under it. Sizing an omitted policy is slow,
+    // so that is redone only every `recountChanges` changes.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges
@@ -138,7 +142,7 @@ export class Pods implements Source {
     return isolations
   }
 
-  /** The labels that a Pod had are not stored. */
+  /** A lease does not store its Pod's labels, so a Pod's identity cannot be derived from it. */
   identityOf(lease: Lease): string | undefined {
     return podKeyOf(lease) && unknownIdentity
   }
@@ -180,7 +184,10 @@ export class Pods implements Source {
     return this.#namespaces.has(namespace)
   }
 
-  /** A Pod of the same name with another uid is an earlier or later one. Without a name, the address decides. */
+  /**
+   * Finds a lease's Pod by name, or by address if the lease has no Pod name. The uid must match, because a Pod can be
+   * recreated under the same name.
+   */
   #podOf(lease: Lease): readonly [key: string, pod: Pod] | undefined {
     const key = podKeyOf(lease) ?? this.#newestAt(lease.address.text) ?? ''
     const pod = this.#pods.get(key)
@@ -223,7 +230,10 @@ export class Pods implements Source {
     return rule
   }
 
-  /** `server`: the Pod whose ports the names mean. For egress it depends on the destination. */
+  /**
+   * Compiles a policy rule. `server` is the Pod against which named ports are resolved. It is undefined for egress,
+   * where they depend on the destination.
+   */
   #ruleOf({ peers, ports }: PolicyRule, by: string, server: Profile | undefined): Rule {
     const peerOf = (peer: PolicyRule['peers'][number]): Peer =>
       peer.kind === 'pods' ? { kind: 'group', group: this.#groups.use(peer) } : peer
@@ -241,7 +251,7 @@ export class Pods implements Source {
 
 type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 
-/** Other runtimes give their containers names for DNS. */
+/** Returns a lease's NAMESPACE/POD, if it belongs to a Pod. Leases with DNS names come from other runtimes. */
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined
 

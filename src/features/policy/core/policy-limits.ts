@@ -7,25 +7,31 @@ interface Limit {
   readonly of: string
 }
 
-/** With nft 1.0.6, each takes at most four seconds and 100 MB. Rules, selectors and named ports may each need a set. */
+/**
+ * The limits per node. At each limit, nft 1.0.6 needs at most four seconds and 100 MB. Rules, selectors and named ports
+ * are counted together, because each may need a set.
+ */
 export const policyLimits = {
   entries: { most: 50_000, of: 'networks and ports' },
   rules: { most: 5_000, of: 'rules, selectors and named ports' },
   members: { most: 250_000, of: 'selected addresses' },
 } as const satisfies Record<string, Limit>
 
-/** The elements that a policy needs. Several policies may need those with the same key, which then count once. */
+/** How many elements a policy needs, by key. A key that several policies share is counted once. */
 type Needs = ReadonlyMap<string, number>
 
 interface Selecting {
   readonly policy: NetworkPolicy
-  /** The named ports of this node's Pods that it selects. An ingress rule that names a port exists once for each. */
+  /**
+   * The distinct sets of named ports among the selected local Pods. An ingress rule with a named port is generated once
+   * per set.
+   */
   readonly variants: ReadonlySet<Pairs>
 }
 
 /**
- * Expects the policies that select a Pod of this node, by key. Returns those that give way, which are the largest, with the
- * limit that each exceeds. `sizeOf` returns the text and the size of a group.
+ * Decides which of the policies that select local Pods must be omitted, keeping the smallest. Returns their keys, each
+ * with the limit that it exceeds. `sizeOf` returns a group's key and size.
  */
 export function oversized(
   policies: ReadonlyMap<string, Selecting>,
@@ -68,7 +74,7 @@ export function oversized(
     policyLimits.rules,
     summed((rule, copies) => copies + selectionsOf(rule).length + portNamesOf(rule).length),
   )
-  // Only for egress does a named port need the Pods that have it.
+  // A named port needs a group of Pods only in egress rules.
   keepWithin(policyLimits.members, ({ policy }) => {
     const meanings = [
       ...rulesOf(policy).flatMap(selectionsOf),

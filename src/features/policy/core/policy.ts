@@ -1,4 +1,9 @@
-/** Keeps the kernel's rules equal to what this host's containers admit. */
+/**
+ * Keeps the kernel's policy rules in sync with this host's containers.
+ *
+ * A `Source` decides what each container admits, `Placement` adds its bridge port, and the nftables table is generated
+ * from the result. Until the source and the links are known, the previous run's rules remain in force.
+ */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
@@ -32,7 +37,7 @@ declare module '../../../core/event.ts' {
     policy:
       | { readonly type: 'links-read'; readonly links: Links }
       | { readonly type: 'links-unreadable'; readonly error: string }
-      /** `lack` is empty unless the kernel lacks a module. */
+      /** `lack` names the missing kernel module, or is empty if conntrack works. */
       | { readonly type: 'conntrack-checked'; readonly lack: string }
   }
 }
@@ -56,32 +61,32 @@ declare module '../../../core/view.ts' {
 export interface Source extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
   readonly groups: Groups
-  /** Until it is, the rules of the last run stay. */
+  /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
   readonly isKnown: boolean
-  /** It is not known, and no problem reports that yet. */
+  /** True while the source is still loading and the delay has not been reported as a problem. */
   readonly isAwaited?: boolean
   /** Returns true if the containers must be classified again. */
   handle?(event: FeatureEvent): boolean
-  /** Returns the same. */
+  /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
-  /** Expects all containers, and returns one result for each. */
+  /** Takes the full list of local containers, and returns the isolation of each. */
   classify(containers: readonly Attached[]): Isolation[]
-  /** Judges by the lease alone, which may be one of an earlier run. */
+  /** Derives a container's identity from its lease alone, which may come from an earlier run. */
   identityOf(lease: Lease): Isolation['identity']
   /** Brings the groups up to date. */
   fill(): void
   problems(): Problem[]
   find?(name: string): { readonly name: string; readonly addresses: readonly string[] }[]
-  /** Returns when other hosts can be expected to admit a new container, as far as waiting for that pays. */
+  /** Returns when other hosts are expected to admit a new container, if that is worth waiting for. */
   admittedAt?(address: string): Millis
 }
 
 export interface PolicyView {
-  /** As they should be. */
+  /** The desired state of the local containers. */
   readonly containers: readonly LocalContainer[]
-  /** As this run has last written them. Undefined while the kernel is not known to have rules. */
+  /** The containers as last written to the kernel. Undefined unless the last write of this run succeeded. */
   readonly written: readonly LocalContainer[] | undefined
-  /** True while the rules wait until all hosts can follow. */
+  /** True while enforcement is postponed until all hosts are ready. */
   readonly isStaged: boolean
   readonly source: Pick<Source, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot isolate. */
@@ -90,7 +95,7 @@ export interface PolicyView {
   containerAt(address: string): LocalContainer | undefined
 }
 
-/** The changes that come meanwhile go into one transaction. */
+/** The minimum time between two writes. Changes in between are batched into one transaction. */
 const spacingMs = 20
 
 const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
@@ -111,11 +116,11 @@ export class Policy implements FeaturePart, PolicyView {
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError = ''
-  /** True if the bridge may lack its flags, and nobody has been asked to set them. */
+  /** True if the bridge may lack its netfilter flags and setting them has not been requested yet. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
   #conntrackLack = ''
-  /** The leases that `containers` follows from. Undefined if it is outdated for another reason. */
+  /** The leases from which `containers` was computed. Undefined forces a new classification. */
   #classified: readonly Attached[] | undefined
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
 
@@ -181,7 +186,7 @@ export class Policy implements FeaturePart, PolicyView {
     return this.#links !== undefined && this.#mayEnforce && !this.written && !this.obstacle
   }
 
-  /** Stays the same list while nothing in it changes. */
+  /** The other hosts' gateways. The array keeps its identity until its contents change. */
   get gateways(): readonly NodeGateway[] {
     const { all, isStale } = this.#gateways
     const fresh = isStale ? gatewaysOf(this.#base, this.#context.config.self) : all
@@ -266,7 +271,7 @@ export class Policy implements FeaturePart, PolicyView {
     const { name: uplink } = this.#base.own.uplink
     const hasSides = hasSideAddresses(containers)
     const reachable = hasSides && this.#base.kernel.reachableRevision
-    // A claim is in the record before it serves addresses, also after a restart.
+    // Take the subnets from our record, which has each claim before addresses are leased from it, even after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
     const gateways = this.#placement.hasBlocks ? this.gateways : undefined
@@ -322,7 +327,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#failure = state && error !== '' ? failure : undefined
     this.written = state && error === '' ? this.#containersOf.get(state) : undefined
     if (this.written && this.written !== before) this.#rulesWritten(this.written)
-    // Only rules in the kernel cut containers off.
+    // Update the problems, because containers are reported as cut off only while the kernel has rules.
     if (!this.written !== !before) this.#reclassify()
     this.#reportObstacle()
     this.#recheckStarts()
@@ -346,13 +351,19 @@ export class Policy implements FeaturePart, PolicyView {
     this.#context.report('policy', obstacle && { code: 'policy-unenforced', ...obstacle })
   }
 
-  /** Without its leases, the agent would cut all containers off. */
+  /**
+   * Whether rules may be written. Never true while the leases are unreadable, because the rules would then cut off all
+   * containers.
+   */
   get #mayEnforce(): boolean {
     const isWanted = !this.#isPurged && !this.#isLanBridge && !this.isStaged
     return isWanted && this.source.isKnown && !this.#base.ipam.isUnreadable
   }
 
-  /** Rules would cut off a container that no runtime has described, and other hosts would not admit it. */
+  /**
+   * Whether staged isolation can take effect here. All containers must be described first, or the rules would cut them
+   * off and other hosts would not admit them.
+   */
   get #isReadyToEnforce(): boolean {
     const isDescribed = this.containers.every(
       ({ identity, port }) => identity !== undefined || !port,

@@ -1,4 +1,4 @@
-/** Finds the port of the bridge that each lease belongs to. A port never changes to another container. */
+/** Finds the bridge port that each lease belongs to. A port is never reassigned to another container. */
 
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { memoized } from '../../../core/step/memoized.ts'
@@ -8,15 +8,15 @@ export interface Links {
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
   readonly ports: readonly SeenPort[]
-  /** The hardware addresses that answer for leases which came without one. */
+  /** The MAC addresses resolved for leases that were granted without a MAC address. */
   readonly answers: readonly { readonly address: string; readonly mac: string }[]
 }
 
 export interface SeenPort {
   readonly name: string
-  /** Only the operator attaches other kinds of links, such as the tap of a virtual machine. */
+  /** False for other link types, such as a virtual machine's tap, which only the operator attaches. */
   readonly isVeth: boolean
-  /** The hardware address of its other end. It may be a minute old if the port has a lease. */
+  /** The MAC address of the veth's container end. It may be up to a minute old if the port has a lease. */
   readonly mac?: string
   /** For a link other than a veth: the addresses of this host's subnets that neighbours behind it use. */
   readonly addresses?: readonly string[]
@@ -32,7 +32,7 @@ export function newPorts(
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
   const macOf = (lease: Lease) =>
     lease.mac || answers.find(({ address }) => address === lease.address.text)?.mac
-  // The runtime's word counts before that of whoever answers on the bridge.
+  // Bind leases with a MAC address from the runtime first, because that is more trustworthy than a neighbour's reply.
   const unbound = leases
     .filter((lease) => !isBound(lease))
     .sort((a, b) => b.mac.length - a.mac.length)
@@ -64,7 +64,10 @@ export function newPorts(
 
 const namesOf = memoized((ports: readonly SeenPort[]) => new Set(ports.map(({ name }) => name)))
 
-/** Leases that no runtime asked for do not show whether they belong together. */
+/**
+ * Whether two leases may share a port. Manual and gRPC leases always may, because they do not say which container they
+ * belong to.
+ */
 const mayShare = (a: Lease, b: Lease): boolean =>
   containerKey(a) === containerKey(b) ||
   [a, b].every(({ attachment: { door } }) => door === 'manual' || door === 'grpc')

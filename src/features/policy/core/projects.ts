@@ -1,4 +1,4 @@
-/** Isolates containers by their projects and labels, and publishes who belongs where. */
+/** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
 import { isFound, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
@@ -51,7 +51,7 @@ class Projects implements Source {
   #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
-  /** The leases of the last run. Undefined once one has come or gone. */
+  /** A fingerprint of the leases at start-up. Undefined once a lease has been granted or released. */
   #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
@@ -74,7 +74,10 @@ class Projects implements Source {
     return this.#members.groups
   }
 
-  /** Stored lists may be older than the rules of the last run, which therefore stay unless this host needs new ones. */
+  /**
+   * False until the lists are in sync or the local leases change. The stored lists may be older than the previous run's
+   * rules, so those rules are kept until then.
+   */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases
   }
@@ -105,7 +108,7 @@ class Projects implements Source {
     const isolations = containers.map(
       (leases) => (this.#classified.get(leases) ?? this.#classifyOne(leases)).isolation,
     )
-    // Last, so that a group that is still needed keeps its elements.
+    // Release the old uses last, so that a group that is still needed keeps its elements.
     for (const use of ended) this.#members.release(use)
     return isolations
   }
@@ -119,7 +122,7 @@ class Projects implements Source {
   }
 
   problems(): Problem[] {
-    // While the setting is staged, its own problem names these nodes.
+    // While `isolate` is staged, the staging problem already names these nodes.
     const nodes = this.#base.staged.isWaiting('isolate') ? [] : [...this.#differing.values()].sort()
     const hasDns = this.#base.offered.names !== undefined
     const { leftOut } = this.#list
@@ -155,7 +158,7 @@ class Projects implements Source {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
     const change = this.#list.set(gathered(containers, memberLines))
-    // Other hosts admit an address for as long as they have its line.
+    // Removals are urgent, because other hosts admit an address for as long as it is listed.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
     this.#collisions.ownLinesChanged(change)
@@ -190,7 +193,8 @@ function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!dnsProjectWord(lease)) rules.push(...earlier.rules)
   }
-  // The operator may have set the same value. Where the container would be open without it, it grants nothing.
+  // Without a project, honour `starling.allow` even if the image has it, since the operator may have set the same
+  // value. That is safe: the container would otherwise be open, so the label can only restrict access.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],
@@ -210,7 +214,10 @@ function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers
 
 const identityOf = (lease: Lease): string => wordsOf(lease).join(' ')
 
-/** Docker may give a name with the request, and the rest later. */
+/**
+ * Whether the runtime has supplied a lease's workload. A name is not enough, because Docker may send it before the
+ * labels.
+ */
 function isDescribed(lease: Attached[0]): boolean {
   const { door } = lease.attachment
   return lease.workload !== undefined || (door !== 'cni' && door !== 'docker' && !isFound(lease))

@@ -1,4 +1,8 @@
-/** Holds a container back while other hosts may still take its address for that of an earlier one. */
+/**
+ * Holds back a container whose address was recently reused, until other hosts have had time to learn of the release.
+ * Otherwise they would give it the previous holder's permissions. There is no wait if both holders have the same
+ * identity.
+ */
 
 import type { FormerHolder, Lease, RestingAddress } from '../../../core/addresses/lease.ts'
 import type { Base } from '../../../core/feature-part.ts'
@@ -18,23 +22,26 @@ interface Holder {
 /** How long other hosts may need to learn that an address was released. */
 const spreadMs = { fullMesh: 2_000, large: 10_000 }
 const recheckMs = 250
-/** Equal to the identity of no container. */
+/** An identity that never equals any container's. */
 export const unknownIdentity = '?'
 
 export class Reuse {
   readonly #context: Context
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => Isolation['identity']
-  /** By address. Only the last run's holders are stored, and not those of reserved addresses. */
+  /**
+   * The current holder of each address. After a restart it is rebuilt from the stored leases, which do not record past
+   * holders of reserved addresses.
+   */
   readonly #holders: Map<string, Holder>
   /** The addresses of the last run's holders, until the first update. */
   readonly #restored: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
-  /** The last run went on at least until then, by the wall clock. */
+  /** A wall-clock time at which the previous run was certainly still running. */
   #lastRunMs: number | undefined
 
-  /** `identityOf` judges by the lease alone. */
+  /** `identityOf` derives a container's identity from its lease alone. */
   constructor(context: Context, base: Base, identityOf: (lease: Lease) => Isolation['identity']) {
     this.#context = context
     this.#base = base
@@ -52,7 +59,7 @@ export class Reuse {
     if (this.#context.isInSync) this.#inSyncAt ??= this.#context.now
   }
 
-  /** A container that has changed is among both the removed and the added ones. */
+  /** Records new and released holders. A changed container appears in both `removed` and `added`. */
   update({ added, removed }: Difference<LocalContainer>): void {
     const { wallMs } = this.#context
     const ended = new Set([
@@ -65,7 +72,7 @@ export class Reuse {
         const holder = this.#holders.get(text)
         const isSame = holder?.lease.sinceMs === lease.sinceMs
         if (holder && !isSame) this.#released.set(text, { ...holder, releasedAtMs: wallMs })
-        // A Pod may vanish from the API server before its address is released.
+        // Keep the last known identity, because a Pod may vanish from the API server before its address is released.
         this.#holders.set(text, {
           lease,
           identity: isSame ? (identity ?? holder.identity) : identity,
@@ -82,7 +89,10 @@ export class Reuse {
       if (this.#hasSpread(releasedAtMs)) this.#released.delete(address)
   }
 
-  /** Returns when to ask again, or undefined if the container may use its addresses. Stores that it may. */
+  /**
+   * Returns when to check again, or undefined if the container may use its addresses. The end of a wait is stored in
+   * the lease.
+   */
   waitsUntil(leases: Attached, { identity }: Isolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
     const untils = leases.flatMap(({ attachment, address, former }) => {
@@ -106,7 +116,7 @@ export class Reuse {
       return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
     }
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
-    // The last holder may have been waiting for an earlier one itself.
+    // The previous holder may itself have been held back, in which case the holder before it still matters.
     const earlier =
       lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
@@ -118,12 +128,15 @@ export class Reuse {
     return this.#spreadAt(releasedAtMs) <= this.#context.now
   }
 
-  /** The last run may have ended before it published a release. Other hosts then learn of it only when this run joins. */
+  /**
+   * Returns when other hosts will know of a release. Counts from no earlier than when this run joined the cluster,
+   * because the previous run may have exited before publishing it.
+   */
   #spreadAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context
     this.noticeSync()
     if (this.#inSyncAt === undefined) return now + recheckMs
-    // Stored times are rounded. A later one than that comes from a run with another clock.
+    // Allow 1 ms for rounding. A time further in the future was stored under a different clock, and is ignored.
     const releasedAt = releasedAtMs > wallMs + 1 ? 0 : Math.floor(now - (wallMs - releasedAtMs))
     return Math.max(releasedAt, this.#inSyncAt) + this.#spreadMs
   }

@@ -1,10 +1,10 @@
-/** Collects the sets and chains that rules refer to. Those with equal contents exist once. */
+/** Collects the sets and chains that rules refer to, and deduplicates them by content. */
 
 import type { TableChain, TableObjects } from '../../../core/kernel/tables/table.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { freeName } from './object-names.ts'
 
-/** Whoever has a large one should keep it, because hashing it takes long. */
+/** A set's contents with their hash. Callers should cache large instances, because hashing is slow. */
 export interface SetContents {
   readonly type: string
   readonly elements: readonly string[]
@@ -19,18 +19,18 @@ export function setContents(type: string, elements: readonly string[]): SetConte
 
 export class SharedObjects implements TableObjects {
   readonly sets: TableObjects['sets'][number][] = []
-  /** Each comes after those that it leads to. */
+  /** The chains, each after the chains that it jumps to. */
   readonly chains: TableChain[] = []
   readonly #byText = new Map<string, string>()
   readonly #names = new Set<string>()
   readonly #suffix: string
 
-  /** `suffix` follows each kind, and keeps the names of several collections apart. */
+  /** `suffix` is included in each name, to keep the names of different collections apart. */
   constructor(suffix: string) {
     this.#suffix = suffix
   }
 
-  /** Returns its name. */
+  /** Adds a set unless an equal set exists, and returns its name. */
   set(kind: string, { type, elements, text, hash }: SetContents): string {
     const known = this.#byText.get(text)
     if (known) return known
@@ -39,7 +39,7 @@ export class SharedObjects implements TableObjects {
     return name
   }
 
-  /** Returns its name. */
+  /** Adds a chain unless an equal chain exists, and returns its name. */
   chain(kind: string, rules: readonly string[]): string {
     const text = rules.join('\n')
     const known = this.#byText.get(text)

@@ -7,13 +7,16 @@ import { obstacleText } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
 
 export interface Start {
-  /** False while waiting may still change the answer, or spare the container lost packets. */
+  /** False if waiting longer may change the decision, or save the container from losing packets. */
   readonly isFinal: boolean
   /** Why the container must not start. Absent if it may start. */
   readonly refusal?: string
 }
 
-/** `conntrackError`: why the connections of the address's last holder could not be ended. */
+/**
+ * Decides whether a lease's container may start. `conntrackError` is set if the previous holder's connections could not
+ * be removed.
+ */
 export function judgeStart(
   policy: PolicyView,
   lease: Lease,
@@ -34,7 +37,7 @@ export function judgeStart(
   if (obstacle && !isOpen) {
     const cause = obstacleText(obstacle.why, obstacle.error)
     const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
-    // A Pod that is not known yet may turn out to be open.
+    // Keep waiting for a Pod that is not known yet, because it may turn out to need no isolation.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
   }
   if (conntrackError && !isOpen)
@@ -46,7 +49,8 @@ export function judgeStart(
     const cause = source.isKnown ? 'try again' : "the agent still waits for Kubernetes' API server"
     return waiting(`the rules of network policy are not written yet: ${cause}`)
   }
-  // Docker creates the port and describes the container only after the answer. Until then it can only call out.
+  // Docker creates the port and describes the container only after we respond. Until then, the container can only make
+  // outbound connections.
   if (lease.attachment.door !== 'cni') return { isFinal: inKernel !== undefined }
   if (wanted?.identity === undefined)
     return waiting(

@@ -1,8 +1,14 @@
-/** Declares the table of network policy. Every process loads this file, so the rules are written elsewhere. */
+/**
+ * Declares the nftables table for network policy. Every process loads this file, so the rule generator is kept
+ * elsewhere.
+ */
 
 import type { Table, TableContents } from '../../../core/kernel/tables/table.ts'
 
-/** The revision comes first, so that a comparison of two states ends before it reaches their elements. */
+/**
+ * The table's desired state. `revision` comes first, so that a deep comparison finds a difference before it reaches the
+ * large contents.
+ */
 export interface PolicyState {
   readonly revision: number
   readonly contents: TableContents
