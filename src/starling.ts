@@ -1,11 +1,14 @@
 #!/usr/bin/env -S MALLOC_ARENA_MAX=1 MALLOC_TOP_PAD_=65536 node --max-semi-space-size=1 --v8-pool-size=1
 /**
- * The executable. Checks the version of Node before anything else runs. The flags save memory and time: a young
- * generation of 1 MiB is as fast as the default of 16 MiB and saves 13 MB, and one V8 worker thread instead of four
- * leaves the cores of a small host to the agent. Most other V8 flags, such as `--no-maglev`, make Node discard the
- * compiled code of its own modules, which slows each start by a third. The variables make glibc return the memory
- * that a start frees, about 3 MB. Before Linux 5.1 the line must not exceed 127 characters, with the package's path
- * of Node in it.
+ * The executable. Checks the Node version before anything else runs.
+ *
+ * The shebang line saves memory and time:
+ * - A young generation of 1 MiB is as fast as the default of 16 MiB, and saves 13 MB.
+ * - One V8 worker thread, not four, leaves a small host's cores to the agent.
+ * - The MALLOC variables make glibc return the memory freed after start-up, about 3 MB.
+ *
+ * Most other V8 flags, such as `--no-maglev`, invalidate the code cache of Node's built-in modules, which slows
+ * start-up by a third. Before Linux 5.1, the line is limited to 127 characters, including the package's path to Node.
  */
 
 const neededMajor = 24
@@ -19,7 +22,8 @@ if (Number(process.versions.node.split('.')[0]) < neededMajor) {
   // The same as `exitCode.usage`, which cannot be imported here.
   process.exitCode = 2
 } else {
-  // Node's own code for a start that stalls, which must not look like success. Set late, because commander reads it.
+  // If start-up stalls, exit with 13, Node's code for an unsettled top-level await, rather than 0. Set it only on exit,
+  // because commander reads `process.exitCode`.
   process.on('exit', () => {
     if (process.exitCode === undefined) process.exitCode = 13
   })

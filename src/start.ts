@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { memoryShortage } from './adapters/host/memory.ts'
 import type { Feature } from './features/feature.ts'
 
-/** A function, because the agent must handle signals before anything else is loaded. */
+/** Loads the features lazily, because the agent must install its signal handlers before loading anything else. */
 type LoadList = () => Promise<{ readonly features: readonly Feature[] }>
 
 export async function start(loadList: LoadList): Promise<void> {
@@ -30,9 +30,10 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
     return 1
   }
   const { agentCommand } = await import('./daemon/agent-command.ts')
-  // Everything is closed and stored by now. Open handles of libraries must not keep the process alive.
+  // When this returns, everything is closed and stored. Exit explicitly below, so that libraries' open handles cannot
+  // keep the process alive.
   const outcome = await agentCommand(args, stop, loadList)
-  // A caller inside the container must still get its answer.
+  // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
     const { callersEnded } = await import('./adapters/host/callers.ts')
     await callersEnded()
@@ -41,9 +42,9 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
 }
 
 /**
- * The exit status tells supervisors whether to start the agent again. A stopped agent returns with its host. One that
- * has left ends with 0 and does not return. systemd treats an end by the signal as clean, and dockerd restarts
- * containers at boot only if they ended with a code other than 0.
+ * Exits by re-raising the signal, so that supervisors start the agent again at the next boot. systemd treats death by
+ * the signal as a clean stop, and dockerd restarts a container at boot only after a non-zero exit. An agent that has
+ * left the cluster exits with 0 instead, and stays down.
  */
 function endBy(signal: NodeJS.Signals): never {
   flushCompileCache()
@@ -54,9 +55,8 @@ function endBy(signal: NodeJS.Signals): never {
 }
 
 /**
- * Keeps compiled code for the next start, and for a Node that reads the kernel's notifications. It is stored next to
- * the code itself, because whoever can write there could run code as root. If the directory is not writable, nothing is
- * kept.
+ * Enables Node's compile cache for the next start and for the Node netlink monitor. The cache is stored next to the
+ * code, because anyone who can write to it could run code as root. Nothing is cached if that directory is read-only.
  */
 function keepCompiledCode(): void {
   // Source files change all the time during development.
@@ -66,7 +66,10 @@ function keepCompiledCode(): void {
   if (directory) process.env.NODE_COMPILE_CACHE ??= directory
 }
 
-/** Must run first, because the kernel drops signals to PID 1 in a container until there is a handler. */
+/**
+ * Returns a signal that aborts on SIGTERM or SIGINT. Call it first, because the kernel drops signals to a container's
+ * PID 1 until it has a handler.
+ */
 function signalled(): AbortSignal {
   const stop = new AbortController()
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.on(signal, () => stop.abort(signal))

@@ -1,4 +1,6 @@
-/** Keeps the secret cluster keys of a running agent. The core decides which of them work, and knows only their ids. */
+/**
+ * Holds the secret cluster keys of a running agent. The core decides which keys are accepted, but sees only their ids.
+ */
 
 import type { Config } from '../config/derived.ts'
 import { readKeyHistory } from '../config/key-changes.ts'
@@ -8,7 +10,7 @@ import { clusterKeyOf, keyringOf } from '../wire/cluster-key.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
 
 export class ClusterKeys {
-  /** The keys at the start. Undefined without a cluster key. */
+  /** The keyring at start-up. Undefined without a cluster key. */
   readonly keyring: Keyring | undefined
   readonly #file: string | undefined
   readonly #accepted: readonly Uint8Array[]
@@ -21,14 +23,14 @@ export class ClusterKeys {
     this.keyring = key === undefined ? undefined : this.#add({ key, changes })
   }
 
-  /** Reads the key file again. Returns a text if that fails. */
+  /** Reads the key file again. Returns an error message on failure. */
   reload(): Keyring | string {
     if (this.#file === undefined) return 'this agent has no clusterKeyFile to read'
     const history = readKeyHistory(this.#file, 'clusterKeyFile')
     return 'mend' in history ? problemText(history) : this.#add(history)
   }
 
-  /** Returns the keys with these ids, followed by those that the operator lets this agent accept. */
+  /** Returns the keys with these ids, followed by the additional keys from `clusterKeyAccept`. */
   withIds(ids: readonly string[]): Uint8Array[] {
     return [...ids.flatMap((id) => this.#secrets.get(id) ?? []), ...this.#accepted]
   }

@@ -1,7 +1,7 @@
 /**
- * Replaces `agent-command.ts` in dist/, where the agent is a single script. Runs it with the code that V8 compiled in
- * an earlier run. Node's own cache lacks the functions that a start calls, and compiling them takes a fifth of the
- * start.
+ * Replaces `agent-command.ts` in dist/, where the agent is bundled into one script. Runs that script with V8's code
+ * cache from an earlier run. Node's own compile cache lacks the functions called during start-up, and compiling them
+ * takes a fifth of the start-up time.
  */
 
 import { readFileSync } from 'node:fs'
@@ -13,21 +13,24 @@ import { replaceFile } from '../adapters/host/whole-file.ts'
 import type { Outcome } from './hooks.ts'
 
 const name = 'agent.js'
-/** By then the start is complete, and V8 has not yet discarded functions that are no longer called. */
+/**
+ * When to save the code cache: start-up is complete by then, and V8 has not yet flushed the functions that only
+ * start-up calls.
+ */
 const startedMs = 5_000
 const headerBytes = 8
 
-/** The script has its own list of features. */
+/** The exports of the bundled script, which includes its own list of features. */
 interface Agent {
   agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome>
 }
 
 export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   const filename = join(import.meta.dirname, name)
-  // The build writes one byte per character.
+  // The build emits only single-byte characters, so the script can be read as latin1.
   const source = readFileSync(filename, 'latin1')
   const directory = getCompileCacheDir()
-  // Next to Node's own cache, in a folder for this version of Node and its options.
+  // Store the cache in Node's compile cache directory, which is specific to the Node version and flags.
   const kept = directory ? { path: join(directory, name), checksum: crc32(source) } : undefined
   const ofStart = kept && read({ ...kept, path: `${kept.path}-start` })
   const cachedData = ofStart ?? (kept && read(kept))
@@ -47,7 +50,7 @@ export const agentCommand: Agent['agentCommand'] = async (args, stop) => {
   }, startedMs)
   const outcome = await agent.agentCommand(args, stop)
   clearTimeout(start)
-  // When an image is built, the agent only runs its first lines.
+  // If the agent exited early, as it does while an image is built, save the partial cache.
   if (!isKnown && !isStarted) await keep(kept, script.createCachedData())
   return outcome
 }
@@ -70,7 +73,7 @@ function read({ path, checksum }: Kept): Buffer | undefined {
   try {
     const bytes = readFileSync(path)
     const data = bytes.subarray(headerBytes)
-    // V8 does not verify the data, and a crash of the host may have truncated it.
+    // Verify the checksum: V8 does not, and a host crash may have truncated the file.
     return bytes.subarray(0, headerBytes).equals(headerOf(checksum, data)) ? data : undefined
   } catch {
     return undefined

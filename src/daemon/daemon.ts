@@ -58,8 +58,8 @@ import {
 } from './wiring.ts'
 
 /**
- * Runs until `stop`, a leave or a failure. Resolves with the exit code or the signal. Every failure has already been
- * reported in one line.
+ * Runs the agent until `stop` aborts, the node leaves the cluster, or it fails. Resolves with the exit code or signal.
+ * Failures have already been logged.
  */
 export async function runAgent(
   { config, settings, warnings }: LoadedConfig,
@@ -73,7 +73,7 @@ export async function runAgent(
       log.error('no CAP_NET_ADMIN: run as root or give the container the capability NET_ADMIN')
       return 1
     }
-    // If another agent is running, this one must end before it touches the state.
+    // If another agent is running, exit before touching the state.
     await clearSocket(config.socket)
     let isNew = false
     const keys = await openIdentity(config.stateDir, () => {
@@ -220,7 +220,7 @@ class Daemon {
       describe,
       offers,
     }
-    // Must come first, because it finds out whether another agent is running.
+    // Start the API first, because binding its socket detects another running agent.
     const api = await serveApi({
       ...shared,
       socket: config.socket,
@@ -280,7 +280,7 @@ class Daemon {
     }
   }
 
-  /** Routes and the claim stay, so a restart causes no outage. */
+  /** Stops all adapters. Routes and the subnet claim remain, so a restart causes no outage. */
   async #stop(running: readonly (Running | undefined)[]): Promise<void> {
     this.#loop.close()
     this.#operator.close()
@@ -293,7 +293,7 @@ class Daemon {
   #listenTo(stop: AbortSignal): () => void {
     const { log } = this.#parts
     const end = () => {
-      // A node that has left must stay away, even if it is stopped before it has ended.
+      // After leaving the cluster, exit with 0 even on a signal, so that the supervisor does not restart the agent.
       if (this.#operator.view().phase === 'left') return this.#end(0)
       log.info(`${stop.reason}: stopping; routes and claim stay in place`)
       this.#end(stop.reason)
@@ -312,7 +312,7 @@ class Daemon {
   }
 }
 
-/** True if addresses of this node's claims were granted, so that their leases must exist. */
+/** True if this node has ever granted an address from its subnets, in which case the lease file must exist. */
 const hasGranted = ({ entry }: OwnState): boolean =>
   entry?.body.kind === 'record' && entry.body.claims.some(({ used }) => used)
 

@@ -1,4 +1,4 @@
-/** The slice of a feature that the daemon needs, and how it loads the code of those that are on. */
+/** The hooks through which a feature extends the daemon, and the loading of enabled features. */
 
 import { type FeatureTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
 import type { FeatureApi } from '../api/feature.ts'
@@ -15,14 +15,19 @@ export interface DaemonFeature<Own extends Fields = Record<never, never>>
   extends FeatureSettings<Own>,
     FeatureTopic,
     FeatureTables {
-  /** Decides whether the agent loads `part` and `agent`. Without it, the agent always does. */
+  /**
+   * Whether the feature is enabled, so that `part` and `agent` are loaded. If absent, the feature is always enabled.
+   */
   isOn?(config: Config & ValuesOf<Own>): boolean
   readonly checkWhileOff?: OffCheck
-  /** Its decisions, in the core. */
+  /** Loads the feature's decision logic, which runs in the core. */
   part?(config: ValuesOf<Own>): Promise<{ readonly createPart: CreatePart }>
-  /** Its input and output. */
+  /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<Own>>
-  /** Loaded even while the feature is off, because its calls then refuse with a reason. */
+  /**
+   * Loads the feature's API. This happens even if the feature is disabled, so that its calls can fail with an
+   * explanation.
+   */
   api?(): Promise<FeatureApi>
 }
 

@@ -1,4 +1,4 @@
-/** The places where a feature joins the daemon, and what it gets there. */
+/** The hooks that the daemon calls on each feature, and the context that it passes to them. */
 
 import type { Log } from '../adapters/telemetry/log.ts'
 import type { FeatureService } from '../api/service.ts'
@@ -24,18 +24,18 @@ import type { Traffic } from '../ports/traffic.ts'
 import type { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import type * as api from '../wire/proto/starling.ts'
 
-/** The exports of a feature's `agent.ts`, in the order of their use. */
+/** The exports of a feature's `agent.ts`, in the order in which the daemon uses them. */
 export interface AgentHooks<Own extends Fields = Record<never, never>> {
-  /** Runs before the settings are read for the last time. An outcome ends the start. */
+  /** Runs before the settings are loaded for the last time. Returning an outcome aborts start-up. */
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<Outcome | undefined>
-  /** The core's other sources of peers. */
+  /** Tells the core about sources of peers other than the seeds. */
   readonly core?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
   discovery?(options: DiscoveryOptions): Discovery
   service?(context: Pick<DaemonContext<Own>, 'config' | 'operator' | 'remote'>): FeatureService
-  /** Runs before the agent changes the host, so that a port in use ends the start. */
+  /** Opens listeners. Runs before the agent changes the host, so that a port conflict aborts start-up early. */
   listen?(context: DaemonContext<Own>): Promise<Running | undefined>
   start?(context: DaemonContext<Own>): Promise<Running | undefined>
-  /** Its steps of `starling explain`. */
+  /** Contributes the feature's steps to `starling explain`. */
   readonly explain?: FlowJudge
   readonly metrics?: readonly FeatureMetric[]
 }
@@ -59,7 +59,7 @@ export interface Sample {
 export type Outcome = number | NodeJS.Signals
 
 export interface Running extends Listener {
-  /** Called before `close`, while the agent can still answer. */
+  /** Finishes pending requests. Called before `close`, while the core is still running. */
   drain?(): Promise<void>
 }
 
@@ -74,7 +74,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly remote: Remote
   readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkMirror
   readonly traffic: Traffic
-  /** The times that writes of routes took. */
+  /** A histogram of how long route writes took. */
   readonly applied: Durations
   readonly offers: Offers
   /** The metrics of all features that are on. */
@@ -82,9 +82,9 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly describe: Describe
   deliver(event: Event): void
   reportProblem(report: ProblemReport): void
-  /** The time on the clock that leases use. */
+  /** The wall-clock time, as used for lease timestamps. */
   wallMs(): number
-  /** How long the kernel has been working on a request. Undefined once the agent has stopped. */
+  /** The age of the pending kernel request. Undefined once the agent has stopped. */
   kernelWaitMs(): number | undefined
   recent(count: number): readonly Noted[]
   inabilities(): Promise<readonly api.InabilityMessage[]>

@@ -49,7 +49,7 @@ export const netlinkOptions = (config: Config, node: string): NetlinkOptions => 
   },
 })
 
-/** The manifest passes the Node's address, at which the other nodes dial this one. */
+/** On Kubernetes, returns the address at which peers dial this Node. The manifest passes it in NODE_IP. */
 const nodeAddress = ({ kubernetes }: Config): string[] =>
   kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
@@ -121,5 +121,8 @@ export const discoveryOf = (
   options: DiscoveryOptions,
 ): Discovery | undefined => features.hooks.find((hooks) => hooks.discovery)?.discovery?.(options)
 
-/** Leases and claims use the wall clock as of the start, so that later changes do not affect them. */
+/**
+ * The offset from the monotonic clock to the wall clock. It is fixed at start-up, so that later clock changes do not
+ * affect leases and claims.
+ */
 export const wallOffsetMs = Date.now() - systemClock.now()

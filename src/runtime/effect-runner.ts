@@ -41,7 +41,7 @@ export interface RunnerOptions {
 
 export class EffectRunner {
   readonly #options: RunnerOptions
-  /** Kernel requests run one after the other, so a dump includes all earlier writes. */
+  /** The queue of kernel requests. They run one at a time, so a dump includes all earlier writes. */
   #kernelWork: (() => void)[] = []
   #kernelSince: Millis | undefined
 
@@ -49,7 +49,7 @@ export class EffectRunner {
     this.#options = options
   }
 
-  /** How long the kernel has been working on a request, or 0. */
+  /** The age of the pending kernel request, or 0 if there is none. */
   get kernelWaitMs(): Millis {
     return this.#kernelSince === undefined ? 0 : this.#options.clock.now() - this.#kernelSince
   }
@@ -77,11 +77,11 @@ export class EffectRunner {
         return this.#ask(
           containers.inspect(effect.questions),
           (answers) => ({ type: 'containers-inspected', answers }),
-          // Without an answer nothing is freed.
+          // On failure, report no results, so that no lease is freed.
           () => ({ type: 'containers-inspected', answers: [] }),
         )
       case 'probe-addresses':
-        // Takes seconds, so other kernel requests do not wait for it.
+        // Probing takes seconds, so it bypasses the kernel queue.
         return this.#ask(
           kernel.probeNeighbours(effect.questions),
           ({ silent }) => ({ type: 'addresses-probed', silent }),
@@ -94,7 +94,7 @@ export class EffectRunner {
           () => ({ type: 'bridge-scanned' }),
         )
       case 'forget-neighbours':
-        // If this fails, the kernel notices the change itself after half a minute.
+        // Ignore failures: the kernel detects a stale neighbour by itself after half a minute.
         return void kernel.forgetNeighbours(effect.addresses).then(ignore, ignore)
       case 'go-online':
         return transport.goOnline(effect.isOnline)
@@ -130,7 +130,7 @@ export class EffectRunner {
         return this.#askKernel(
           () => kernel.lookUpNextHops(effect.questions),
           (answers) => ({ type: 'next-hops-looked-up', answers }),
-          // Treating this as an overrun would cause a dump, which would ask again at once, forever.
+          // Do not report a failure as an overrun. That would trigger a dump and another lookup, in an endless loop.
           unreadable,
         )
       case 'look-up-usage':
@@ -140,7 +140,7 @@ export class EffectRunner {
           unreadable,
         )
       case 'locate-uplink':
-        // Resolving a seed's name may take seconds, so kernel requests do not wait for it.
+        // Resolving a seed's name may take seconds, so this bypasses the kernel queue.
         return this.#ask(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),
@@ -178,7 +178,7 @@ export class EffectRunner {
       outcome,
     })
     const ended = (error: string): Event => answered({ error })
-    // nft takes its time, so kernel requests do not wait for it.
+    // nft is slow, so it bypasses the kernel queue.
     if (request.table) return this.#ask(firewall.reconcile(request), answered, ended)
     switch (request.resource) {
       case 'bridge':
@@ -186,7 +186,7 @@ export class EffectRunner {
       case 'tunnel':
         return this.#askKernel(() => kernel.configureTunnel(request.desired), ended, ended)
       case 'wireguard':
-        // wireguard-go may hang, so routes do not wait for it.
+        // wireguard-go may hang, so it bypasses the kernel queue.
         return this.#ask(kernel.configureWireguard(request.desired), answered, ended)
       case 'forwarding': {
         const { families, links } = request.desired

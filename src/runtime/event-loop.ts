@@ -1,4 +1,6 @@
-/** Runs the core: steps through waiting events, has the effects performed, and waits for the next deadline. */
+/**
+ * Runs the core: feeds it the queued events, performs the resulting effects, and sets a timer for its next deadline.
+ */
 
 import type { Effect } from '../core/effect.ts'
 import type { Event } from '../core/event.ts'
@@ -15,7 +17,7 @@ export interface Machine {
 export interface LoopOptions {
   readonly machine: Machine
   readonly clock: Clock
-  /** Calls back after everything that is already scheduled. */
+  /** Schedules a callback after all work that is already queued. Defaults to `queueMicrotask`. */
   readonly soon?: (callback: () => void) => void
   /** Starts the effects of one batch in order. The results come back as events. */
   readonly perform: (effects: readonly Effect[]) => void
@@ -28,7 +30,7 @@ const deadlineStepsMax = 100
 
 export class EventLoop {
   readonly #options: LoopOptions
-  /** Bounded by the sources, which limit or combine what they deliver. */
+  /** The event queue. It needs no limit, because each source limits or coalesces its own events. */
   #waiting: Event[] = []
   #state: 'idle' | 'busy' | 'closed' = 'idle'
   #cancelTimer: () => void = () => undefined
@@ -80,7 +82,8 @@ export class EventLoop {
     const { machine, clock } = this.#options
     const effects: Effect[] = []
     for (const event of this.#waiting.splice(0)) effects.push(...machine.step(event, clock.now()))
-    // Deadlines that fall due meanwhile wait for the timer, so that sockets are read between the batches of a long task.
+    // Read the time only once. Deadlines that expire meanwhile wait for the timer, so that I/O is served between the
+    // batches of a long task.
     const now = clock.now()
     for (let steps = 0; machine.nextDeadline().at <= now; steps += 1) {
       const { reason } = machine.nextDeadline()

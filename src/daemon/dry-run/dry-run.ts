@@ -66,7 +66,7 @@ export async function dryRun(
     const plan = planOf(parts, await runTrial({ ...parts, isRunning }, options.stop))
     const result = {
       ...plan,
-      /** An agent is running on this host's socket. */
+      /** Whether an agent is running on this host's socket. */
       agentRuns: isRunning,
       /** Why the agent would refuse to start. */
       refusals,
@@ -85,8 +85,8 @@ const nothing: Awaited<ReturnType<Store['load']>> = {
 }
 
 /**
- * Returns the reasons for which the agent would end at once. A running agent is not one, because it would be stopped
- * first.
+ * Returns the reasons why the agent would fail to start. An agent that is already running is not a reason, because it
+ * would be stopped first.
  */
 async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise<string[]> {
   const refusals: string[] = []
@@ -103,9 +103,11 @@ async function refusalsOf({ port, listen }: Config, isRunning: boolean): Promise
 interface Plan {
   /** Name of the node. */
   readonly name: string
-  /** Who described the cluster: `peers`, `nobody`, or `not-asked` (without a certificate nobody answers). */
+  /**
+   * Who responded with the cluster's state: `peers`, `nobody`, or `not-asked` if the cluster requires a certificate.
+   */
   readonly heard: TrialResult['heard']
-  /** Other nodes that it knows. */
+  /** Number of other nodes that are known. */
   readonly nodes: number
   /** Subnets that this node would have. */
   readonly subnets: readonly {
@@ -113,10 +115,10 @@ interface Plan {
     readonly prefix: string
     /** Its gateway. */
     readonly gateway: string
-    /** This node already has it. If not, the subnet is an example. */
+    /** Whether this node already has the subnet. If not, the subnet is only an example. */
     readonly held: boolean
   }[]
-  /** Commands for the same changes, in order. */
+  /** Shell commands that would make the same changes, in order. */
   readonly commands: readonly string[]
   /** Problems that `starling status` would show. */
   readonly problems: readonly {

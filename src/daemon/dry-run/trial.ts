@@ -31,13 +31,13 @@ export interface TrialResult {
   readonly commands: readonly string[]
 }
 
-/** How often to check whether the core has finished, and how long it must have been quiet. */
+/** The polling interval, and how long the core must make no changes to count as finished. */
 const pollMs = 50
 const calmMs = 700
-/** A node that has no subnet this long after joining will not get one. */
+/** How long after joining to wait for a subnet before giving up. */
 const patienceMs = 6_000
 
-/** `isRunning`: an agent on this host can be asked too. */
+/** Runs the core until it settles. If `isRunning` is set, the agent on this host may also be queried as a peer. */
 export async function runTrial(
   parts: CoreParts & { readonly isRunning: boolean },
   stop: AbortSignal,
@@ -68,7 +68,7 @@ export async function runTrial(
     ownTables: parts.features.ownTables,
     name: firewallName(config.protocol),
     clock: systemClock,
-    // The first line names the table or chain, whose latest change replaces earlier ones.
+    // Key each script by its first line, which names the table or chain, so that only the latest script for it is kept.
     write: async (words, input = '') =>
       record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
   })
@@ -122,7 +122,7 @@ export async function runTrial(
     const { convergence } = agent.view()
     const join = agent.joinProgress
     if (ended || failure !== undefined || stop.aborted) return true
-    // An agent whose join is held would wait indefinitely.
+    // Stop if the join is on hold, because the agent would wait indefinitely.
     if (join.state !== 'in-sync') return join.state === 'held'
     if (now - join.at >= patienceMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
@@ -148,10 +148,10 @@ export async function runTrial(
 const commandText = (words: readonly string[], input: string): string =>
   input === '' ? words.join(' ') : `${words.join(' ')} <<'EOF'\n${input.trimEnd()}\nEOF`
 
-/** Enough to find a living one. */
+/** How many stored peer addresses are dialled, which is enough to find a live peer. */
 const rememberedMax = 16
 
-/** An agent without seeds dials the nodes that it knew before, limited to `dialNetworks`. */
+/** Returns the addresses of previously known nodes, which an agent without seeds dials if `dialNetworks` allows it. */
 function remembered({ known }: StoredState): Neighbour[] {
   const addresses = known.flatMap(({ entry: { body } }) =>
     body.kind === 'record' ? body.addresses : [],
