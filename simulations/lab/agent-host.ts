@@ -1,4 +1,6 @@
-/** A network namespace with an agent that answers on a socket, whoever started it. */
+/**
+ * A host in a network namespace, whose agent is reached through its API socket. This class does not start the agent.
+ */
 
 import { dirname, join } from 'node:path'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
@@ -12,18 +14,18 @@ import { sawCode } from './seen-codes.ts'
 
 export type HostPlace = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
-/** Compiled code is shared, so that sixteen agents do not compile it sixteen times. */
+/** A compile cache that all lab agents share, so that the code is compiled only once. */
 export const compileCache = new URL('../../node_modules/.cache/starling-lab', import.meta.url)
   .pathname
 
 export const env: NodeJS.ProcessEnv = {
   NODE_COMPILE_CACHE: compileCache,
   ...process.env,
-  // Programs find the same Node that runs this.
+  // Child processes must use the same Node binary as this process.
   PATH: `${dirname(process.execPath)}:${process.env.PATH}`,
 }
 
-/** Uses the sources unless a test run selects the built program. */
+/** The starling executable: the sources, unless LAB_PROGRAM selects a build. */
 export const executable =
   process.env.LAB_PROGRAM ?? new URL('../../src/starling.ts', import.meta.url).pathname
 
@@ -44,7 +46,7 @@ export class AgentHost {
     this.socket = join(directory, 'starling.sock')
   }
 
-  /** Calls the agent directly, which is faster than a command. Rejects with an ApiError. */
+  /** Calls the agent's API directly, which is faster than running a command. Rejects with an ApiError. */
   async ask<Name extends keyof Calls>(
     name: Name,
     request: Partial<Calls[Name][0]> = {},
@@ -65,7 +67,7 @@ export class AgentHost {
     return this.#client([], words)
   }
 
-  /** Runs it in the host's network namespace, for commands that look at interfaces. */
+  /** Like `cli`, but runs inside the host's network namespace, for commands that inspect interfaces. */
   cliInside(...words: string[]): Promise<Outcome> {
     return this.#client(['ip', 'netns', 'exec', this.namespace], words)
   }
@@ -74,12 +76,12 @@ export class AgentHost {
     return ip(`-n ${this.namespace} ${command}`)
   }
 
-  /** Returns its owned routes from `ip route`. */
+  /** Returns starling's routes on this host, as `ip route` shows them. */
   routes(family: 4 | 6 = 4): Promise<ShownRoute[]> {
     return routesIn(this.namespace, 'proto 83', family)
   }
 
-  /** Rejects if no agent answers. */
+  /** Collects the state that the checkers need. Rejects if the agent does not respond. */
   async observe(): Promise<Observed & { readonly status: StatusResponse }> {
     const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
     const [kernel, address] = await Promise.all([this.routes(), addressIn(this)])

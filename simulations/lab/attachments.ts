@@ -20,7 +20,7 @@ export interface Attachments {
 
 const project = join(import.meta.dirname, '../..')
 
-/** Prints which way is used, and what is missing for the other one. */
+/** Chooses the CNI plugins if they are installed. Otherwise uses the API, and prints which package is missing. */
 export async function chooseAttachments(screen: Screen): Promise<Attachments> {
   const missing = lacking(['containernetworking-plugins'])
   if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)

@@ -1,4 +1,7 @@
-/** The program of caller.ts. It answers at the ports that its arguments name, and makes the calls of each input line. */
+/**
+ * The child process of caller.ts. It echoes on the ports given as arguments, and makes the connections that each input
+ * line requests.
+ */
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

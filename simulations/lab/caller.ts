@@ -1,4 +1,6 @@
-/** Makes and answers TCP and UDP calls in a network namespace, many at once. */
+/**
+ * Tests TCP and UDP connectivity from a network namespace, many connections at a time, and echoes incoming connections.
+ */
 
 import { LineProgram } from './line-program.ts'
 
@@ -8,7 +10,7 @@ export interface Call {
   readonly port: number
   readonly from?: string
   readonly fromPort?: number
-  /** Uses the connection of the last call with this name. */
+  /** A name under which the TCP connection stays open, for reuse by later calls with the same name. */
   readonly kept?: string
   /** The size of a datagram. */
   readonly bytes?: number
@@ -23,7 +25,7 @@ const inside = new URL('./caller-inside.ts', import.meta.url).pathname
 
 export class Caller {
   readonly namespace: string
-  /** The source of each call that has arrived, whether or not its answer got back. */
+  /** The source address of each incoming call, whether or not the reply reached the caller. */
   readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()
   #program: LineProgram | undefined
@@ -48,8 +50,8 @@ export class Caller {
   }
 
   /**
-   * Returns which calls were answered. It waits seconds for those that are expected. A veth passes a packet while it is
-   * sent, so the others get only a moment more.
+   * Makes the calls and returns which were answered. Waits several seconds for those expected to succeed. The others
+   * get only 100 ms more, because a veth delivers packets synchronously.
    */
   call(calls: Question['calls']): Promise<boolean[]> {
     this.#asked += 1

@@ -1,4 +1,4 @@
-/** Makes a self-signed certificate for 127.0.0.1, because the quick tier has no openssl. */
+/** Creates a self-signed certificate for 127.0.0.1, because the quick test tier cannot rely on openssl. */
 
 import { generateKeyPairSync, sign, X509Certificate } from 'node:crypto'
 

@@ -9,7 +9,7 @@ interface Observable<Seen extends Observed> {
   observe(): Promise<Seen>
 }
 
-/** Asks all agents and describes what is wrong. Nothing is observed unless all of them answer. */
+/** Queries all agents and returns the violated invariants. If any agent does not respond, reports only that. */
 export async function inspect<Seen extends Observed>(
   hosts: readonly Observable<Seen>[],
   absent: Absent = {},
@@ -75,7 +75,7 @@ function convergence(hosts: readonly Observed[], absent: Absent = {}): string[] 
   })
 }
 
-/** In the format of `routeText`. */
+/** Returns the routes that a host should have, in the format of `routeText`. */
 export function expectedRoutes(
   host: Observed,
   hosts: readonly Observed[],

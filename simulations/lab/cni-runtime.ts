@@ -1,4 +1,7 @@
-/** Calls CNI plugins on a lab host like libcni: environment, input, and one plugin after the other. */
+/**
+ * Calls CNI plugins on a lab host as libcni does: chained in order, with environment variables and the configuration on
+ * stdin.
+ */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -23,7 +26,7 @@ export interface CniAttachment {
   readonly netns: string
   /** The value of CNI_ARGS. */
   readonly args?: string
-  /** By capability. Each plugin gets those that it declares. */
+  /** Runtime configuration by capability. Each plugin receives only the capabilities that it declares. */
   readonly capabilities?: Readonly<Record<string, unknown>>
 }
 
@@ -75,14 +78,14 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     this.conflist = JSON.parse(await readFile(file, 'utf8')) as Conflist
   }
 
-  /** Returns `network starling, CNI 1.0.0, by bridge, portmap`. */
+  /** Describes the network, such as `network starling, CNI 1.0.0, by bridge, portmap`. */
   get summary(): string {
     const { name, cniVersion, plugins } = this.conflist
     return `network ${name}, CNI ${cniVersion}, by ${plugins.map(({ type }) => type).join(', ')}`
   }
 
   /**
-   * If a plugin fails, calls DEL like a runtime, and tries again if the plugin asks for that. Otherwise rejects
+   * Runs ADD. If a plugin fails, runs DEL as a runtime would, and retries on "try again later". Other failures reject
    * with the plugin's output.
    */
   async add(attachment: CniAttachment, patienceMs = triesMs): Promise<CniResult> {
@@ -107,7 +110,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     return prevResult as CniResult
   }
 
-  /** Calls every plugin and returns the first failure. */
+  /** Runs DEL on every plugin, and returns the first failure. */
   async del(attachment: CniAttachment, prevResult?: CniResult): Promise<CniOutcome | undefined> {
     let failure: CniOutcome | undefined
     for (const plugin of this.conflist.plugins.toReversed()) {
@@ -119,8 +122,8 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
   }
 
   /**
-   * Calls only the bridge plugin, which calls ours. Other plugins have bugs of their own. Returns undefined if all is
-   * well.
+   * Runs CHECK, and returns the error output or undefined. Calls only the bridge plugin, which calls ours, because
+   * other plugins have their own CHECK bugs.
    */
   async check(attachment: CniAttachment, prevResult: CniResult): Promise<string | undefined> {
     const conf = this.bridgeConf({ prevResult })
@@ -158,7 +161,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
     return { exitCode, stdout, stderr, ms: performance.now() - began }
   }
 
-  /** Returns the configuration of the plugin that requests addresses, with changes. */
+  /** Returns the bridge plugin's configuration, with `changes` applied. */
   bridgeConf(changes: object = {}): Readonly<Record<string, unknown>> {
     const { cniVersion, name, plugins } = this.conflist
     return { cniVersion, name, ...plugins[0], ...changes }

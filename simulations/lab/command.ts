@@ -1,4 +1,4 @@
-/** Runs a command of the test rigs so that it cleans up, however it ends. After a kill, the next run does. */
+/** Runs a test rig's main function, and cleans up however it exits. After SIGKILL, the next run cleans up. */
 
 import { once } from 'node:events'
 import { Screen } from './screen.ts'
@@ -7,10 +7,10 @@ const hostsMax = 64
 const interruption = new AbortController()
 const cleanups = new Set<() => Promise<void>>()
 
-/** Aborted by a signal or by closed output, as in `npm run demo | head`. The reason is the exit code. */
+/** Aborts on a signal, or when the output is closed as in `npm run demo | head`. The abort reason is the exit code. */
 export const interrupted: AbortSignal = interruption.signal
 
-/** Exits with the result of `main`. If that is 'stay', the command succeeds once it is interrupted. */
+/** Runs `main` and exits with its result. If that is 'stay', keeps running until interrupted and then exits with 0. */
 export async function runCommand(main: () => Promise<number | 'stay'>): Promise<never> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
     process.on(signal, () => interruption.abort(130))
@@ -19,13 +19,16 @@ export async function runCommand(main: () => Promise<number | 'stay'>): Promise<
   const ended = once(interrupted, 'abort').then(() => Number(interrupted.reason))
   const result = await Promise.race([main(), ended]).catch(failed)
   let exitCode = result === 'stay' ? await ended.then(() => 0) : result
-  // Pending operations fail when their hosts are removed, and nobody waits for them any more.
+  // Ignore the failures of abandoned operations, which are expected once their hosts are removed.
   process.on('unhandledRejection', () => undefined)
   for (const remove of cleanups) exitCode = await remove().then(() => exitCode, failed)
   process.exit(exitCode)
 }
 
-/** Returns a function that runs `remove` once. The command's end calls those that are left, oldest first. */
+/**
+ * Registers a cleanup, and returns a function that runs it at most once. Any that have not run by exit are run then,
+ * oldest first.
+ */
 export function cleanup(remove: () => Promise<void>): () => Promise<void> {
   let removal: Promise<void> | undefined
   const removeOnce = (): Promise<void> => {

@@ -18,7 +18,7 @@ export function compiled(...urls: readonly URL[]): string {
   if (sources.every((source) => changedAt(program) > changedAt(source))) return program
   requirePackages(['gcc', 'libc6-dev'])
   mkdirSync(directory, { recursive: true })
-  // Another test may run the program meanwhile, and must not find half of it.
+  // Compile to a temporary name, so that a concurrent test never runs a half-written program.
   const draft = `${program}.${process.pid}`
   execFileSync('cc', ['-O2', '-o', draft, ...sources.filter((source) => source.endsWith('.c'))])
   renameSync(draft, program)

@@ -11,7 +11,7 @@ export interface PingResult {
   readonly medianMs: number | undefined
 }
 
-/** Returns the program's path. echo.c describes its use. */
+/** Compiles the echo program and returns its path. See echo.c for its usage. */
 export const echoProgram = (): string =>
   compiled(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
 
@@ -55,7 +55,7 @@ export class Container {
     await this.#server?.stop()
   }
 
-  /** Starts a process with a port of its own, so that firewalls see a new flow. */
+  /** Starts a new process for each run, so that its new source port makes firewalls see a new flow. */
   async #send(to: Container | string, count: number, intervalMs: number) {
     const address = typeof to === 'string' ? to : to.address
     const command = [echoProgram(), 'ping', address, `${intervalMs}`, `${count}`]

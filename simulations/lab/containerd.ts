@@ -48,7 +48,7 @@ export class LabContainerd {
     return join(this.#directory, 'containerd.sock')
   }
 
-  /** Resolves when it answers. */
+  /** Starts containerd, and resolves once it is ready. */
   async start(): Promise<void> {
     const directory = this.#directory
     await mkdir(this.binDir, { recursive: true })
@@ -77,7 +77,7 @@ export class LabContainerd {
     this.#daemon = await startDaemon([...words, script], 'containerd successfully booted')
   }
 
-  /** Like `ctr run --cni`, runs until the container ends. `further`: more flags. */
+  /** Starts `ctr run --cni`, which runs until the container exits. `further` holds additional flags. */
   run(id: string, ...further: readonly string[]): ChildProcess {
     const place = ['--cgroup', `/${this.#host.namespace}/${id}`, '--rootfs']
     const root = join(this.#directory, 'container')
@@ -112,14 +112,14 @@ export class LabContainerd {
     return this.#host.joinContainer(id, address, await this.pidOf(id))
   }
 
-  /** Ends containerd and removes everything, including the host's namespace. */
+  /** Stops containerd and removes everything, including the host's namespace. */
   async remove(): Promise<void> {
     await Promise.all(this.#host.containers.map((container) => container.stop()))
     await end(this.#daemon)
     await removeRemains({ namespace: this.#host.namespace, directory: this.#directory })
   }
 
-  /** Uses the daemon's network and mounts, like a runtime for its plugins. */
+  /** Returns nsenter's arguments for running `ctr` in the daemon's network and mount namespaces. */
   #words(words: readonly string[]): string[] {
     const pid = this.#daemon?.pid
     return [

@@ -7,10 +7,13 @@ import { end, isRunning } from './programs.ts'
 
 const readyWithinMs = 120_000
 
-/** `words` go to nsenter. Resolves once the daemon has logged `ready`. Rejects with its last output. */
+/**
+ * Runs nsenter with `words`, and resolves once the daemon has logged `ready`. Otherwise rejects with the end of its
+ * log.
+ */
 export async function startDaemon(words: readonly string[], ready: string): Promise<ChildProcess> {
   const child = spawn('nsenter', words, {
-    // In its own process group, so that Ctrl-C only reaches this process, which then ends the daemon.
+    // Use a separate process group, so that Ctrl-C reaches only this process, which then stops the daemon.
     detached: true,
     env: { ...process.env, PATH: path },
     stdio: ['ignore', 'ignore', 'pipe'],

@@ -1,4 +1,4 @@
-/** Gives dist/ back to the clone's owner after a run with sudo, so that the owner can still build. */
+/** Restores the owner of dist/ after a run with sudo, so that the checkout's owner can still build. */
 
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'

@@ -16,7 +16,10 @@ const inside = ({ namespace }: Place): string[] => ['ip', 'netns', 'exec', names
 
 export const resolvConfOf = ({ directory }: LabHost): string => join(directory, 'resolv.conf')
 
-/** `ip netns exec` gives each program mounts of its own. */
+/**
+ * Returns a command that mounts `file` over resolv.conf. The mount is private, because `ip netns exec` creates a mount
+ * namespace.
+ */
 const mounting = (file: string): string => `mount --bind '${file}' /etc/resolv.conf`
 
 /** Starts the agent with `--dns`, and with a resolv.conf that is empty until the caller writes it. */
@@ -42,7 +45,7 @@ export const runWithResolvConf = async (
   (await execute([...inside(place), 'sh', '-c', `${mounting(file)} && ${line}`])).stdout
 
 export interface DigResult {
-  /** Such as NXDOMAIN. Empty without a response. */
+  /** The response code, such as NXDOMAIN. Empty if there was no response. */
   readonly status: string
   /** The data of each answer, sorted. */
   readonly answers: readonly string[]
@@ -60,7 +63,7 @@ export async function dig(place: Place, server: string, ...words: string[]): Pro
   }
 }
 
-/** Starts a dnsmasq that knows only what `options` say, and resolves once it answers at `address`. */
+/** Starts a dnsmasq that is configured only by `options`, and resolves once it responds at `address`. */
 export async function startDnsmasq(
   place: Place,
   address: string,
@@ -73,7 +76,7 @@ export async function startDnsmasq(
   return { [Symbol.asyncDispose]: () => end(child) }
 }
 
-/** Sends the queries of a file again and again, with at most `open` of them unanswered. */
+/** Runs dnsperf with the queries in `file`, keeping at most `open` queries outstanding. */
 export async function dnsperf(
   place: Place,
   server: string,

@@ -11,12 +11,12 @@ export class Docker {
     this.variables = { DOCKER_HOST: endpoint }
   }
 
-  /** Resolves with the output. Rejects with the client's message. */
+  /** Runs `docker` and resolves with its output. Rejects with its error message. */
   run(...words: readonly string[]): Promise<string> {
     return run(['docker', ...words], { variables: this.variables })
   }
 
-  /** Resolves whatever the exit code. */
+  /** Runs `docker` and resolves regardless of the exit code. */
   attempt(words: readonly string[], options?: Pick<RunOptions, 'timeoutMs'>): Promise<Outcome> {
     return execute(['docker', ...words], { ...options, variables: this.variables })
   }
@@ -26,7 +26,7 @@ export class Docker {
     return (await this.run('inspect', container, '--format', format)).trim()
   }
 
-  /** Uses Compose v2 if it is installed, otherwise docker-compose. `variables`: for the compose file. */
+  /** Runs Compose v2 if it is installed, or else docker-compose. `variables` are substituted in the compose file. */
   async compose(
     { file, project }: { readonly file: string; readonly project: string },
     words: readonly string[],

@@ -24,12 +24,14 @@ export class Dockerd {
   /** In the format of DOCKER_HOST. */
   readonly endpoint: string
   readonly place: Place
-  /** Keeps a mount namespace, if there is one, so that containers survive their dockerd. */
+  /**
+   * A process that holds the mount namespace open, if there is one, so that containers survive a restart of dockerd.
+   */
   protected keeper: LineProgram | undefined
   readonly #flags: readonly string[]
   #child: ChildProcess | undefined
 
-  /** Ends dockerd and removes everything, including the network namespace. */
+  /** Stops dockerd and removes everything, including the network namespace. */
   readonly remove: () => Promise<void> = cleanup(async () => {
     await this.stop()
     await this.keeper?.stop()
@@ -43,7 +45,7 @@ export class Dockerd {
     this.docker = new Docker(this.endpoint)
   }
 
-  /** Starts one whose containers are hosts, in a new namespace and without a firewall between them. */
+  /** Starts a dockerd in a new namespace, with its firewall disabled, for containers that act as hosts. */
   static async isolated(name: string): Promise<Dockerd> {
     await removeDockerd(name)
     const flags = ['--iptables=false', '--ip6tables=false', '--ip-forward=false']
@@ -58,7 +60,7 @@ export class Dockerd {
     return dockerd
   }
 
-  /** Refers to the process that was started last. */
+  /** The pid of the most recently started dockerd. */
   get pid(): number | undefined {
     return this.#child?.pid
   }
@@ -108,7 +110,7 @@ export class LabDockerd extends Dockerd {
       'mkdir -p /run/docker/plugins',
       `mount --bind '${plugins}' /run/docker/plugins`,
       'echo ready',
-      // Ends with this process, even if that is killed.
+      // `cat` exits when its stdin closes, even if this process is killed.
       'exec cat',
     ].join(' && ')
     this.keeper = await LineProgram.start(['unshare', '--mount', 'sh', '-c', script])
@@ -127,7 +129,7 @@ export class LabDockerd extends Dockerd {
   }
 }
 
-/** Removes what a killed run has left of the isolated dockerd with this name. */
+/** Removes the leftovers of a killed run's isolated dockerd. */
 export const removeDockerd = (name: string): Promise<void> => removeRemains(placeOf(name))
 
 const placeOf = (name: string): Place => ({

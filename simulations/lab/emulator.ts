@@ -1,4 +1,4 @@
-/** Runs a command on a kernel of Debian's, in an emulated machine that has no network. */
+/** Runs a command on a stock Debian kernel, in a QEMU guest without a network. */
 
 import { copyFile, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -6,19 +6,22 @@ import { basename, dirname, join, relative } from 'node:path'
 import { type StockKernel, stockKernel } from '../../setup/stock-kernel.ts'
 import { execute, type Outcome, requirePackages, run } from './programs.ts'
 
-/** The modules that mount the root. All others load on demand, as on a real host. */
+/** The modules needed to mount the root file system. All others load on demand, as on a real host. */
 const bootModules = ['virtio_pci', '9pnet_virtio', '9p', 'overlay']
 
 interface Guest {
   readonly board: (typeof boards)[keyof typeof boards]
-  /** The directory of this machine that is its root. */
+  /** The host directory that serves as the guest's root. */
   readonly root: string
   readonly kernel: StockKernel
   /** A directory inside the root, in which the command runs. */
   readonly cwd: string
 }
 
-/** Each has two serial ports: one for the kernel's messages, and `terminal` for the command. */
+/**
+ * The QEMU options for each architecture. Each guest has two serial ports: `console` for the kernel, and `terminal` for
+ * the command.
+ */
 const boards = {
   amd64: {
     words: ['qemu-system-x86_64', '-cpu', 'Nehalem,+rdrand', '-icount', 'shift=0'],
@@ -49,7 +52,9 @@ const boards = {
   },
 } as const
 
-/** The machine sees this one's files. `stdout` has all that the command printed. Changes to files end with it. */
+/**
+ * Runs a command in a guest that sees this machine's files. Changes to them are discarded. `stdout` includes stderr.
+ */
 export function runOnStockKernel(
   command: readonly string[],
   timeoutMs: number,
@@ -59,7 +64,10 @@ export function runOnStockKernel(
   return boot(guest, command, timeoutMs)
 }
 
-/** `root`: an unpacked Debian for arm64, with its kernel, busybox-static, coreutils and iproute2. */
+/**
+ * Runs a command in an arm64 guest. `root` is an unpacked Debian with its kernel, busybox-static, coreutils and
+ * iproute2.
+ */
 export async function runOnArm64(
   root: string,
   command: readonly string[],
@@ -94,7 +102,7 @@ async function boot(
 }
 
 const emulator = ({ board, root, kernel }: Guest): string[] => [
-  // It takes a whole core for minutes, and does not notice if it must wait.
+  // QEMU uses a whole core for minutes, and a low priority does not affect the guest's clock.
   'nice',
   // With `-icount`, the clock counts instructions. In real time, emulation is so slow that handshakes would time out.
   ...[...board.words, '-accel', 'tcg', '-nodefaults', '-no-reboot', '-display', 'none', '-m', '2G'],
@@ -133,7 +141,7 @@ function initScript(
     'ip link set lo up',
     `stty --file ${terminal} raw`,
     `{ ${command.map(quoted).join(' ')}; echo "exit code $?"; } < /dev/null > ${terminal} 2>&1`,
-    // Waits until the output has been sent. The kernel then stops, because its first process has ended.
+    // Wait until the output has been sent. The kernel then halts, because init has exited.
     `stty --file ${terminal} drain sane`,
   ].join('\n')
   return `#!/busybox sh

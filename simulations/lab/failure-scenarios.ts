@@ -1,4 +1,7 @@
-/** Failures of real hosts and what must hold during and after them. They have the same names as in the simulator. */
+/**
+ * Failure scenarios for real hosts, with the checks during and after each. They have the same names as in the
+ * simulator.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect } from './checkers.ts'
@@ -8,11 +11,11 @@ import type { Stage } from './stage.ts'
 export interface FailureScenario {
   readonly name: string
   readonly promise: string
-  /** `patienceMs`: the minimum time for which an agent is frozen. */
+  /** Runs the scenario. The second parameter is the minimum time for which an agent is frozen. */
   play(stage: Stage, patienceMs: number): Promise<void>
 }
 
-/** In this order. Each scenario leaves the hosts as it found them. */
+/** The scenarios, in the order in which they run. Each leaves the hosts as it found them. */
 export const failureScenarios: readonly FailureScenario[] = [
   {
     name: 'crash-restart',

@@ -16,5 +16,5 @@ process.on('message', (_message, connection) => {
     from.pipe(to)
   }
 })
-// The parent process has ended.
+// Exit when the parent process does.
 process.on('disconnect', () => process.exit())

@@ -8,7 +8,7 @@ import { end } from './programs.ts'
 const inside = new URL('./forward-inside.ts', import.meta.url).pathname
 
 export class Forward {
-  /** On this machine's loopback interface. */
+  /** The listening port on this machine's loopback interface. */
   readonly port: number
   readonly #server: Server
   readonly #child: ChildProcess
@@ -23,7 +23,7 @@ export class Forward {
   static async start(namespace: string, port: number, wanted = 0): Promise<Forward> {
     const words = ['netns', 'exec', namespace, process.execPath, inside, `${port}`]
     const child = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
-    // Paused, so that the other process gets the connection before anything is read.
+    // Pause new connections, so that no data is read before they are handed to the child process.
     const server = createServer({ pauseOnConnect: true }, (connection: Socket) => {
       if (child.connected) child.send('connection', connection)
       else connection.destroy()

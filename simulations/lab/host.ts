@@ -22,14 +22,14 @@ export interface LogLine {
 }
 
 interface LabHostOptions extends HostPlace {
-  /** Its port on the switch. */
+  /** The name of the host's port on the switch. */
   readonly port: string
   readonly switch: string
 }
 
 export { executable }
 
-/** The latest lines of an agent's log to keep. */
+/** How many lines of an agent's log are kept. */
 const linesMax = 20_000
 
 export class LabHost extends AgentHost {
@@ -50,12 +50,12 @@ export class LabHost extends AgentHost {
     return this.#agent && isRunning(this.#agent) ? this.#agent.pid : undefined
   }
 
-  /** Takes the place of /etc/hosts for its agent, if it exists. */
+  /** If this file exists, it is mounted over /etc/hosts for the agent. */
   get hostsFile(): string {
     return join(this.directory, 'hosts')
   }
 
-  /** Starts the agent. `options`: more command-line arguments. `program`: another version of starling. */
+  /** Starts the agent with the additional arguments in `options`. `program` can select another version of starling. */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     interrupted.throwIfAborted()
     await mkdir(this.directory, { recursive: true })
@@ -63,12 +63,13 @@ export class LabHost extends AgentHost {
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
-    // Each program replaces itself by the next, so the process id is the agent's.
+    // Each wrapper execs the next program, so the child's pid is the agent's.
     const wrapper = options.includes('--encrypt') ? withOwnSockets(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
-    // Another version keeps its compiled code beside itself. In the shared cache, it would replace that of all other agents.
+    // Another build must use its own compile cache, because it would overwrite the other agents' entry in the shared
+    // cache.
     const isOtherBuild = program !== executable && program.endsWith('/dist/starling.js')
     const variables = isOtherBuild ? { ...env, NODE_COMPILE_CACHE: undefined } : env
     const agent = spawn('ip', words, { env: variables, stdio: ['ignore', 'inherit', 'pipe'] })
@@ -85,12 +86,12 @@ export class LabHost extends AgentHost {
     return this.#agent?.exitCode ?? this.#agent?.signalCode ?? 0
   }
 
-  /** Resolves with the exit code when the agent ends by itself. */
+  /** Waits for the agent to exit by itself, and resolves with its exit code. */
   async agentEnded(): Promise<number> {
     return (this.#agent && (await ended(this.#agent))) ?? -1
   }
 
-  /** Drops its frames, but keeps its carrier, like a failing switch. */
+  /** Detaches the host from the switch while keeping its carrier up, like a failing switch. */
   async cutOff(): Promise<void> {
     await ip(`-n ${this.switch} link set ${this.port} nomaster`)
   }
@@ -150,7 +151,10 @@ export class LabHost extends AgentHost {
     return this.joinContainer(name, address)
   }
 
-  /** Answers echoes in a container's namespace. `pid`: a process in it, if the namespace has no name yet. */
+  /**
+   * Starts an echo server in a container's namespace. If the namespace has no name yet, `pid` must be a process inside
+   * it.
+   */
   async joinContainer(name: string, address: string, pid?: number): Promise<Container> {
     const namespace = `${this.namespace}-${name}`
     if (pid !== undefined) await ip(`netns attach ${namespace} ${pid}`)
@@ -160,7 +164,7 @@ export class LabHost extends AgentHost {
     return container
   }
 
-  /** Ends all of its processes. */
+  /** Stops all of the host's processes. */
   async end(): Promise<void> {
     await Promise.all(this.containers.map((container) => container.stop()))
     await this.stopAgent('SIGKILL')

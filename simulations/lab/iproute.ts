@@ -24,7 +24,7 @@ export async function addressIn(host: { readonly ip: typeof ip }): Promise<strin
 
 /** Creates a network namespace with a working loopback interface. */
 export async function addNamespace(name: string): Promise<void> {
-  // In one synchronous step, so that no namespace appears after the cleanup has looked for them.
+  // Check and create synchronously, so that no namespace can appear after the cleanup has listed them.
   interrupted.throwIfAborted()
   execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' })
   await ip(`-n ${name} link set lo up`)

@@ -1,4 +1,4 @@
-/** Exchanges lines of text with a program that prints "ready" first, and ends with its input. */
+/** Exchanges lines of text with a child program that first prints "ready", and exits when its stdin closes. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -6,7 +6,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const tmpfsMagic = 0x01021994
-/** With less, a full directory is more likely than a slow disk. A container's /dev/shm has 64 MB. */
+/**
+ * The least free space required. With less, running out is more likely than a slow disk. A container's /dev/shm has
+ * only 64 MB.
+ */
 const freeBytesMin = 2 ** 30
 /** Short, because the path of a Unix socket has at most 107 bytes. */
 const prefix = 'starling.'
@@ -29,7 +32,7 @@ function mounted(): string | undefined {
   return status === 0 ? directory : undefined
 }
 
-/** Tests run programs from their directories, which `noexec` forbids. */
+/** Whether a directory is a tmpfs with enough space and without `noexec`, since tests run programs from it. */
 function isSuitable(directory: string): boolean {
   if (!existsSync(directory)) return false
   const { type, bavail, bsize } = statfsSync(directory)
@@ -38,7 +41,10 @@ function isSuitable(directory: string): boolean {
   return status === 0 && !stdout.includes('noexec')
 }
 
-/** Also removes the directories of killed runs, which would hold their memory until the next boot. */
+/**
+ * Creates this process's directory. Also removes those of killed runs, which would otherwise hold memory until the next
+ * boot.
+ */
 function ownDirectoryIn(parent: string): string {
   const ours = `${prefix}${process.getuid?.()}.`
   for (const name of readdirSync(parent).filter((each) => each.startsWith(ours))) {

@@ -22,16 +22,16 @@ export interface Observed {
   readonly name: string
   readonly address: string
   readonly status: Status
-  /** Its owned routes from `ip -j route`. */
+  /** starling's routes according to `ip -j route`. */
   readonly kernel: readonly ShownRoute[]
-  /** The same from `starling routes --json`. */
+  /** The routes according to `starling routes --json`. */
   readonly reported: readonly ReportedRoute[]
 }
 
 /** Hosts that are not checked, in their last known state. */
 export interface Absent {
-  /** Their routes must be unreachable. */
+  /** Hosts that are down. The routes to them must be `unreachable`. */
   readonly gone?: readonly Observed[]
-  /** Their agents do not answer, but their routes must stay. */
+  /** Hosts whose agents are down. The routes to them must remain. */
   readonly silent?: readonly Observed[]
 }

@@ -12,7 +12,7 @@ export interface RouteChange {
   readonly protocol: number
   /** False for `unreachable` and the like. */
   readonly isUnicast: boolean
-  /** Ms on the clock of `now`. */
+  /** The time of the change in ms, on the clock of `now`. */
   readonly at: number
 }
 
@@ -23,7 +23,7 @@ export class Observer {
   #program: LineProgram | undefined
   readonly #listeners = new Set<(change: RouteChange) => void>()
 
-  /** Resolves once it observes. */
+  /** Starts the observer, and resolves once it is listening. */
   static async start(namespaces: readonly string[]): Promise<Observer> {
     const observer = new Observer()
     const command = [compiled(new URL('./observer.c', import.meta.url)), ...namespaces]

@@ -1,4 +1,7 @@
-/** The program of played-kubernetes.ts. It lists and watches the objects that its input lines change. */
+/**
+ * The child process of played-kubernetes.ts: a fake API server that serves lists and watches. Lines on stdin change its
+ * objects.
+ */
 
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -10,7 +13,7 @@ import { loopbackCertificate } from './certificate.ts'
 import type { ApiObject } from './played-kubernetes.ts'
 
 interface Collection {
-  /** As JSON, by namespace and name. */
+  /** The objects as JSON, keyed by namespace and name. */
   readonly objects: Map<string, string>
   readonly events: { readonly version: number; readonly line: string }[]
   readonly watches: Set<ServerResponse>
@@ -25,7 +28,7 @@ const data = Object.fromEntries(
 )
 
 const collections = new Map<string, Collection>()
-/** The requests that wait, by the kinds that get no answer. */
+/** For each resource kind that is being ignored, the requests that are waiting. */
 const ignored = new Map<string, (() => void)[]>()
 let version = 1
 

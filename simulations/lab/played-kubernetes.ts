@@ -1,4 +1,4 @@
-/** Plays Kubernetes' API server on a lab host, for more objects than a real one could hold here. */
+/** Runs a fake Kubernetes API server on a lab host, for tests with more objects than a real server could hold here. */
 
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -57,7 +57,10 @@ export class PlayedKubernetes implements AsyncDisposable {
     return this.#send(['ANSWER', plural, []])
   }
 
-  /** Starts the host's agent as if it were in a Pod. `ip netns exec` gives it mounts of its own. */
+  /**
+   * Starts the host's agent as if it were in a Pod. Its mounts are private, because `ip netns exec` creates a mount
+   * namespace.
+   */
   async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
     const { directory } = this.#host
     const secrets = '/run/secrets/kubernetes.io'

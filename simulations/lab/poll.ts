@@ -1,17 +1,19 @@
-/** Asks again and again, for facts that no event reports. */
+/** Polling, for conditions that no event reports. */
 
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 
-/** Undefined and false mean "not yet". */
+/** A function to poll. It returns undefined or false until the condition holds. */
 type Ask<T> = () => T | undefined | false | Promise<T | undefined | false>
 
 export interface Pauses {
   readonly pauseMs?: number
-  /** Lets the pause grow to a tenth of the time waited so far, up to this. Long waits then cost less CPU time. */
+  /**
+   * If set, the pause grows to a tenth of the time waited so far, up to this limit, which saves CPU time in long waits.
+   */
   readonly pauseMsMax?: number
 }
 
-/** Returns the first answer, or undefined at the time limit. */
+/** Polls until `ask` returns a value. Returns undefined on timeout. */
 export async function poll<T>(
   ask: Ask<T>,
   timeoutMs: number,
@@ -23,13 +25,13 @@ export async function poll<T>(
     if (answer !== undefined && answer !== false) return answer
     const waitedMs = performance.now() - fromMs
     if (waitedMs > timeoutMs) return undefined
-    // A longer pause ends at the time limit, so that it cannot make a late answer count.
+    // Do not let a grown pause run past the timeout, or a late result would be accepted.
     const nextMs = Math.max(pauseMs, Math.min(waitedMs / 10, pauseMsMax, timeoutMs - waitedMs))
     await (nextMs > 0 ? sleep(nextMs) : nextTurn())
   }
 }
 
-/** Like `poll`, but rejects at the time limit. A function for `what` can describe the last answer. */
+/** Like `poll`, but rejects on timeout. `what` may be a function, so that the error can describe the last state. */
 export async function until<T>(
   what: string | (() => string),
   ask: Ask<T>,
@@ -41,7 +43,7 @@ export async function until<T>(
   throw new Error(`not within ${timeoutMs} ms: ${typeof what === 'string' ? what : what()}`)
 }
 
-/** Repeats `step` in the background. The returned function stops it, and rejects if a step did. */
+/** Repeats `step` in the background. The returned function stops the loop, and rejects if a step failed. */
 export function repeat(
   step: (turn: number) => Promise<unknown>,
   pauseMs: number,
