@@ -2,13 +2,13 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 
-/** The same on all architectures that Node supports. */
+/** The unit of CPU times in /proc. It is the same on all architectures that Node supports. */
 const ticksPerSecond = 100
 
 /** Returns user and system time in ms. */
 export const cpuMs = (pid: number): number => timesAt(pid, 11)
 
-/** Returns the same for the children whose end the process has waited for. */
+/** Returns the user and system time, in ms, of the child processes that have exited and been reaped. */
 export const cpuMsOfEndedChildren = (pid: number): number => timesAt(pid, 13)
 
 function timesAt(pid: number, index: number): number {
@@ -40,7 +40,7 @@ export function residentBytes(pid: number): number {
 
 export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length
 
-/** Returns 0 if there is no such process, which may have just ended. */
+/** Calls `read` for the process. Returns 0 if the process does not exist, for example because it has just exited. */
 export function measure(pid: number | undefined, read: (pid: number) => number): number {
   try {
     return pid ? read(pid) : 0

@@ -1,4 +1,4 @@
-/** Runs and ends other programs. */
+/** Runs and stops child processes. */
 
 import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,7 +11,7 @@ export interface Outcome {
 }
 
 export interface RunOptions {
-  /** Added to the environment of this process. */
+  /** Environment variables to set in addition to those of this process. */
   readonly variables?: NodeJS.ProcessEnv
   readonly timeoutMs?: number
   readonly cwd?: string
@@ -22,7 +22,7 @@ export function requirePackages(packages: readonly Package[]): void {
   if (missing !== '') throw new Error(`this machine lacks ${missing}: npm run setup`)
 }
 
-/** Resolves with the output. Rejects with the program's last words if it fails. */
+/** Runs a command and resolves with its stdout. If the command fails, rejects with the last 20 lines of its output. */
 export async function run(command: readonly string[], options?: RunOptions): Promise<string> {
   const { exitCode, stdout, stderr } = await execute(command, options)
   if (exitCode === 0) return stdout
@@ -30,7 +30,9 @@ export async function run(command: readonly string[], options?: RunOptions): Pro
   throw new Error(`${command.join(' ')}: exit code ${exitCode}: ${complaint.join('\n')}`)
 }
 
-/** Resolves whatever the exit code. Rejects if the program does not exist. */
+/**
+ * Runs a command and resolves with its exit code and output, even if it fails. Rejects if the program does not exist.
+ */
 export function execute(
   [program = '', ...words]: readonly string[],
   { variables, timeoutMs = 300_000, cwd }: RunOptions = {},
@@ -49,7 +51,7 @@ export function execute(
 export const isRunning = (child: ChildProcess): boolean =>
   child.exitCode === null && child.signalCode === null
 
-/** Resolves with the exit code, or null after a signal. */
+/** Waits for the child to exit. Resolves with the exit code, or null if a signal killed it. */
 export async function ended(child: ChildProcess): Promise<number | null> {
   if (isRunning(child)) await once(child, 'exit')
   return child.exitCode

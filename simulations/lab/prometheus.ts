@@ -17,11 +17,11 @@ export interface Scraping {
   /** Content of a rules file. */
   readonly rules: string
   readonly job: string
-  /** In the form `address:port`. */
+  /** The scrape targets, as `address:port`. */
   readonly targets: readonly string[]
 }
 
-/** On the namespace's loopback interface. */
+/** The port on which Prometheus listens, on the namespace's loopback interface. */
 const port = 9_090
 
 export class LabPrometheus {
@@ -31,7 +31,7 @@ export class LabPrometheus {
     this.#forward = forward
   }
 
-  /** Scrapes and evaluates rules every second. The lab ends the program with its host. */
+  /** Starts Prometheus, which scrapes and evaluates rules every second. The lab kills it when the host is removed. */
   static async start(host: LabHost, { rules, job, targets }: Scraping): Promise<LabPrometheus> {
     const directory = join(host.directory, 'prometheus')
     await mkdir(directory, { recursive: true })
@@ -56,7 +56,7 @@ export class LabPrometheus {
     await this.#forward.stop()
   }
 
-  /** Rejects if it is not ready or the expression is wrong. */
+  /** Runs an instant query. Rejects if Prometheus is not ready or the expression is invalid. */
   async query(expression: string): Promise<readonly Sample[]> {
     const query = encodeURIComponent(expression)
     const answer = await fetch(`http://127.0.0.1:${this.#forward.port}/api/v1/query?query=${query}`)

@@ -1,4 +1,7 @@
-/** Removes what is left if a private dockerd or its starter was killed. */
+/**
+ * Cleans up the processes, mounts, namespaces and control groups that remain after a test's dockerd, or the process
+ * that started it, was killed.
+ */
 
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
@@ -6,12 +9,15 @@ import { ip, namespacesNamed, pidsIn } from './iproute.ts'
 import { run } from './programs.ts'
 
 export interface Place {
-  /** Also the name of its containers' control group. */
+  /** The network namespace. The control group of the containers has the same name. */
   readonly namespace: string
   readonly directory: string
 }
 
-/** Repeats until no process is left, because new ones may appear meanwhile. */
+/**
+ * Removes everything that a dockerd left behind. Killing repeats until no process is left, because new processes may
+ * start meanwhile.
+ */
 export async function removeRemains(place: Place): Promise<void> {
   const isThere = (await namespacesNamed(place.namespace)).includes(place.namespace)
   for (let left = await processes(place, isThere); left.length > 0; ) {
@@ -24,7 +30,7 @@ export async function removeRemains(place: Place): Promise<void> {
   await rm(place.directory, { recursive: true, force: true })
 }
 
-/** The daemon and its shims are found by network namespace, the containers by control group. */
+/** Lists the pids to kill. The daemon and its shims are found by network namespace, the containers by control group. */
 async function processes(place: Place, isThere: boolean): Promise<number[]> {
   const found = isThere ? await pidsIn(place.namespace) : []
   for (const name of await readdir('/proc')) {
@@ -42,7 +48,7 @@ export async function removeNamespaces(prefix: string): Promise<void> {
     for (const pid of await pidsIn(namespace)) kill(pid)
     await ip(`netns del ${namespace}`)
   }
-  // New ones may have appeared meanwhile.
+  // Repeat, because more namespaces may have been created meanwhile.
   if (found.length > 0) await removeNamespaces(prefix)
 }
 
@@ -53,7 +59,7 @@ export async function removeMounts(directory: string): Promise<void> {
   }
 }
 
-/** Deepest first. */
+/** Lists the mount points below the directory, deepest first. */
 async function mountsBelow(directory: string): Promise<string[]> {
   const table = await readFile('/proc/self/mountinfo', 'utf8')
   return table
@@ -64,7 +70,7 @@ async function mountsBelow(directory: string): Promise<string[]> {
     .reverse()
 }
 
-/** Docker removes the control groups of its containers, but not their parent. */
+/** Removes a control group and its children. Docker removes the groups of its containers, but not their parent. */
 export async function removeControlGroups(name: string): Promise<void> {
   const root = '/sys/fs/cgroup'
   for (const entry of [basename(root), ...(await readdir(root))]) {
@@ -90,7 +96,10 @@ export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
   }
 }
 
-/** For `catch`: gives `fallback` if a process or file has just disappeared, or for one of `codes`. */
+/**
+ * Creates a `catch` handler that returns `fallback` if the process or file does not exist, or if the error has one of
+ * `codes`. It rethrows other errors.
+ */
 export function ifAbsent<T>(fallback: T, codes: readonly string[] = []): (error: unknown) => T {
   return (error) => {
     const { code = '' } = error as NodeJS.ErrnoException

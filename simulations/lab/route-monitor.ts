@@ -1,4 +1,4 @@
-/** Watches the owned routes of a namespace with `ip monitor route`. */
+/** Watches starling's routes in a namespace with `ip monitor route`. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
@@ -23,7 +23,7 @@ export class RouteMonitor {
     this.#process = child
   }
 
-  /** Resolves once it observes changes. */
+  /** Starts `ip monitor` and resolves once it is reporting changes. */
   static async start(namespace: string): Promise<RouteMonitor> {
     const monitor = new RouteMonitor(namespace)
     await monitor.#catchUp()
@@ -34,14 +34,17 @@ export class RouteMonitor {
     return this.#changes
   }
 
-  /** Stops the monitor and resolves with a line for each change of an owned route. */
+  /** Stops the monitor and resolves with one line for each change to starling's routes. */
   async stop(): Promise<readonly string[]> {
     await this.#catchUp()
     await end(this.#process)
     return this.#changes
   }
 
-  /** The first probes may come before the subscription, so they are repeated until one is seen. */
+  /**
+   * Adds and removes the probe route until the monitor reports it. The first attempts may happen before `ip monitor`
+   * has subscribed.
+   */
   async #catchUp(): Promise<void> {
     const before = this.#probesSeen
     await until(`ip monitor follows ${this.namespace}`, async () => {

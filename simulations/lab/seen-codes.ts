@@ -1,4 +1,4 @@
-/** Collects the codes that real agents show, across all processes of a test run. */
+/** Collects the message codes that real agents report, across all processes of a test run. */
 
 import { appendFileSync, mkdtempSync, readFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -6,7 +6,7 @@ import { join } from 'node:path'
 
 const seen = new Set<string>()
 
-/** Starts to collect for the processes that this one starts. The returned function reads the result. */
+/** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
 export function collectCodes(): () => ReadonlySet<string> {
   const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
   appendFileSync(file, '')

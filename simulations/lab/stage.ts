@@ -1,4 +1,7 @@
-/** The hosts of a lab during failure scenarios, with checkers and with containers that exchange traffic. */
+/**
+ * A running lab cluster for failure scenarios. It checks that the hosts converge, and has two containers that exchange
+ * traffic.
+ */
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,15 +15,15 @@ import { RouteMonitor } from './route-monitor.ts'
 import type { Screen } from './screen.ts'
 import type { Lab } from './topology.ts'
 
-/** Hosts that are not checked. */
+/** Hosts that are expected to be absent, and are left out of the checks. */
 export interface Away {
   readonly gone?: readonly LabHost[]
   readonly silent?: readonly LabHost[]
 }
 
-/** Long enough to evict a displaced node, which has a minute to answer. */
+/** Long enough to evict a node whose address another node has taken over. The old node has a minute to respond. */
 const settledWithinMs = 120_000
-/** Interval between echoes. */
+/** The interval between echo requests. */
 const intervalMs = 20
 
 export class Stage {
@@ -54,7 +57,7 @@ export class Stage {
     return stage
   }
 
-  /** This host and its network are never affected by failures. */
+  /** The seed host. Scenarios never inject failures into it or its network. */
   get seed(): LabHost {
     return this.#at(0)
   }
@@ -79,7 +82,7 @@ export class Stage {
       ip(`-n ${host.namespace} addr ${verb} ${which}/16 dev eth0`)
     await change('add', address)
     await change('del', seen.address)
-    // The kernel may have removed it as a secondary address, together with the first.
+    // Add the new address again: the kernel may have removed it as a secondary of the deleted address.
     await change('add', address).catch(() => undefined)
     this.#seen.set(host, { ...seen, address })
   }
@@ -92,7 +95,7 @@ export class Stage {
     await this.start(host)
   }
 
-  /** Resolves once all checks of the remaining hosts succeed. Rejects otherwise. */
+  /** Waits until all checks pass on the hosts that are not in `away`. Rejects on timeout. */
   async settle(what: string, away: Away = {}): Promise<void> {
     const from = performance.now()
     const hosts = this.except(...(away.gone ?? []), ...(away.silent ?? []))
@@ -103,7 +106,7 @@ export class Stage {
     let rightAfterMs: number | undefined
     let wrong: readonly string[] = []
     const isSettled = async (): Promise<boolean> => {
-      // Kernels are checked first, because asking an agent is more expensive.
+      // Check the kernels first, because querying an agent is more expensive.
       wrong = await this.#missingRoutes(hosts, absent)
       if (wrong.length > 0) return false
       rightAfterMs ??= performance.now() - from
@@ -157,7 +160,7 @@ export class Stage {
     this.screen?.event(host.name, found.trim())
   }
 
-  /** Returns the last known subnet. */
+  /** Returns the host's subnet as it was when the cluster last settled. */
   subnetOf(host: LabHost): string {
     return this.#last(host).status.claims[0]?.prefix ?? ''
   }
@@ -193,7 +196,10 @@ export class Stage {
     })
   }
 
-  /** Describes what is wrong. Only a settled state is remembered, because claims may still change before that. */
+  /**
+   * Runs all checks and returns the failures. Saves the observed state only if all pass, because claims may still
+   * change until then.
+   */
   async #check(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
     const { observed, wrong } = await inspect(hosts, absent)
     if (wrong.length > 0) return wrong

@@ -1,5 +1,6 @@
 /**
- * Connects hosts, each with its own network namespace and containers, by a switch or by several LANs around a router.
+ * Builds the lab's network. Each host is a network namespace, and hosts are connected by one switch or by several LANs
+ * around a router.
  */
 
 import { rm } from 'node:fs/promises'
@@ -32,7 +33,7 @@ export class Lab {
     this.#switch = `${name}-switch`
   }
 
-  /** Removes the remains of an earlier run, and creates the switch. */
+  /** Cleans up after any earlier run, and creates the switch. */
   async up(): Promise<void> {
     await this.#remove()
     this.#down = cleanup(() => this.#remove())
@@ -53,7 +54,9 @@ export class Lab {
     )
   }
 
-  /** Moves the host to that LAN, with suitable addresses and routes. */
+  /**
+   * Moves the host to LAN number `lan` and sets its addresses and default routes. Resolves with the new IPv4 address.
+   */
   async move(host: LabHost, lan: number): Promise<string> {
     const number = 71 + this.hosts.indexOf(host)
     const address = `10.${lan}.0.${number}`
@@ -97,7 +100,10 @@ export class Lab {
     return `${first}.${second}.${third + block}.${71 + ((number - 1) % perBlock)}`
   }
 
-  /** Ends all processes in its namespaces and removes those, including remains of a killed run. */
+  /**
+   * Kills all processes in the lab's namespaces and removes the namespaces, including any that a killed run left
+   * behind.
+   */
   down(): Promise<void> {
     return this.#down?.() ?? this.#remove()
   }

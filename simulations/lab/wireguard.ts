@@ -1,4 +1,4 @@
-/** Makes WireGuard devices on hosts of the lab, by wireguard-go if the kernel cannot. */
+/** Creates WireGuard devices on lab hosts, with wireguard-go as the fallback if the kernel has no WireGuard. */
 
 import { mkdir } from 'node:fs/promises'
 import type { AgentHost } from './agent-host.ts'
@@ -6,20 +6,24 @@ import { runIn } from './iproute.ts'
 
 type Host = Pick<AgentHost, 'namespace' | 'directory'>
 
-/** Goes between `ip netns exec` and a command. Without it, all hosts would share the socket of one wireguard-go. */
+/**
+ * Returns a command prefix, for use after `ip netns exec`, that gives the host its own /run/wireguard. Otherwise all
+ * hosts would share one wireguard-go socket.
+ */
 export const withOwnSockets = ({ directory }: Host): string[] => [
   ...['sh', '-c', 'mkdir -p /run/wireguard && mount --bind "$0" /run/wireguard && exec "$@"'],
   directory,
 ]
 
-/** Runs `wg` on the host. The words are separated by blanks. */
+/** Runs `wg` on the host. `words` holds the arguments, separated by spaces. */
 export const wg = async (host: Host, words: string): Promise<string> =>
   (await runIn(host.namespace, ...withOwnSockets(host), 'wg', ...words.split(' '))).trim()
 
-/** The device belongs to no agent, so it outlives even an agent's container. */
+/** Creates a WireGuard device independently of any agent, so that it outlives even the agent's container. */
 export async function addWireguardDevice(host: Host, name: string): Promise<void> {
   await mkdir(host.directory, { recursive: true })
-  // The scheduler groups processes by session, and an agent gives wireguard-go its own. That changes its speed.
+  // Start wireguard-go in its own session, as the agent does. The scheduler groups processes by session, so this
+  // affects throughput.
   const script = 'ip link add "$0" type wireguard || setsid --wait wireguard-go "$0"'
   await runIn(host.namespace, ...withOwnSockets(host), 'sh', '-c', script, name)
 }

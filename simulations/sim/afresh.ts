@@ -1,4 +1,7 @@
-/** Checks that a storm leaves no trace: agents report and believe what they would in a new cluster on that network. */
+/**
+ * Checks that a storm (a run of random faults) has no lasting effect. It starts a fresh cluster on an identical
+ * network, and compares the problems, liveness and paths that the agents of both clusters report.
+ */
 
 import type { AgentView } from '../../src/core/view.ts'
 import type { Host } from './host.ts'
@@ -7,7 +10,10 @@ import type { Violation } from './observed.ts'
 import { keepAlive } from './sites.ts'
 import type { Swarm } from './swarm.ts'
 
-/** Nothing lasts longer than the report about a refused stranger. */
+/**
+ * How long to wait for stale state to expire. The longest-lived state is the problem that reports a rejected
+ * non-member.
+ */
 const expiryMs = 600_000
 const startMs = 45_000
 
@@ -28,13 +34,18 @@ export function afresh(swarm: Swarm): Violation[] {
         ...expected.filter((one) => !found.includes(one)).map((one) => `only afresh: ${one}`),
       ].map((what) => ({ checker: 'afresh', host: host.name, what }))
     })
-  // A new cluster takes its time too, for example to find that a direct path is silent.
+  // Advance both clusters, because the fresh one also needs time, for example to detect that a direct path does not
+  // work.
   for (let waitedMs = 0; waitedMs < expiryMs && differences().length > 0; waitedMs += 10_000)
     for (const { world } of [swarm, fresh]) world.runFor(10_000)
   return differences()
 }
 
-/** Only the operator knows that a hidden host is gone for good. An agent keeps the clock that it started with. */
+/**
+ * Performs the repairs that need an operator. Restarts agents that started with a wrong clock, because they keep that
+ * time. Evicts nodes that have ceased to exist, because only an operator can know that a host behind NAT is gone for
+ * good.
+ */
 function followAdvice(swarm: Swarm): void {
   const misled = swarm.running.filter(({ agentSkewMs }) => Math.abs(agentSkewMs) > 1_000)
   for (const host of misled) swarm.crash(host)
@@ -54,10 +65,13 @@ function placeLike(swarm: Swarm, host: Host, model: Host): void {
   if (model.encryption) encrypt(host, model.encryption.offer, swarm.world.random.bytes(32))
 }
 
-/** Nodes go by their names, because their ids differ. */
+/**
+ * Summarises an agent's view as comparable strings. Nodes are identified by name, because their ids differ between the
+ * two clusters.
+ */
 function beliefsOf({ own, nodes, problems }: AgentView): string[] {
   return [
-    // A new cluster has no containers.
+    // Ignore lost container addresses, because the fresh cluster has no containers.
     ...problems.flatMap((problem) =>
       problem.code === 'addresses-lost'
         ? []

@@ -1,4 +1,4 @@
-/** The queue of planned events, ordered by time and then by the order of planning. */
+/** The simulator's event queue, ordered by time and then by insertion order. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 

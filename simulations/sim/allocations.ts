@@ -1,4 +1,4 @@
-/** Simulated containers that request addresses. The answers are remembered and checked. */
+/** Requests addresses for simulated containers, and records and checks the results. */
 
 import type { LeaseRequest } from '../../src/core/addresses/lease.ts'
 import { namingOf } from '../../src/core/addresses/naming.ts'
@@ -10,11 +10,11 @@ import type { Violation } from './observed.ts'
 
 export class Allocations {
   readonly grants = new Grants()
-  /** Unanswered commands by host and id. */
+  /** The pending commands, identified by host name and command id. */
   readonly #open = new Set<string>()
   #containers = 0
 
-  /** Requests an address for a new container, one of `addresses` or any. Returns the command's id. */
+  /** Requests `addresses` for a new container, or any address if the list is empty. Returns the command's id. */
   ask(host: Host, addresses: readonly Address[] = []): number {
     this.#containers += 1
     const request = leaseRequest(`c${this.#containers}`, addresses)
@@ -23,7 +23,7 @@ export class Allocations {
     return id
   }
 
-  /** Called for every answered command of the host. */
+  /** Receives the result of every command, and checks the leases if `ask` sent that command. */
   replied(host: Host, id: number, result: CommandResult): Violation[] {
     const isOurs = this.#open.delete(keyOf(host, id))
     return isOurs && result.ok ? this.grants.granted(host, result.leases ?? []) : []

@@ -1,4 +1,7 @@
-/** Scenarios in which hosts change: restarts, upgrades, moves, copies, and crashes at every write. */
+/**
+ * Scenarios in which hosts change: restarts, upgrades, new addresses, cloned identities, and crashes at every disk
+ * write.
+ */
 
 import { prefixOf } from '../literal.ts'
 import type { Host } from './host.ts'
@@ -6,7 +9,10 @@ import { portNames } from './host-ports.ts'
 import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 
-/** A copy looks for the original at once, and then every 10 s. */
+/**
+ * The time allowed for detecting a duplicate identity. A cloned host looks for the original at startup, and then every
+ * 10 s.
+ */
 const twinMs = 30_000
 
 export const changes: readonly Scenario[] = [
@@ -102,7 +108,7 @@ function massRestart(swarm: Swarm): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
-  // The stored record of a host that was missed until now is the most likely one to be outdated.
+  // Make one host unreachable shortly before the restart. Its record is then the most likely to be out of date on disk.
   const missed = random.sample(swarm.hosts, 1)
   const others = swarm.hosts.filter((host) => !missed.includes(host))
   const ids = (hosts: readonly Host[]) => hosts.map(({ config }) => config.self)
@@ -110,7 +116,7 @@ function massRestart(swarm: Swarm): void {
   swarm.world.runFor(20_000)
   swarm.network.unmute()
   swarm.settle('it is heard again', 30_000)
-  // By now everything that is written after a change of routes is on the disks.
+  // Wait until the disk writes that follow a route change have completed.
   swarm.world.runFor(250)
   const before = remembered(swarm)
   for (const host of swarm.hosts) swarm.crash(host)
@@ -153,7 +159,7 @@ function addressChanges(swarm: Swarm): void {
   swarm.settle('moved one by one')
   for (const host of others) swarm.readdress(host)
   swarm.settle('moved all at once')
-  // Time to withdraw reports about the moved hosts.
+  // Give the nodes time to withdraw their reports about the moved hosts.
   swarm.world.runFor(20_000)
   swarm.referee.stayQuiet('moved all at once')
   before.expectSubnets()
@@ -220,7 +226,9 @@ function crashAtEveryWrite(swarm: Swarm): void {
   before.expectSubnets()
 }
 
-/** With few addresses, granting one twice is likely. */
+/**
+ * Crashes agents while they allocate addresses. Small subnets make it likely that a bug would grant an address twice.
+ */
 function smallSubnets(swarm: Swarm): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
@@ -253,7 +261,7 @@ function copiedIdentity(swarm: Swarm): void {
   before.expectNoFlap()
   swarm.endCopy(copy)
   swarm.settle('the copy is gone', 60_000)
-  // The record lists the copy until it has been silent for a while.
+  // The original's record lists the clone until the clone has been silent for a while.
   swarm.world.runFor(twinMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()

@@ -19,7 +19,7 @@ import type { Island, Observed, Violation } from './observed.ts'
 import { keyText } from './route-table.ts'
 import { bestTarget, leadsTo } from './underlay.ts'
 
-/** Connected nodes have the same digest and the same winners. */
+/** Checks that connected nodes have the same digest and agree on the winning claims. */
 export function agreement({ hosts }: Island): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
@@ -40,7 +40,7 @@ export function agreement({ hosts }: Island): Violation[] {
   })
 }
 
-/** No two confirmed claims overlap. */
+/** Checks that no two confirmed claims overlap. */
 export function uniqueness({ hosts }: Island): Violation[] {
   const confirmed = hosts.flatMap((host) =>
     (host.own?.claims ?? [])
@@ -56,7 +56,7 @@ export function uniqueness({ hosts }: Island): Violation[] {
   })
 }
 
-/** Every node has a confirmed claim in each pool that is not full. */
+/** Checks that every node has a confirmed claim in each pool that is not full. */
 export function claiming({ hosts, standings }: Island): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
@@ -71,7 +71,7 @@ export function claiming({ hosts, standings }: Island): Violation[] {
   )
 }
 
-/** Every kernel has exactly the owned routes that follow from the nodes' own records. */
+/** Checks that starling's routes in every kernel are exactly those that the nodes' records imply. */
 export function convergence(island: Island): Violation[] {
   return island.hosts.flatMap((host) => {
     const expected = expectedRoutes(island, host)
@@ -98,7 +98,10 @@ export function convergence(island: Island): Violation[] {
   })
 }
 
-/** Packets into WireGuard arrive at each running host. Its route alone does not show that. */
+/**
+ * Checks that WireGuard delivers packets to the right host for each subnet. A route into the device does not prove
+ * that.
+ */
 export const encryptedDelivery = ({ hosts }: Island): Violation[] =>
   hosts.flatMap((host) =>
     (host.behindWireguard ? hosts : [])
@@ -113,7 +116,10 @@ export const encryptedDelivery = ({ hosts }: Island): Violation[] =>
       .map(({ name }) => violation('encrypted-delivery', host, `no packets reach ${name}`)),
   )
 
-/** A hidden node that will never run again may have listed no relay that is still in use. */
+/**
+ * True for an unreachable route to a permanently stopped node behind NAT. That is acceptable, because the node's last
+ * record may list no relay that is still in use.
+ */
 const isStranded = ({ records, hosts }: Island, { prefix, target }: KernelRoute): boolean =>
   target.type === 'unreachable' &&
   records.some(
@@ -124,12 +130,14 @@ const isStranded = ({ records, hosts }: Island, { prefix, target }: KernelRoute)
 const isSameHost = ({ records }: Island, ...targets: readonly RouteTarget[]): boolean =>
   records.some(({ nextHops }) => targets.every((target) => leadsTo(target, nextHops)))
 
-/** An invented node may have a prefix that nobody else claims. */
+/**
+ * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
+ */
 const isStrangers = ({ isStrange, standings }: Island, prefix: Prefix): boolean =>
   isStrange(prefix) &&
   !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
 
-/** Alien routes are unchanged. */
+/** Checks that routes which starling does not own (alien routes) are unchanged. */
 export function aliensUntouched(hosts: readonly Observed[]): Violation[] {
   return hosts.flatMap((host) => {
     const found = new Map(
@@ -159,8 +167,9 @@ export function quiet(name: string, before: Activity, after: Activity): Violatio
 }
 
 /**
- * The number of a node's connections is bounded, however large the cluster is. Those between hidden and open nodes count
- * for the hidden one, which must reach a few open nodes even if the cluster has only one.
+ * Checks that each node's connection count is bounded, however large the cluster is. A connection between a node behind
+ * NAT and a publicly reachable node counts only for the node behind NAT, because all such nodes may depend on a single
+ * public node.
  */
 export function fewConnections(hosts: readonly Observed[]): Violation[] {
   return hosts.flatMap((host) => {
@@ -175,10 +184,10 @@ export function fewConnections(hosts: readonly Observed[]): Violation[] {
   })
 }
 
-/** A full mesh, or the maximum that the overlay gives one node. */
+/** Enough for the full mesh of a small cluster, and for the most connections that the overlay assigns to one node. */
 const connectionsMax = 32
 
-/** A confirmed claim ends only if its node leaves or another claim has precedence. */
+/** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
 export function noTheft(
   host: Pick<Observed, 'name'>,
   change: { readonly before: Entry | undefined; readonly after: Entry },
@@ -195,7 +204,7 @@ export function noTheft(
   const precedes = (owned: OwnedClaim, claim: Claim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // Reports of other nodes count more than a fence, so a node that answers its eviction keeps its subnet.
+    // Support from other nodes outranks a fence, so a node that contests its eviction keeps its subnet.
     (support(owned) > support({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         precedence(owned, { origin, claim }) < 0))
@@ -214,12 +223,12 @@ export function noTheft(
 const isConfirmed = (claim: Claim, { text }: Prefix): boolean =>
   claim.state === 'confirmed' && claim.prefix.text === text
 
-/** Every host keeps its subnet, and all others route to it there. */
+/** Checks that every host still has the subnet listed in `held`, and that all other hosts route that subnet to it. */
 export function undisturbed(
   hosts: readonly Observed[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
-  // Addresses that the host has awarded to other nodes are excepted.
+  // Addresses that a host has awarded to other nodes may be routed elsewhere.
   const left = new Map(hosts.map((host) => [host.id, awardedBy(host)]))
   return hosts.flatMap((host) => {
     const own = held.get(host.id)
@@ -248,10 +257,10 @@ const awardedBy = ({ id, own }: Observed): ReadonlySet<string> =>
       .flatMap((award) => [...addressesIn(award)].map((address) => hostPrefix(address).text)),
   )
 
-/** Nodes know about a host only what it has published. */
+/** Checks that every record that a node holds was really published by the record's origin. */
 export class Authenticity {
   readonly #published = new Map<NodeId, Set<string>>()
-  /** Cached, because hosts mostly know the same records at every check. */
+  /** The records already verified. Most records are the same from one check to the next. */
   readonly #authentic = new WeakSet<NodeRecord>()
 
   wrote({ body }: Entry): void {
@@ -269,7 +278,10 @@ export class Authenticity {
     )
   }
 
-  /** Only records of simulated hosts are remembered. Those of invented nodes always pass. */
+  /**
+   * True if the origin published this record. Only simulated hosts are tracked, so records of an attacker's fake nodes
+   * always pass.
+   */
   #isAuthentic(record: NodeRecord): boolean {
     if (this.#authentic.has(record)) return true
     const isAuthentic = this.#published.get(record.origin)?.has(textOf(record)) !== false
@@ -280,7 +292,7 @@ export class Authenticity {
 
 const textOf = (record: NodeRecord): string => Buffer.from(encodeBody(record)).toString('latin1')
 
-/** No owned route is removed before in-sync. */
+/** Checks that an agent removes none of its routes before it is in sync with the cluster. */
 export function inSyncGate(
   host: Pick<Observed, 'name'>,
   isInSync: boolean,
@@ -292,12 +304,12 @@ export function inSyncGate(
     : [violation('in-sync-gate', host, `${removals.length} routes removed before in-sync`)]
 }
 
-/** A node never publishes two different records with the same version, even if its process is killed. */
+/** Checks that a node never publishes two different records with the same version, even if its process is killed. */
 export class Versions {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 
-  /** Called if two processes use one identity. */
+  /** Excludes a node from the check, for when two processes use its identity. */
   exempt(node: NodeId): void {
     this.#exempt.add(node)
   }
@@ -309,7 +321,7 @@ export class Versions {
   published(host: Pick<Observed, 'name'>, { body, hash }: Entry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
-    // Several nodes may end the same one, and each may do so again for a later version.
+    // Skip evictions. Several nodes may evict the same node, and each may do so again for a later version.
     if (body.kind === 'tombstone' && body.author !== origin) return []
     const key = `${origin} ${kind} ${version.incarnation}.${version.seqno}`
     const before = this.#hashes.get(key)

@@ -1,14 +1,14 @@
-/** One connection between two processes. Each end notices its loss separately. */
+/** A simulated connection between two processes. Each end detects a lost connection independently. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 
-/** Called when this end of a connection is closed. */
+/** One end of a connection. `closed` is called when that end closes. */
 interface End<Self extends End<Self>> {
   closed(connection: Connection<Self>): void
 }
 
 export class Connection<E extends End<E>> {
-  /** Gossip is forwarded over it, in both directions. */
+  /** True if the connection is part of the gossip mesh, and so forwards gossip in both directions. */
   isInMesh = false
   readonly #ends: readonly [E, E]
   readonly #open: Set<E>
@@ -27,7 +27,7 @@ export class Connection<E extends End<E>> {
     return this.#open.has(end)
   }
 
-  /** Returns false if the end was already silent. */
+  /** Marks an end as receiving no heartbeats. Returns false if it was already marked. */
   fallsSilent(end: E): boolean {
     const isNew = !this.#silent.has(end)
     this.#silent.add(end)
@@ -42,12 +42,15 @@ export class Connection<E extends End<E>> {
     this.#silent.delete(end)
   }
 
-  /** Closes this end. */
+  /** Closes one end only. */
   close(end: E): void {
     if (this.#open.delete(end)) end.closed(this)
   }
 
-  /** Returns the arrival time of a message that is due at `at`, but not before earlier messages. */
+  /**
+   * Returns the arrival time of a message that is due at `at`, delayed if necessary so that it does not overtake
+   * earlier messages.
+   */
   inOrder(receiver: E, at: Millis): Millis {
     const arrival = Math.max(at, this.#lastArrival.get(receiver) ?? 0)
     this.#lastArrival.set(receiver, arrival)

@@ -1,6 +1,6 @@
 /**
- * Makes an agent behave like one before 0.3.0, which knows no pages. It sees only the texts in records, publishes its own
- * lists as texts, and passes records on unchanged.
+ * Makes an agent behave like a version before 0.3.0, which does not support paged lists. Such an agent reads and
+ * publishes lists only as strings inside records, and forwards other nodes' records unchanged.
  */
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'
@@ -21,7 +21,7 @@ export const earlierState = ({ own, known, leases }: StoredState): StoredState =
   leases,
 })
 
-/** Returns the effects of an event as the earlier agent would have them. */
+/** Processes an event and returns the effects that the older version would produce. */
 export function earlierStep(event: Event, step: (event: Event) => Effect[]): Effect[] {
   const understood = readEvent(event)
   return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []

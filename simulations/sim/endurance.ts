@@ -1,11 +1,14 @@
-/** Long scenarios: nothing may grow with the number of changes, and a poor network must not look like dead hosts. */
+/**
+ * Long-running scenarios. They check that state does not grow with the number of changes, and that packet loss is not
+ * mistaken for dead hosts.
+ */
 
 import { NoteCounts } from './note-counts.ts'
 import { onlyFirst, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 
 const retentionMs = 60_000
-/** Per repetition of the story. */
+/** How many nodes join and leave in each repetition of the scenario. */
 const comings = 40
 const calmMs = 300_000
 
@@ -73,7 +76,8 @@ function comeAndGo(swarm: Swarm, times: number): void {
       'only survivors are known',
       host.name,
     )
-    // The number of fences is limited by the subnets that were ever freed, which the guests use one after the other.
+    // There is at most one fence for each subnet that was ever freed, and the short-lived nodes use those subnets in
+    // turn.
     swarm.expect(fences <= comings, `${fences} fences`, host.name)
   }
 }

@@ -1,4 +1,7 @@
-/** Checks quickly whether kernels are right, by computing the common routes of an island only once. */
+/**
+ * A fast path for checking kernel routes. It computes the expected routes once for a whole group of connected hosts,
+ * instead of once per host.
+ */
 
 import type { Address } from '../../src/core/ip/address.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
@@ -31,14 +34,14 @@ export class Expectation {
     }
   }
 
-  /** Returns false if the kernel is wrong or needs the complete check. */
+  /** True if the host's routes are as expected. False means that they are wrong or that the full check must decide. */
   isMet({ id, routes, config, uplink, own }: Observed): boolean {
     if (!this.#isPlain) return false
     const held = own?.claims ?? []
     let owned = 0
     for (const route of routes) {
       if (!route.owned) {
-        // The host's own networks replace some routes.
+        // A local network inside the pool suppresses some routes, which only the full check handles.
         const isElsewhere = config.pools.every(({ prefix }) => !overlaps(prefix, route.prefix))
         if (isElsewhere || held.some(({ prefix }) => prefix.text === route.prefix.text)) continue
         return false

@@ -5,11 +5,11 @@ import type { Host } from './host.ts'
 import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 
-/** Time limit for all kernels to follow a change, in virtual time. */
+/** The time limit for all kernels to converge after a change, in virtual time. */
 const soonMs = 10_000
-/** The same for one host that loses its power, in a cluster of any size. */
+/** The time limit for converging after one host loses power, in a cluster of any size. */
 const oneMs = 5_000
-/** The same for up to half of the hosts at once, if not all hosts are connected to each other. */
+/** The time limit for converging after up to half of the hosts lose power, in a cluster too large for a full mesh. */
 const manyMs = 60_000
 
 export const failures: readonly Scenario[] = [
@@ -131,7 +131,8 @@ function setUpAnew(swarm: Swarm): void {
 }
 
 /**
- * Found by storms: nobody could dial the old node, but others still waited for it and left the seed to its watchers.
+ * Reinstalls hosts that have lost their address, so nobody can dial the old node. The other nodes must not keep waiting
+ * for it, nor leave dialling the seed to the old node's watchers.
  */
 function setUpAnewWithoutAddress(swarm: Swarm): void {
   swarm.start(swarm.hosts, 500)
@@ -171,7 +172,7 @@ function goneForLong(swarm: Swarm): void {
   swarm.referee.stayQuiet('back')
 }
 
-/** Two halves that have never met, with the same subnets and containers in them. */
+/** Merges two halves of a cluster that were never connected, and so run containers in the same subnets. */
 function leasesOutlive(swarm: Swarm): void {
   const { random } = swarm.world
   const middle = swarm.hosts.length >> 1
@@ -184,7 +185,8 @@ function leasesOutlive(swarm: Swarm): void {
   const holders = swarm.hosts.filter((host) => swarm.subnetOf(host) === '172.16.0.0/22')
   for (const host of holders) swarm.allocateAt(host, doubled)
   swarm.heal()
-  // A host that is killed now has not stored the others' records, but grants addresses as soon as it is back.
+  // A host that is killed at this point has not yet stored the other half's records, but grants addresses as soon as it
+  // restarts.
   swarm.world.runFor(random.between(300, 2_500))
   const killed = random.sample(swarm.hosts, swarm.hosts.length >> 1)
   for (const host of killed) swarm.crash(host)

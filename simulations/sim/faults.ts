@@ -1,4 +1,4 @@
-/** The faults that the simulator can cause. */
+/** The faults that the simulator can inject. */
 
 import { words } from '../insider/words.ts'
 import { prefixOf } from '../literal.ts'
@@ -9,7 +9,7 @@ import { ownedBy } from './scenario.ts'
 import type { Swarm } from './swarm.ts'
 import { drawConditions } from './underlay.ts'
 
-/** Causes a fault and returns a function that fixes it. Skips hosts for which it is impossible. */
+/** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */
 export type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
 
 export const nothing = (): void => undefined
@@ -19,11 +19,11 @@ const slowDiskMs = 3_000
 const clockStepMs = 3_600_000
 
 const restartsMs = [0, 10_000, 20_000, 30_000]
-/** How long an insider takes to connect to most nodes. */
+/** How long a malicious member takes to connect to most nodes. */
 const connectedMs = 2_000
 /**
- * Attacks that must never succeed. Excluded are those that a member may win during a storm: evicting absent nodes,
- * taking a subnet held for less than the tenure, or being awarded unused addresses.
+ * The attacks that must never succeed. This excludes attacks that can succeed while other faults are active: evicting
+ * absent nodes, taking a subnet that has been held for less than `tenureMs`, and being awarded unused addresses.
  */
 const unlawful = Object.entries(words).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
@@ -52,14 +52,14 @@ export const faults = {
     swarm.partition([swarm.hosts.filter((host) => !hosts.includes(host)), hosts])
     return () => swarm.heal()
   },
-  // If the host was alone in its part of the network, its last records disappear with its state.
+  // Reinstalls a host. An isolated host is skipped, because its latest records would be lost together with its state.
   'set-up-anew': (swarm, [host]) => {
     const { network } = swarm
     const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
     if (host?.isRunning && isMet) swarm.setUpAnew(host)
     return nothing
   },
-  // Their messages are lost, but those to them arrive.
+  // Drops messages from the hosts, but delivers messages to them.
   'one-way': (swarm, hosts) => {
     const ids = (some: readonly Host[]) => some.map(({ config }) => config.self)
     const others = swarm.hosts.filter((host) => !hosts.includes(host))
@@ -88,8 +88,8 @@ export const faults = {
     for (const host of hosts) swarm.revoke(host)
     return () => certifyAnew(swarm, hosts)
   },
-  // Pins another host's subnet to this one. The holder gives it up until a later certificate no longer contains the
-  // pin.
+  // Issues the host a certificate that pins another host's subnet to it. The previous holder gives the subnet up. The
+  // repair issues a certificate without the pin.
   pin: (swarm, [host]) => {
     const other = swarm.running.find((each) => each !== host)
     const subnet = other && swarm.subnetOf(other)
@@ -97,7 +97,7 @@ export const faults = {
     swarm.certify(host, [prefixOf(subnet)])
     return () => certifyAnew(swarm, [host])
   },
-  // The seed keeps its address, because hosts without state must find it.
+  // Changes the hosts' addresses. The seed is skipped, because hosts without stored state must be able to find it.
   readdress: (swarm, hosts) => {
     const [seed] = swarm.hosts
     for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
@@ -137,7 +137,7 @@ export const faults = {
     start(swarm, hit)
     return nothing
   },
-  // Ends each process at a write after its next start.
+  // Restarts each agent and crashes it at one of its first disk writes.
   'crash-at-write': (swarm, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const [index, host] of hit.entries()) {
@@ -147,14 +147,14 @@ export const faults = {
     start(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      // A slow disk may end a process that was selected earlier.
+      // Retry the restart, because a slow disk may delay a crash that was already scheduled.
       for (const laterMs of restartsMs) swarm.world.after(laterMs, () => start(swarm, hit))
     }
   },
   aliens: (swarm, hosts) => {
     const planted = hosts.flatMap((host, index) => {
       const prefix = prefixOf(`172.16.${4 * (index % 64)}.0/22`)
-      // Like `ip route add`, does nothing if the key is taken.
+      // Like `ip route add`, do nothing if the route already exists.
       if (host.kernel.routes.some((route) => route.prefix.text === prefix.text)) return []
       const route = { prefix, metric: 0, target: { type: 'unreachable' } as const }
       swarm.plant(host, route)
@@ -188,7 +188,7 @@ export const faults = {
     for (const host of hosts) host.kernel.failWrites(3)
     return nothing
   },
-  // To the later version or back.
+  // Switches each agent to the newer version, or back.
   upgrade: (swarm, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const host of hit) {
@@ -198,7 +198,7 @@ export const faults = {
     start(swarm, hit)
     return nothing
   },
-  // Restores a copy from the start of the fault.
+  // Backs up the host's state when the fault starts, and restores the backup when it ends.
   'restored-state': (swarm, [host]) => {
     if (!host) return nothing
     const copy = host.store.load()
@@ -228,7 +228,10 @@ export const faults = {
   },
 } as const satisfies Record<string, Fault>
 
-/** Half of the agents also restart, because they then know nothing but what their ports tell them. */
+/**
+ * Creates a fault that affects a random selection of ports. Half of the agents also restart, so that they have no
+ * cached results to rely on.
+ */
 function somePorts(fault: PortFault): Fault {
   return (swarm, hosts) => {
     const { random } = swarm.world
@@ -257,7 +260,9 @@ function spoil(hosts: readonly Host[], state: 'hung' | 'full'): () => void {
   }
 }
 
-/** Skips hosts that were set up again, because their old nodes need no certificate. */
+/**
+ * Issues new certificates. Hosts that have been reinstalled are skipped, because their old nodes need no certificate.
+ */
 function certifyAnew(swarm: Swarm, hosts: readonly Host[]): void {
   for (const host of hosts) if (swarm.hosts.includes(host)) swarm.certify(host)
 }

@@ -1,11 +1,14 @@
-/** Notices an agent that sends without end. The simulation would otherwise just take for ever. */
+/** Detects an agent that sends messages endlessly. Without this check the simulation would simply never finish. */
 
 import type { Effect } from '../../src/core/effect.ts'
 import { Bucket } from '../../src/core/step/bucket.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { Violation } from './observed.ts'
 
-/** Several times what an agent needs. A seed answers all hosts of a cold start, so bursts grow with the cluster. */
+/**
+ * The rate limits, set at several times what an agent needs. Bursts grow with the cluster, because a seed responds to
+ * all hosts in a cold start.
+ */
 const ratesFor = (hosts: number) => ({
   publish: { burst: 200 + hosts, perMinute: 20 * 60 },
   send: { burst: 2_000 + 200 * hosts, perMinute: (500 + 10 * hosts) * 60 },
@@ -14,7 +17,7 @@ const ratesFor = (hosts: number) => ({
 export class Floods {
   readonly #buckets = new Map<object, Record<'publish' | 'send', Bucket>>()
 
-  /** Called with the effects of each step of a host's agent. */
+  /** Counts the effects of one agent step, and returns a violation if they exceed the rate limit. */
   check(
     host: { readonly name: string },
     effects: readonly Effect[],

@@ -1,4 +1,7 @@
-/** Connects the effect runner to a simulated kernel. All calls pass one place, which can delay, fail or hang them. */
+/**
+ * Connects the effect runner to a simulated kernel. All calls go through one function, which can delay, fail or hang
+ * them.
+ */
 
 import type { Answer } from '../../src/ports/answer.ts'
 import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
@@ -23,7 +26,9 @@ export const portNames = [
 
 export type PortName = (typeof portNames)[number]
 
-/** Decides when and whether `act` runs. `items`: how many routes or questions the call has. */
+/**
+ * Wraps a port call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the call.
+ */
 export type PortCall = <T>(port: PortName, act: () => T, items?: number) => Answer<T>
 
 export function hostPorts(
@@ -48,7 +53,7 @@ export function hostPorts(
       probeNeighbours: () => call('neighbours', () => ({ silent: [], answering: [] })),
     },
     firewall: { reconcile: (request) => call('firewall', () => kernel.configureFirewall(request)) },
-    // Simulated containers have no namespaces, so none is ever missed.
+    // Simulated containers have no namespaces, so none is ever reported missing.
     containers: { inspect: () => call('containers', () => []) },
   }
 }
