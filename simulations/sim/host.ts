@@ -35,16 +35,16 @@ import { summary } from './summary.ts'
 import { FakeWireguard } from './wireguard.ts'
 import type { World } from './world.ts'
 
-/** Called by a host for the checkers. */
+/** Hooks through which a simulated host reports its activity to the checkers. */
 export interface Watcher {
-  /** The entry is about to be stored. From now on others may receive it. */
+  /** Called just before the host stores its own entry. Other nodes may receive the entry from then on. */
   wrote(host: Host, entry: Entry): void
   published(host: Host, entry: Entry): void
   /** Called with the effects of one event, in order. */
   decided(host: Host, effects: readonly Effect[]): void
   /** Called when a port has acted on the kernel. */
   called(host: Host, port: PortName): void
-  /** Called when a command was answered. */
+  /** Called with the result of each command. */
   replied(host: Host, id: number, result: CommandResult): void
   noted(host: Host, note: Note): void
 }
@@ -57,15 +57,15 @@ export interface HostOptions {
   readonly watcher: Watcher
   readonly hostAt: (address: Address) => Host | undefined
   readonly allHosts: () => readonly Host[]
-  /** Absent if everybody with the cluster's key may join. */
+  /** Issues the host's certificate. Undefined if the cluster key alone is enough to join. */
   readonly operator: Operator | undefined
-  /** Without the values that each process determines at its start. */
+  /** The agent's configuration, except for the values that are determined at each start. */
   readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'seeded'>
-  /** Addresses of its uplink. */
+  /** The addresses of the host's uplink. */
   readonly place: readonly Address[]
   readonly seeds: readonly string[]
   readonly keys: KeyPair
-  /** Signs like an agent of a later version. */
+  /** Encodes and signs entries as a newer version of the agent would. */
   readonly laterSeal: Seal
   /** The error of the host's wall clock. */
   readonly clockSkewMs: Millis
@@ -80,7 +80,7 @@ interface Process {
   readonly probes: FakeProbes
 }
 
-// How long calls take on a healthy host, in ms.
+// The latency of disk syncs and kernel calls on a healthy host, in ms.
 const syncMs: readonly [Millis, Millis] = [0.3, 4]
 const callMs: readonly [Millis, Millis] = [0.1, 1.5]
 const routeMs = 0.005
@@ -93,11 +93,11 @@ const epochMs = 1_800_000_000_000
 
 export class Host {
   readonly wireguard: FakeWireguard
-  /** For the next start. */
+  /** The WireGuard settings, which take effect at the next start. */
   encryption: EncryptionConfig | undefined
-  /** Undefined without a cluster key. */
+  /** The host's cluster key and its rotation history. Undefined if the host has no key. */
   keyFiles: KeyHistory | undefined
-  /** Settings that replace those of `config`. */
+  /** Settings that override `config` at the next start. */
   nextStart: Partial<AgentConfig> = {}
   readonly kernel: FakeKernel
   readonly store: FakeStore
@@ -107,28 +107,28 @@ export class Host {
   readonly #random: Random
   readonly #replies = new Map<number, CommandResult>()
   #process: Process | undefined
-  /** The number of ended processes. Pending callbacks of an ended process are ignored. */
+  /** How many agent processes have exited. Pending callbacks compare it to detect that their process is gone. */
   #ended = 0
   #commandIds = 0
   #exitCode: number | undefined
   #isFrozen = false
-  /** Callbacks that wait until the agent runs again. */
+  /** Callbacks that are postponed while the agent is frozen. */
   #held: (() => void)[] = []
   #place: readonly Address[]
   #privateAddress: Address | undefined
   #clockSkewMs: Millis
   #certificate: Uint8Array | undefined
-  /** The next start uses a later version of the agent. */
+  /** If true, the next start simulates a newer version of the agent. */
   isUpgraded = false
-  /** The next start uses an agent that knows no pages. */
+  /** If true, the next start simulates an older agent without paged lists. */
   isDowngraded = false
-  /** An address that its connections come from, although nobody dials it there. */
+  /** Overrides the source address of outgoing connections. Peers do not dial this address. */
   sourceAddress: Address | undefined
   probesSent = 0
   /** The error of the wall clock when the agent started. */
   agentSkewMs: Millis = 0
   readonly portFaults = new Map<PortName, PortFault>()
-  /** Ends the next process before or after its n-th write. */
+  /** Crashes the agent before or after its n-th disk write, counted from its start. */
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
   #writes = 0
 
@@ -158,13 +158,13 @@ export class Host {
     return this.config.name
   }
 
-  /** Multiaddrs for dialling it. */
+  /** The multiaddrs at which the host can be dialled. */
   get addresses(): readonly string[] {
     const all = [this.location.publicAddress, ...this.#place, this.#privateAddress]
     return all.flatMap((address) => (address ? dialable(address, this.config.port) : []))
   }
 
-  /** A running agent notices a change only with `readdress`. */
+  /** The host's site and NAT. A change affects a running agent only after `readdress`. */
   get location(): Location {
     return this.wireguard.location
   }
@@ -173,7 +173,7 @@ export class Host {
     this.wireguard.location = location
   }
 
-  /** Its address on a second interface. */
+  /** The host's address on a second interface, if it has one. */
   get privateAddress(): Address | undefined {
     return this.#privateAddress
   }
@@ -188,7 +188,7 @@ export class Host {
     return this.#options.keys
   }
 
-  /** Addresses of its uplink. */
+  /** The addresses of the host's uplink. */
   get place(): readonly Address[] {
     return this.#place
   }
@@ -201,12 +201,12 @@ export class Host {
     return this.#process?.agent
   }
 
-  /** The exit code of the last process that ended by itself. */
+  /** The agent's exit code, if it exited by itself. */
   get exitCode(): number | undefined {
     return this.#exitCode
   }
 
-  /** Starts a process with the state on the disk. */
+  /** Starts an agent process with the state stored on the host's disk. */
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
     const snapshot = this.isDowngraded ? earlierState(this.store.load()) : this.store.load()
@@ -247,25 +247,25 @@ export class Host {
     this.#end()
   }
 
-  /** Stops the agent but not the kernel. */
+  /** Suspends the agent, like SIGSTOP. The kernel keeps working. */
   freeze(): void {
     this.#trace('! freeze')
     this.#isFrozen = true
     if (this.#process) this.#options.network.freeze(this.#process.station)
   }
 
-  /** Delivers everything that was held back. */
+  /** Resumes a frozen agent and runs the postponed callbacks. */
   thaw(): void {
     this.#trace('! thaw')
     this.#isFrozen = false
     if (!this.#process) return
     this.#options.network.thaw(this.#process.station)
-    // The real transport notices that its timers are late.
+    // The real transport sends this event when it notices that its timers fired late.
     this.#deliver({ type: 'starved' })
     for (const callback of this.#held.splice(0)) callback()
   }
 
-  /** Running processes do not notice a change of the wall clock. */
+  /** Sets the error of the wall clock. The agent sees the change only at its next start. */
   setClock(skewMs: Millis): void {
     this.#trace(`! clock ${skewMs}`)
     this.#clockSkewMs = skewMs
@@ -280,7 +280,7 @@ export class Host {
     this.kernel.readdress(place.map((address) => ({ address, length: lengthOf(address) })))
   }
 
-  /** Opens a connection without waiting for its next dial. */
+  /** Connects to another host immediately, without waiting for the next scheduled dial. */
   connectNow(other: Host): void {
     const from = this.#process?.station
     const to = other.#process?.station
@@ -307,7 +307,7 @@ export class Host {
     return this.replyTo(this.#commandIds)
   }
 
-  /** The address that its connections come from. */
+  /** The source multiaddr of the host's outgoing connections. */
   get #source(): string {
     const global = this.#place.find((one) => one.family === 6 && !isPrivate(one))
     const address = this.sourceAddress ?? global ?? this.#privateAddress ?? this.#place[0]
@@ -347,7 +347,7 @@ export class Host {
     this.#process?.loop.push(event)
   }
 
-  /** Uses the daemon's event loop and effect runner with simulated ports. */
+  /** Builds the daemon's real event loop and effect runner on top of simulated ports. */
   #loopOf({ agent, station, probes }: Omit<Process, 'loop'>, hostClock: HostClock): EventLoop {
     const { watcher } = this.#options
     const { isDowngraded } = this
@@ -411,7 +411,10 @@ export class Host {
     return loop
   }
 
-  /** A host that only copied a public key cannot shake hands with it. */
+  /**
+   * The WireGuard device's public key. Empty if the host only copied another host's public key, because it then cannot
+   * complete a handshake.
+   */
   get #deviceKey(): string {
     const { offer, isProven } = this.encryption ?? {}
     return offer && isProven?.(offer, this.config.self) ? offer.publicKey : ''
@@ -439,7 +442,10 @@ export class Host {
     })
   }
 
-  /** Callbacks are dropped if the process has ended, and delayed while it is frozen. */
+  /**
+   * Schedules a callback for the current agent process. It is dropped if the process exits, and postponed while the
+   * process is frozen.
+   */
   #after(delayMs: Millis, callback: () => void): void {
     const process = this.#ended
     this.#world.after(delayMs, () => {
@@ -454,7 +460,8 @@ export class Host {
       now: () => clock.at(this.#world.now),
       schedule: (at, callback) => {
         let isCancelled = false
-        // Because of rounding, a timer could otherwise fire just before its deadline forever.
+        // Enforce a minimum delay. Rounding could otherwise make a timer fire just before its deadline, again and
+        // again.
         const delayMs = Math.max(clock.worldAt(at) - this.#world.now, alarmMsMin)
         this.#after(delayMs, () => {
           if (!isCancelled) callback()
@@ -499,7 +506,10 @@ export class Host {
     }
   }
 
-  /** The kernel acts and answers at the same moment, so later notifications follow the answer. */
+  /**
+   * Runs a port call after a simulated delay and applies any injected fault. The call takes effect and returns at the
+   * same instant, so later notifications arrive after its result.
+   */
   readonly #call: PortCall = (port, act, items = 0) => {
     const fault = this.portFaults.get(port)
     const delayMs =
@@ -522,7 +532,7 @@ export class Host {
     )
   }
 
-  /** Ends the process before or after a write, if that was requested. */
+  /** Performs a disk write, and crashes the agent before or after it if `crashAt` says so. */
   #write(persist: () => Answer<void>): Answer<void> {
     this.#writes += 1
     const isLast = this.#writes === this.crashAt?.write

@@ -1,4 +1,4 @@
-/** A member of a simulated cluster that is not an agent: it receives everything and can send anything. */
+/** A malicious member of a simulated cluster. It runs no agent, receives all gossip and can send arbitrary messages. */
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -11,12 +11,12 @@ import type { Network } from './network.ts'
 import type { Station } from './station.ts'
 import type { World } from './world.ts'
 
-/** In the hosts' network, but not used by any host. */
+/** The insider's address. It is on the hosts' network, but no host uses it. */
 const address = '192.168.250.250'
 const port = 7946
 
 export class Insider {
-  /** Every prefix to which it ever wanted routes. */
+  /** Every prefix that the insider has ever claimed or announced. */
   readonly wanted = new Set<string>()
   readonly keys: KeyPair
   readonly #world: World
@@ -39,13 +39,13 @@ export class Insider {
       address,
       pool,
       bytes: (count) => random.bytes(count),
-      // Its clock is correct.
+      // The insider's clock has no skew.
       wallMs: () => Math.round(1_800_000_000_000 + world.now),
     })
     const station = network.attach({
       id: this.keys.id,
       addresses: [`/ip4/${address}/tcp/${port}`],
-      // It stays connected to all hosts.
+      // Using every host as a seed keeps the insider connected to all of them.
       seeds: addresses,
       hasMember: () => false,
       deliver: (event) => {
@@ -56,7 +56,10 @@ export class Insider {
     this.#station = station
   }
 
-  /** Sends entries to all nodes by comparison and by gossip. Entries with invalid signatures never reach a core. */
+  /**
+   * Sends forged entries to all nodes, both as sync messages and by gossip. Entries that fail decoding or signature
+   * verification are skipped, because they would never reach an agent's core.
+   */
   publish(words: Words, victims: readonly Entry<NodeRecord>[]): void {
     const scene = {
       forge: this.#forge,
@@ -81,7 +84,7 @@ export class Insider {
     this.#world.trace.add(`${this.#world.now} an insider speaks`)
   }
 
-  /** The host itself continues. */
+  /** Stops the insider's process. Its host remains reachable. */
   end(): void {
     this.#network.detach(this.#station)
   }

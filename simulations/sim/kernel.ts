@@ -1,4 +1,7 @@
-/** A simulated network stack that behaves like Linux: what it removes silently, rejects and reports. */
+/**
+ * A simulated network stack. It matches Linux in which changes it rejects, which it reports, and which routes it
+ * removes without notification.
+ */
 
 import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
 import { contains, holds, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
@@ -56,13 +59,13 @@ const secondLink = 'eth1'
 export class FakeKernel {
   readonly #scope: KernelScope
   readonly #later: (deliver: () => void) => void
-  /** By table, prefix and metric, in the order of insertion. */
+  /** All routes, keyed by table, prefix and metric, in insertion order. */
   readonly #routes = new RouteTable()
-  /** Tables with a rule before the main one. */
+  /** The routing tables that a policy rule consults before the main table. */
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError = ''
-  /** What the activity table has collected. */
+  /** The simulated contents of the nftables table that tracks traffic activity. */
   activity: Activity = { sent: [], heard: [] }
   conditions: Conditions = {}
   firewall: OwnTables & Partial<Pick<Resources, 'opening'>> = {}
@@ -72,7 +75,10 @@ export class FakeKernel {
   #answers = noAnswers
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
-  /** Keys outside the scope at which `apply` found an alien route. */
+  /**
+   * The route keys at which `apply` collided with another program's route. Changes to these are reported even outside
+   * the watched prefixes.
+   */
   readonly #inTheWay = new Set<string>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #undelivered: KernelChange[] = []
@@ -110,7 +116,7 @@ export class FakeKernel {
     return this.#links.get(ifindex)?.up === true
   }
 
-  // Calls of the agent take effect at once. The host adds the delay.
+  // The agent's calls. They take effect immediately; the simulated host adds the latency.
 
   watch(deliver: (event: KernelEvent) => void): void {
     this.#deliver = deliver
@@ -158,7 +164,7 @@ export class FakeKernel {
     return { restored, error: '' }
   }
 
-  /** The addresses that the bridge answers for. */
+  /** The addresses for which the bridge answers neighbour requests. */
   get answers(): BridgeAnswers {
     return this.#answers
   }
@@ -265,14 +271,14 @@ export class FakeKernel {
     this.#reportRoute('route-removed', route)
   }
 
-  /** Adds or removes a rule before that for the main table. */
+  /** Adds or removes a policy rule that consults `table` before the main table. */
   setRule(table: number, state: 'present' | 'absent'): void {
     if (state === 'present') this.#rules.add(table)
     else this.#rules.delete(table)
     this.#report({ type: 'rules-changed' })
   }
 
-  /** Silently removes every route that uses the object. */
+  /** Removes a nexthop object. As in Linux, the routes that use it disappear without notification. */
   removeNexthopObject(id: number): void {
     for (const route of [...this.#routes.values()]) {
       const { target } = route
@@ -336,7 +342,10 @@ export class FakeKernel {
     if (this.#putAddress(held)) this.#report({ type: 'address-added', address: held })
   }
 
-  /** When an interface loses its last IPv4 address, its IPv4 routes silently disappear too. */
+  /**
+   * Removes an address. If it was the interface's last IPv4 address, the interface's IPv4 routes disappear without
+   * notification.
+   */
   removeAddress(held: HostAddress): void {
     if (!this.#dropAddress(held)) return
     this.#report({ type: 'address-removed', address: held })
@@ -355,7 +364,7 @@ export class FakeKernel {
       if (!addresses.some((one) => sameHolding(one, held))) this.removeAddress(held)
   }
 
-  /** Without an address, the interface goes. */
+  /** Creates a second interface with this address, or removes the interface if `address` is undefined. */
   setSecondInterface(address: Address | undefined): void {
     this.removeLink(secondLink)
     if (!address) return
@@ -372,7 +381,7 @@ export class FakeKernel {
     return this.#linkNamed(name)?.ifindex
   }
 
-  /** Loses the notifications that were not delivered yet. */
+  /** Simulates a netlink buffer overrun, which drops all pending notifications. */
   overrun(reason: string): void {
     this.#undelivered = []
     this.#later(() => this.#deliver?.({ type: 'kernel-overrun', reason }))
@@ -394,7 +403,7 @@ export class FakeKernel {
       if (!found?.owned) return ['absent', 'ESRCH']
       if (leadsElsewhere(found.target, change.nextHop)) return ['absent', 'ESRCH']
       this.#routes.delete(key)
-      // Linux keeps the route of an address behind an earlier one with the same key.
+      // Restore any connected route that the removed route was shadowing. Linux keeps both under the same key.
       for (const held of this.#addresses)
         if (held.length === key.prefix.length && holds(key.prefix, held.address))
           this.#connect(held)
@@ -473,11 +482,11 @@ export class FakeKernel {
   }
 
   /**
-   * The kernel itself creates the connected route, which is therefore reported even to the program that added the
-   * address.
+   * Adds the connected route for an address. The kernel creates this route itself, so it is reported even to the
+   * program that added the address.
    */
   #connect(held: HostAddress): void {
-    // A single address has no network.
+    // A /32 or /128 address has no connected route.
     if (held.length === bitsOf(held.address.family)) return
     const route = connectedRoute(held)
     if (!this.#routes.get(route) && this.isUp(held.ifindex)) this.putRoute(route)
@@ -539,7 +548,10 @@ export class FakeKernel {
 
 const linkOf = ({ kind: _, ...link }: Interface): Link => link
 
-/** True for a route to the trial address or the gateway of a subnet. Without the subnets' size, it fits some containers too. */
+/**
+ * True for a host route to one of a subnet's first two addresses, which path tests use. If the real subnets are larger
+ * than `subnetSize`, some container addresses match too.
+ */
 export const isTestRoute = ({ prefix: { first, last } }: RouteKey, subnetSize = 256n): boolean =>
   first === last && first % subnetSize < 2n
 

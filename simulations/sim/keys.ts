@@ -1,4 +1,4 @@
-/** Does on simulated hosts what `starling key` does on real ones. */
+/** Simulates the `starling key` commands. */
 
 import { invariant } from '../../src/core/step/invariant.ts'
 import { clusterKeyOf, type KeyChange, keyringOf } from '../../src/wire/cluster-key.ts'
@@ -8,20 +8,23 @@ import type { Swarm } from './swarm.ts'
 
 const newKey = ({ world }: Swarm): string => Buffer.from(world.random.bytes(32)).toString('hex')
 
-/** Called before the hosts start. */
+/** Gives all hosts the same new cluster key. Call it before they start. */
 export function giveKey(swarm: Swarm): void {
   const key = newKey(swarm)
   for (const host of swarm.hosts) host.keyFiles = { key, changes: [] }
 }
 
-/** Returns the line for the other hosts. */
+/**
+ * Rotates the key on one host, excluding the hosts in `without`. Returns the key change that the other hosts must
+ * apply.
+ */
 export function rotateKey(swarm: Swarm, host: Host, without: readonly Host[] = []): KeyChange {
   const view = host.agent?.view()
   invariant(view !== undefined && host.keyFiles !== undefined, 'a running host with a key rotates')
   const leaving = without.map(({ config }) => config.self)
   const line = newChange(host.keyFiles, {
     key: newKey(swarm),
-    // In microseconds, so that even rotations of the same millisecond have an order.
+    // Use microseconds, so that rotations within the same millisecond are still ordered.
     wallMs: swarm.world.now * 1_000,
     keyIds: view.keyIds,
     staying: view.nodes.map(({ record }) => record.origin).filter((id) => !leaving.includes(id)),
@@ -36,7 +39,7 @@ export function switchKey(host: Host, line: KeyChange): Standing {
   invariant(keyFiles !== undefined, 'the host has a key')
   const standing = standingOf(line, keyFiles)
   if (standing !== 'next' && standing !== 'winning-rival') return standing
-  // The real command first waits until the agent has read the files as they are.
+  // Use the agent's key ids only if it has loaded the current key files. The real command waits for that.
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === clusterKeyOf(keyFiles.key).id
   const { key, changes } = withChange(keyFiles, line, isCurrent ? keyIds : undefined)

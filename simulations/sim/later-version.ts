@@ -1,6 +1,6 @@
 /**
- * Simulates an agent of a later version, which adds unknown fields to its records. Others use what this version's
- * decoder reads.
+ * Simulates a newer version of the agent, which adds unknown fields to its records. The other nodes see the records as
+ * this version decodes them.
  */
 
 import { sign } from 'node:crypto'

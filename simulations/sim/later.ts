@@ -1,4 +1,4 @@
-/** A result that is delivered at a later virtual time, which a promise could not do. */
+/** A promise-like result that is delivered in virtual time, which a real promise cannot do. */
 
 import type { Answer } from '../../src/ports/answer.ts'
 
@@ -6,7 +6,10 @@ export class Later<T> implements Answer<T> {
   readonly #plan: (callback: () => void) => void
   readonly #value: () => T
 
-  /** `value` is called at that time. If it throws, the result is a failure. */
+  /**
+   * `plan` schedules the delivery, and `value` computes the result at that time. If `value` throws, the result is a
+   * rejection.
+   */
   constructor(plan: (callback: () => void) => void, value: () => T) {
     this.#plan = plan
     this.#value = value

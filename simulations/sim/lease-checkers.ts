@@ -1,4 +1,4 @@
-/** Checks of containers' addresses, whatever happens to their subnets. */
+/** Checks that container addresses stay unique and reachable, whatever happens to their subnets. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import { type Address, bitsOf, isAmong } from '../../src/core/ip/address.ts'
@@ -10,8 +10,8 @@ import type { Island, Observed, Violation } from './observed.ts'
 import { bestTarget, leadsTo } from './underlay.ts'
 
 /**
- * Every container is reached from every host. If several have the same address, one of them is reached, and the others'
- * hosts report the loss.
+ * Checks that every container is reachable from every host. If several containers have the same address, exactly one
+ * must be reachable, and the other containers' hosts must report the address as lost.
  */
 export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
   const holders = new Map<string, { host: Observed; lease: Lease }[]>()
@@ -25,7 +25,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
   return [...holders.values()].flatMap((all) => {
     const keeping = all.filter(({ host, lease }) => !reportsLost(host, lease))
     const [only, ...others] = keeping
-    // The one that may keep the address is on an unreachable host.
+    // The container that is entitled to the address may be on an unreachable host.
     if (!only && records.some((record) => isGone(record.origin) && mayHave(record, all))) return []
     if (!only)
       return all.map(({ host, lease }) => violation(host, `all lost ${lease.address.text}`))
@@ -42,7 +42,10 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
   })
 }
 
-/** Every node knows exactly the names of the leases on living hosts, and answers for them in both directions. */
+/**
+ * Checks that every node knows exactly the container names on live hosts, and answers forward and reverse lookups for
+ * them.
+ */
 export function names({ hosts, records, isGone }: Island): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
@@ -50,7 +53,7 @@ export function names({ hosts, records, isGone }: Island): Violation[] {
       .flatMap(({ address, naming }) => naming?.names.map((name) => ({ name, address })) ?? []),
   )
   const wanted = new Set(expected.map(({ name, address }) => `${name} ${address.text}`))
-  // Nobody can tell what a host without a running agent has.
+  // Skip hosts that are reachable but run no agent, because their containers are unknown.
   const isUnknown = (node: NodeId) =>
     records.some(({ origin }) => origin === node) &&
     !isGone(node) &&
@@ -84,9 +87,9 @@ export function names({ hosts, records, isGone }: Island): Violation[] {
 /** A lookup may leave out containers beyond this many. */
 const answersMin = 128
 
-/** A granted address belongs to nobody else on its host until it is released, even after a crash. */
+/** Checks that a host never grants an address again before it has been released, even after a crash. */
 export class Grants {
-  /** By host and address, the attachment that received it. */
+  /** The id of the attachment that was granted each address, keyed by host and address. */
   readonly #reported = new Map<string, string>()
 
   granted({ name }: Pick<Observed, 'name'>, leases: readonly Lease[]): Violation[] {
@@ -100,14 +103,14 @@ export class Grants {
     })
   }
 
-  /** Once a release was requested, the state is unknown. */
+  /** Stops tracking an attachment whose release has been requested, because the release may or may not take effect. */
   mayBeReleased({ name }: Pick<Observed, 'name'>, id: string): void {
     for (const [key, holder] of this.#reported) {
       if (holder === id && key.startsWith(`${name} `)) this.#reported.delete(key)
     }
   }
 
-  /** Every granted address must still be held, unless its host was set up again. */
+  /** Checks that every granted address is still leased. Reinstalled hosts are exempted with `forget`. */
   kept(hosts: readonly Observed[]): Violation[] {
     return hosts.flatMap((host) =>
       [...this.#reported].flatMap(([key, id]) => {
@@ -182,7 +185,8 @@ class Routes {
 }
 
 /**
- * Yields the single addresses that a host must route separately from their subnet, according to the nodes' own records.
+ * Yields the host routes expected for kept addresses, which containers still use after their node lost the subnet. They
+ * are derived from the nodes' records.
  */
 export function* keptRoutes(
   { records, keepers, standings, isGone }: Island,
@@ -205,7 +209,7 @@ export function* keptRoutes(
       [...addressesIn(each)].some(({ text }) => text === address.text),
     )
     const awardee = nodes.find((node) => node === award?.node)
-    // Nobody can award the address any more.
+    // Without a reachable subnet holder, nobody can award the address, so the lowest node id keeps it.
     const isUnheld = holder === undefined || isGone(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue

@@ -14,7 +14,7 @@ export class Ledger {
   #standings: readonly Standing[] | undefined
   readonly #isOut: (body: Body) => boolean
 
-  /** `isOut`: true if the entry does not count. */
+  /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
   constructor(isOut: (body: Body) => boolean = () => false) {
     this.#isOut = isOut
   }
@@ -31,7 +31,7 @@ export class Ledger {
       }
     }
     const before = this.#entries.get(body.origin)
-    // Nodes drop a record with a revoked certificate, so its version hides no other.
+    // Nodes drop a record whose certificate is revoked, so a valid entry replaces it regardless of version.
     const isReadmitted = before && this.#isOut(before.body) && !this.#isOut(body)
     if (before && !isReadmitted && !supersedes(entry, before)) return
     this.#entries.set(body.origin, entry)
@@ -56,7 +56,10 @@ export class Ledger {
     return reduced
   }
 
-  /** Replaces the node's entries by the remaining ones, because nobody may have received the last one. */
+  /**
+   * Rebuilds a node's state from the entries that survive, because its latest entry may never have reached another
+   * node.
+   */
   rewrite(origin: NodeId, entries: Iterable<Entry>): void {
     const before = this.#entries.get(origin)
     this.#witnesses.update(origin, { before: witnessedBy(before), after: [] })
@@ -69,7 +72,7 @@ export class Ledger {
     return this.#entries.get(origin)
   }
 
-  /** The records of nodes that have not ended. */
+  /** The records of all nodes that have not left or been evicted. */
   get records(): NodeRecord[] {
     return this.#counting.flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
@@ -78,7 +81,7 @@ export class Ledger {
     return [...this.#entries.values()].filter(({ body }) => !this.#isOut(body))
   }
 
-  /** All published claims, in each of their states. */
+  /** Every claim that was ever published, once for each state that it went through. */
   get past(): Iterable<OwnedClaim> {
     return this.#past.values()
   }
@@ -88,7 +91,7 @@ export class Ledger {
     this.#standings = undefined
   }
 
-  /** All present claims, judged again from scratch. */
+  /** All current claims and whether each wins, recomputed from scratch after every change. */
   get standings(): readonly Standing[] {
     this.#standings ??= resolve(this.#counting.flatMap(claimsOf), {
       fenceOf: (prefix) => this.fenceOf(prefix),

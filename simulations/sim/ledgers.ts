@@ -1,4 +1,4 @@
-/** The ledgers of a split network, one for each part. */
+/** Keeps a separate ledger of published entries for each side of a network partition. */
 
 import type { Body, Entry } from '../../src/core/records/record.ts'
 import { Ledger } from './ledger.ts'
@@ -7,7 +7,7 @@ export class Ledgers {
   readonly #isOut: (body: Body) => boolean
   #byGroup = new Map<number, Ledger>()
 
-  /** `isOut`: true if the entry does not count. */
+  /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
   constructor(isOut: (body: Body) => boolean) {
     this.#isOut = isOut
   }

@@ -55,7 +55,7 @@ export class Lines {
     return this.#groups.get(id) ?? 0
   }
 
-  /** True in both directions, as a new connection requires. */
+  /** True if packets pass in both directions, as a new connection requires. */
   reaches(a: NodeId, b: NodeId): boolean {
     return this.receives(a, b) && !this.#isMuted(b, a)
   }
@@ -65,7 +65,10 @@ export class Lines {
     return this.#isLinked(from, to) && !this.#isMuted(from, to)
   }
 
-  /** Checkers ask this for every pair of hosts, and building the key would take a sixth of their run. */
+  /**
+   * True if packets in this direction are dropped. The size check avoids building the key for every pair of hosts,
+   * which would take a sixth of the checkers' time.
+   */
   #isMuted(from: NodeId, to: NodeId): boolean {
     return this.#muted.size > 0 && this.#muted.has(`${from}>${to}`)
   }

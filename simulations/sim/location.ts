@@ -1,19 +1,19 @@
-/** Where a simulated host stands in the internet. */
+/** Describes where a simulated host is: on the public internet, or at a site behind NAT. */
 
 import type { Address } from '../../src/core/ip/address.ts'
 
 export interface Location {
-  /** Hosts with the same text reach each other's own addresses. */
+  /** The site's name. Hosts at the same site can reach each other's local addresses. */
   readonly site: string
-  /** The outside address of its NAT. Without one, all hosts reach it. */
+  /** The external address of the host's NAT. If absent, every host can reach this host. */
   readonly outside?: Address
-  /** An address that leads to it, and that its settings name. */
+  /** A configured public address at which the host can be reached. */
   readonly publicAddress?: Address
 }
 
 export const internet: Location = { site: '' }
 
-/** One outside address may hide several networks. */
+/** Returns a location behind NAT. Several separate networks may share one external address. */
 export const behindNat = (outside: Address, network = 'main'): Location => ({
   site: `${outside.text} ${network}`,
   outside,

@@ -25,7 +25,7 @@ export interface Surroundings {
   readonly network: Network
   readonly watcher: Watcher
   readonly pool: Pool
-  /** Indexes of the hosts that are everybody's seeds. */
+  /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
   readonly parts?: readonly CreatePart[]
   readonly timing: Partial<CoreTiming>
@@ -49,7 +49,7 @@ const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings
 export interface Likeness {
   readonly place?: readonly Address[]
   readonly keys?: KeyPair
-  /** It stands at this host's site, and has its keys and settings. */
+  /** An existing host whose site, cluster keys and settings the new host shares. */
   readonly beside?: Host
 }
 
@@ -123,7 +123,7 @@ export function makeHost(
   return host
 }
 
-/** Takes effect at the host's next start. */
+/** Enables WireGuard on a host, from its next start. */
 export function encrypt(
   host: Host,
   { isRequired, isRelay }: Record<'isRequired' | 'isRelay', boolean>,
@@ -133,7 +133,7 @@ export function encrypt(
   host.encryption = { offer: { port: 7873, isRequired, isRelay, ...proven }, isProven }
 }
 
-/** Outside every pool of the scenarios. LAN 0 is the default. */
+/** Returns the uplink addresses of host number `index`. They are outside every pool that the scenarios use. */
 export const placeOf = (index: number, lan = 0): Address[] => {
   const number = index + 1
   const network = lan === 0 ? '192.168' : `10.${lan}`

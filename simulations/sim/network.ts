@@ -21,13 +21,13 @@ export interface NetworkFaults {
   readonly duplicateRate: number
 }
 
-/** A poor connection on which heartbeats get lost like datagrams. Real connections would retransmit them. */
+/** A period of packet loss in which heartbeats are dropped like datagrams. Real connections would retransmit them. */
 export interface Strain {
   readonly lossRate: number
   readonly until: Millis
 }
 
-/** A connection from the point of view of a watching node. */
+/** A connection, together with the node that monitors its peer over it. */
 interface Watching {
   readonly station: Station
   readonly connection: Connection<Station>
@@ -37,18 +37,18 @@ export interface Traffic {
   gossipMessages: number
   syncMessages: number
   bytes: number
-  /** The number of comparisons that were started. */
+  /** The number of sync exchanges that were started. */
   probes: number
 }
 
 /**
- * In multiples of `watchMs`: when watching nodes notice a silent peer, when the nodes that they alert do, and how long
- * a dial takes then.
+ * Failure detection delays, in multiples of `watchMs`: until a watcher notices a silent peer, until the nodes that it
+ * alerts notice, and until a dial to the peer times out.
  */
 const watchedShare: readonly [number, number] = [2.2, 2.7]
 const alarmedShare: readonly [number, number] = [4.4, 5.4]
 const silentShare = 1.2
-/** When a connection that nobody watches is closed. */
+/** How long an unmonitored connection stays open after it falls silent. */
 const forgottenMs: readonly [Millis, Millis] = [25_000, 26_000]
 const dialTimeoutMs = 5_000
 /** How long to wait for an agent after its host has accepted the connection. */
@@ -57,18 +57,18 @@ const { watchMs } = defaultTiming
 
 export class Network {
   readonly traffic = new Map<NodeId, Traffic>()
-  /** The effect of the poor connection. */
+  /** Counts the overdue heartbeats and unanswered dials that `strain` has caused. */
   readonly strained = { overdue: 0, silent: 0 }
-  /** Nodes that a dial back does not reach, although other connections do. */
+  /** Nodes to which dial-backs fail, although other connections succeed. */
   readonly losesDialBacks = new Set<NodeId>()
-  /** The share of answers with pages that get lost, in addition to other losses. */
+  /** The fraction of `pages` messages that are dropped, in addition to other losses. */
   pageLossRate = 0
   #strain: Strain | undefined
   readonly #world: World
   readonly #random: Random
   readonly #faults: NetworkFaults
   readonly #stations = new Map<string, Station>()
-  /** Addresses that a host had and none has now. */
+  /** Addresses that once belonged to a host and are currently unused. */
   readonly #vacant = new Set<string>()
   /** The first address of each node. */
   readonly #homes = new Map<NodeId, string>()
@@ -100,10 +100,10 @@ export class Network {
     for (const connection of station.connections()) this.#end(station, connection)
   }
 
-  /** The process has ended, so its kernel closes all connections and the peers notice. */
+  /** Detaches a process that has exited. Its kernel closes all connections, so reachable peers notice at once. */
   detach(station: Station): void {
     station.stop()
-    // If a copy of a host remains, its address is now that of the node.
+    // If a clone with the same identity is still running, the node is located at the clone's address.
     const left = this.#running().find(({ id }) => id === station.id)
     const [home] = left ? placesOf(left) : []
     if (home !== undefined) this.#homes.set(station.id, home)
@@ -114,7 +114,7 @@ export class Network {
     }
   }
 
-  /** Switches a host's power on or off. The caller ends its process. */
+  /** Switches a host's power on or off. The caller must stop the agent process. */
   power(id: NodeId, isOn: boolean): void {
     this.#lines.power(id, isOn)
     this.#cut()
@@ -167,7 +167,7 @@ export class Network {
     }
   }
 
-  /** Does not affect later connections. */
+  /** Starts dropping heartbeats on the existing connections. Connections opened later are unaffected. */
   set strain(strain: Strain | undefined) {
     this.#strain = strain
     if (strain) this.#miss(strain, this.#watching())
@@ -182,7 +182,10 @@ export class Network {
     )
   }
 
-  /** A watch fails if of two consecutive heartbeats each loses its question or its answer. */
+  /**
+   * Schedules the next false alarm. A peer becomes overdue when two consecutive heartbeats each lose their request or
+   * their reply.
+   */
   #miss(strain: Strain, watching: readonly Watching[]): void {
     const rate = (watching.length * lostTwice(strain.lossRate)) / watchMs
     const waitMs = -Math.log(1 - this.#random.next()) / rate
@@ -199,14 +202,14 @@ export class Network {
     })
   }
 
-  /** True if that group cannot reach the host, or if another node has its address. */
+  /** True if the node is unreachable from partition `group`, or if another node has taken its address. */
   isGone(id: NodeId, group: number): boolean {
     const there = this.#homes.get(id)
     const isReplaced = there !== undefined && this.#stations.get(there)?.id !== id
     return this.isDark(id) || this.groupOf(id) !== group || isReplaced
   }
 
-  /** The agent falls silent, but its kernel keeps the connections. */
+  /** Freezes an agent. It stops responding, but its kernel keeps the connections open. */
   freeze(station: Station): void {
     station.isFrozen = true
     for (const connection of station.connections()) {
@@ -235,7 +238,7 @@ export class Network {
     this.#restore()
   }
 
-  /** Reachable connections deliver heartbeats again. */
+  /** Resumes heartbeats on all connections whose peer is reachable again. */
   #restore(): void {
     for (const station of this.#running()) {
       for (const connection of station.connections()) {
@@ -250,7 +253,7 @@ export class Network {
     if (connection) this.#end(from, connection)
   }
 
-  /** Makes a new connection to the peer's address. */
+  /** Simulates a liveness probe, which dials the peer afresh, and delivers the outcome as a `peer-probed` event. */
   probe(from: Station, peer: NodeId, addresses: readonly string[]): void {
     const [address] = addresses
     const before = from.connection(peer)
@@ -303,7 +306,10 @@ export class Network {
     )
   }
 
-  /** A host reaches the addresses of its own site, and those without NAT. */
+  /**
+   * Finds the process listening at an address, as seen from the given host. A host reaches its own site and all hosts
+   * without NAT.
+   */
   #at(address: string, { location: { site } }: Station): Station | undefined {
     return this.#stations.get(site + address) ?? this.#stations.get(address)
   }
@@ -325,7 +331,7 @@ export class Network {
     for (const connection of from.connections()) this.#gossip(from, connection.other(from), entry)
   }
 
-  /** Only entries that the receiver's core has accepted are forwarded. */
+  /** Forwards an entry to the mesh peers other than its sender. Called only for entries that the core has accepted. */
   forward(from: Station, gossip: { readonly entry: Entry; readonly from: NodeId }): void {
     for (const { other } of from.mesh())
       if (other(from).id !== gossip.from) this.#gossip(from, other(from), gossip.entry)
@@ -339,7 +345,7 @@ export class Network {
     traffic.syncMessages += 1
     if (message.type === 'probe') traffic.probes += 1
     if (!this.#receives(from, peer)) return
-    // The peer's kernel no longer knows a connection that was closed there.
+    // The peer has already closed its end, so its kernel resets the connection.
     if (!connection.isOpen(peer)) {
       if (!this.#reaches(from, peer)) return
       return this.#world.after(this.#latency(from, peer), () => connection.close(from))
@@ -385,7 +391,7 @@ export class Network {
     return [...new Set(this.#stations.values())].filter(({ isRunning }) => isRunning)
   }
 
-  /** Unreachable connections fall silent at both ends. */
+  /** Silences both ends of every connection whose hosts cannot reach each other. */
   #cut(): void {
     for (const station of this.#running()) {
       for (const connection of station.connections()) {
@@ -395,7 +401,10 @@ export class Network {
     }
   }
 
-  /** Heartbeats stop. The watching nodes notice that first and alert the others. */
+  /**
+   * Simulates missing heartbeats: reports the peer as overdue, and later closes the connection. The peer's watchers
+   * notice first and alert the other nodes.
+   */
   #silence(station: Station, connection: Connection<Station>): void {
     const peer = connection.other(station)
     const isStill = () =>
@@ -411,7 +420,7 @@ export class Network {
     })
   }
 
-  /** Delivers the first heartbeat after a silence, or the news that the other end is closed. */
+  /** Delivers the first heartbeat after a silence, or closes this end if the peer has closed its own meanwhile. */
   #receiveAgain(station: Station, connection: Connection<Station>): void {
     if (!connection.isSilent(station)) return
     const peer = connection.other(station)
@@ -472,9 +481,12 @@ export class Network {
   }
 }
 
-/** Sites may have equal addresses. */
+/**
+ * Returns the lookup keys for a host's addresses. Behind NAT they include the site, because different sites may use the
+ * same addresses.
+ */
 const placesOf = ({ location: { site, outside }, addresses }: Station): string[] =>
   addresses.map((address) => (outside ? site + address : address))
 
-/** The probability that two consecutive heartbeats each lose their question or their answer. */
+/** The probability that two consecutive heartbeats each lose their request or their reply. */
 const lostTwice = (lossRate: number): number => (1 - (1 - lossRate) ** 2) ** 2

@@ -1,4 +1,4 @@
-/** Counts the agents' notes by code. */
+/** Counts the agents' log events (notes) by code. */
 
 import type { Note } from '../../src/core/note.ts'
 

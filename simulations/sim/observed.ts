@@ -21,15 +21,15 @@ export interface Observed {
   readonly name: string
   readonly id: NodeId
   readonly config: Pick<CoreConfig, 'pools' | 'metric'>
-  /** The last record that it stored. */
+  /** The latest record that the host has stored about itself. */
   readonly own: NodeRecord | undefined
   readonly routes: readonly KernelRoute[]
-  /** The interface that leads to its peers. */
+  /** The index of the interface through which the host reaches its peers. */
   readonly uplink: number
   /** The tunnel interface, or 0. */
   readonly tunnel: number
   readonly conditionsAt?: (address: Address) => Conditions | undefined
-  /** True if the route works, so that it need not be the best. */
+  /** True if the route works, which makes it acceptable even if a better one exists. */
   readonly isDetour?: (route: KernelRoute) => boolean
   /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
   readonly behindWireguard?: (to: Address) => NodeId | undefined
@@ -37,24 +37,24 @@ export interface Observed {
   readonly bridge: number | undefined
   /** Stored leases. */
   readonly leases: readonly Lease[]
-  /** Alien routes that the scenario added. */
+  /** Routes that the scenario added on behalf of other programs. */
   readonly planted: readonly KernelRoute[]
-  /** Expensive, so it is computed on request. */
+  /** Returns the agent's view. It is computed on demand, because that is expensive. */
   view(): AgentView
 }
 
-/** Hosts that can reach each other, and everything that they can know. */
+/** A group of hosts that can reach each other, and the published state available to them. */
 export interface Island {
   readonly hosts: readonly Observed[]
-  /** All present claims that were published here, by precedence. */
+  /** All current claims published within the group, in order of precedence. */
   readonly standings: readonly Standing[]
-  /** The latest records of all nodes that have not ended. */
+  /** The latest records of all nodes that have not left or been evicted. */
   readonly records: readonly NodeRecord[]
-  /** Nodes that keep addresses of lost subnets. */
+  /** Nodes whose containers still use addresses in a subnet that the node has lost. */
   readonly keepers: readonly NodeRecord[]
   recordOf(origin: NodeId): NodeRecord | undefined
   /** True if the node's host is unreachable. */
   isGone(origin: NodeId): boolean
-  /** True if an invented node wants a route to the prefix. */
+  /** True if an attacker's fake node has claimed or announced the prefix. */
   isStrange(prefix: Prefix): boolean
 }

@@ -10,7 +10,6 @@ export class Operator {
   readonly #keys: ReturnType<typeof keyPairFromSeed>
   readonly #cluster: string
   readonly #signed = new Map<NodeId, string[]>()
-  /** Certificates that no longer count. */
   readonly #revoked = new Set<string>()
   /** Nodes with a pinned subnet, and the pinned subnets. */
   readonly #moved = new Set<string>()
@@ -52,12 +51,11 @@ export class Operator {
     )
   }
 
-  /** True if records with this certificate do not count. */
   isRevoked(certificate: Uint8Array | undefined): boolean {
     return certificate !== undefined && this.#revoked.has(textOf(certificate))
   }
 
-  /** True if the operator may have moved the subnet. */
+  /** True if a pin involves this node or this subnet, so that the node may legitimately lose the subnet. */
   mayMove(node: NodeId, subnet: Prefix): boolean {
     return this.#moved.has(node) || this.#moved.has(subnet.text)
   }

@@ -3,24 +3,24 @@
 import type { Note } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
-/** The measurements of a phase. Times are virtual and start with the phase. */
+/** The measurements of a phase. Times are virtual, and relative to the start of the phase. */
 export interface Phase {
   readonly name: string
   readonly firstClaimMs: Millis | undefined
   readonly allConfirmedMs: Millis | undefined
   readonly kernelsCompleteMs: Millis | undefined
   readonly settledMs: Millis
-  /** The number of running agents at its end. */
+  /** The number of agents running at the end of the phase. */
   readonly hosts: number
   readonly work: Work
 }
 
-/** The total of all hosts. */
+/** Message and kernel write counts, summed over all hosts. */
 export interface Work {
   readonly gossipMessages: number
   readonly syncMessages: number
   readonly bytes: number
-  /** The number of comparisons that were started. */
+  /** The number of sync exchanges that were started. */
   readonly probes: number
   readonly kernelWrites: number
 }

@@ -1,4 +1,4 @@
-/** Carries the probes of one simulated agent through the kernels, as its sockets would. */
+/** Simulates an agent's probe sockets, by routing path probes and their echoes through the simulated kernels. */
 
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Probes } from '../../src/core/paths/probe.ts'
@@ -13,11 +13,11 @@ export interface ProbeSurroundings {
   readonly kernel: FakeKernel
   readonly random: Random
   now(): Millis
-  /** Calls back once a datagram has arrived and the agent runs. */
+  /** Runs the callback after a datagram's delay, once the receiving agent is running. */
   later(callback: () => void): void
   /** Returns the sockets of the agent that runs at this address, if its host is reachable. */
   at(address: Address): FakeProbes | undefined
-  /** Sends the packet into the device, and returns the sockets of the agent at whose host it comes out. */
+  /** Sends the packet through WireGuard, and returns the probe sockets on the host that receives it. */
   behindWireguard(packet: Record<'from' | 'to', Address>): FakeProbes | undefined
   deliver(event: ProbeEvent): void
 }

@@ -6,7 +6,10 @@ export class Random {
   #c: number
   #counter = 1
 
-  /** sfc32 by Chris Doty-Humphrey: small, fast, passes PractRand. Only its first numbers depend weakly on the seed. */
+  /**
+   * Uses sfc32 by Chris Doty-Humphrey, which is small, fast and passes PractRand. The first outputs are discarded,
+   * because the seed is not yet well mixed into them.
+   */
   constructor(seed: number) {
     this.#a = seed >>> 0
     this.#b = Math.floor(seed / 2 ** 32) >>> 0
@@ -14,12 +17,12 @@ export class Random {
     for (let turn = 0; turn < 16; turn += 1) this.#word()
   }
 
-  /** Returns an independent stream, which does not affect this one. */
+  /** Returns an independent generator. Drawing from it does not affect this generator. */
   fork(): Random {
     return new Random(this.#word() * 2 ** 21 + (this.#word() >>> 11))
   }
 
-  /** In [0, 1). */
+  /** Returns a number in [0, 1). */
   next(): number {
     return this.#word() / 2 ** 32
   }
