@@ -1,4 +1,4 @@
-/** Watches a swarm: keeps the ledgers, runs the checkers, and measures each phase. */
+/** Supervises a simulated cluster: records what the nodes publish, runs the checkers, and measures each phase. */
 
 import type { CommandResult, Effect } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
@@ -47,16 +47,16 @@ import { exchange, traffic } from './traffic.ts'
 import { hostBehind } from './underlay.ts'
 import type { World } from './world.ts'
 
-/** Ends a scenario, because later results would be meaningless. */
+/** Thrown to abort a scenario after a violation, because later results would be meaningless. */
 export class NotSettled extends Error {}
 
 const pollMs = 100
-/** Time for pending gossip to end after the last kernel is complete. */
+/** How long to let pending gossip drain after the last kernel has converged. */
 const drainMs = 10_000
 const quietMs = 60_000
-/** A node knows within this time whether its peers agree. */
+/** The time within which a node must learn whether its peers have the same digest. */
 const agreementMs = 3_000
-/** Interval between checks of permanent conditions. */
+/** The interval between invariant checks in `endure`. */
 const checkMs = 500
 
 export interface Watched {
@@ -79,7 +79,7 @@ export class Referee implements Watcher {
   /** Hosts whose agents must be running. */
   readonly wanted = new Set<Host>()
   #laggard: NodeId | undefined
-  /** The nodes that the operator locks out. */
+  /** The nodes that the operator has locked out of the cluster. */
   readonly disowned = new Set<NodeId>()
   readonly ledgers = new Ledgers(
     ({ origin, certificate }) =>
@@ -90,7 +90,7 @@ export class Referee implements Watcher {
   readonly #floods = new Floods()
   readonly allocations = new Allocations()
   readonly insiders: Insider[] = []
-  /** For processes that have not published anything yet. */
+  /** The stored entry with which each agent started, kept until the agent first publishes. */
   readonly #bootedWith = new Map<Host, Entry>()
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<Host, Endpoint>()
@@ -109,13 +109,14 @@ export class Referee implements Watcher {
   /** Called before an agent starts. */
   booting(host: Host): void {
     this.#inSync.delete(host)
-    // Hosts without a ledger would be on no island, and so count as settled.
+    // Make sure that the host's partition has a ledger. Otherwise `islands` would skip the host, and it would count as
+    // settled.
     this.#ledgerOf(host)
     const { entry } = host.store.load().own
     if (entry) this.#bootedWith.set(host, entry)
   }
 
-  /** Runs until all checks succeed. At the time limit it reports the violations and ends the scenario. */
+  /** Runs the simulation until all checks pass. On timeout, records the violations and aborts the scenario. */
   settle(name: string, withinMs: Millis = 90_000): void {
     const isSettled = this.#swarm.world.runUntil(() => this.#isSettled(), {
       withinMs,
@@ -133,13 +134,13 @@ export class Referee implements Watcher {
     this.#phase = this.#newPhase()
   }
 
-  /** Runs on, and starts a new phase for the measurements. */
+  /** Runs the simulation for `forMs`, then starts a new measurement phase. */
   rest(forMs: Millis): void {
     this.#swarm.world.runFor(forMs)
     this.#phase = this.#newPhase()
   }
 
-  /** Runs for a minute in which nothing may be written or gossiped. */
+  /** Runs the simulation for a minute and checks that no routes are written and nothing is gossiped. */
   stayQuiet(name: string): void {
     this.#swarm.world.runFor(drainMs)
     const before = this.#activity()
@@ -150,7 +151,7 @@ export class Referee implements Watcher {
     this.#phase = this.#newPhase()
   }
 
-  /** Checks after every call of a port during `play` that all containers still reach one another. */
+  /** Runs `play`, and checks after every port call that all containers can still reach one another. */
   keepTraffic(play: () => void): void {
     for (const host of this.#swarm.hosts) {
       const { name, kernel, wireguard } = host
@@ -168,7 +169,7 @@ export class Referee implements Watcher {
     this.#flowing.clear()
   }
 
-  /** Runs on. At every check the running hosts must still have their present subnets. */
+  /** Runs the simulation for `forMs`, and checks repeatedly that every running host keeps its current subnet. */
   endure(name: string, forMs: Millis): void {
     const held = new Map<NodeId, Prefix>()
     for (const host of this.#swarm.running) {
@@ -191,7 +192,10 @@ export class Referee implements Watcher {
     this.#phase = this.#newPhase()
   }
 
-  /** If all nodes agree, each host must report that. One that has just got a new peer cannot know that yet. */
+  /**
+   * Checks that every host reports that the cluster has converged. Waits briefly, because a host that has just gained a
+   * peer cannot know yet.
+   */
   #untruths(): Violation[] {
     let unsure = this.#swarm.running
     const haveAgreed = () => {
@@ -208,7 +212,8 @@ export class Referee implements Watcher {
 
   wrote(host: Host, entry: Entry): void {
     this.#authenticity.wrote(entry)
-    // In a large cluster, news that is not urgent spreads only by comparisons.
+    // Record the entry here, because a large cluster spreads non-urgent updates only by sync, so `published` never sees
+    // them.
     if (this.#swarm.hosts.length > fullMeshMax) this.#ledgerOf(host).write(entry)
   }
 
@@ -217,7 +222,7 @@ export class Referee implements Watcher {
     const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
     this.#published += 1
     this.violations.push(...this.versions.published(host, entry))
-    // A host and its copy confirm claims independently.
+    // Skip cloned identities, because the original and the clone confirm claims independently.
     if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
       this.violations.push(
         ...noTheft(host, { before, after: entry }, ledger.past, {
@@ -262,7 +267,10 @@ export class Referee implements Watcher {
     this.#swarm.onNote(note)
   }
 
-  /** Returns the last stored record. One that was only gossiped while it was being written may be lost. */
+  /**
+   * For an agent's first publication after a restart, returns the record that it had stored. A later record that was
+   * gossiped but not yet written may have been lost in the crash.
+   */
   #durablyBefore(host: Host, { body }: Entry): Entry | undefined {
     if (body.origin !== host.config.self) return undefined
     const stored = this.#bootedWith.get(host)
@@ -271,14 +279,17 @@ export class Referee implements Watcher {
     return isFirst ? stored : undefined
   }
 
-  /** Like `discontent`, but stops at the first violation, because it is called often and usually finds one. */
+  /**
+   * True if all checks pass. Unlike `#discontent` it stops at the first violation, because it is called often and
+   * usually finds one.
+   */
   #isSettled(): boolean {
     if ([...this.wanted].some((host) => !host.isRunning)) return false
     for (const island of this.islands()) {
       if (new Set(island.hosts.map((host) => host.view().root)).size > 1) return false
       if (claiming(island).length > 0) return false
       const expectation = new Expectation(island)
-      // The host that was late at the last check is the most likely one to be late again.
+      // Start with the host that failed the previous check, because it is the most likely to fail again.
       for (const host of island.hosts.toSorted((a) => (a.id === this.#laggard ? -1 : 0))) {
         if (expectation.isMet(host)) continue
         if (convergence({ ...island, hosts: [host] }).length === 0) continue
@@ -330,7 +341,7 @@ export class Referee implements Watcher {
           },
           isGone: (origin: NodeId) =>
             this.#swarm.network.isGone(origin, group) &&
-            // Only its neighbours can tell that a hidden host is gone.
+            // A host behind NAT need not be seen as down, because only hosts at its own site can detect that.
             !(recordIn(ledger.get(origin))?.nat && isOnlyMissed(hosts[0], origin)),
           isStrange: ({ text }: Prefix) => this.insiders.some(({ wanted }) => wanted.has(text)),
         },
@@ -376,7 +387,7 @@ export class Referee implements Watcher {
     return this.#swarm.hosts.find((other) => other.kernel === kernel)?.config.self
   }
 
-  /** True if packets of full size pass between the host and the one that the route leads to. */
+  /** True if full-size packets pass in both directions between this host and the route's destination host. */
   #carries(host: Host, { target }: KernelRoute): boolean {
     const far = hostBehind(target)
     const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
@@ -422,12 +433,15 @@ export class Referee implements Watcher {
   }
 }
 
-/** A hidden node stays `suspect` if only one of the open nodes is left to miss it. */
+/**
+ * True if `viewer` has lost contact with the node without declaring its host down. A node behind NAT stays `suspect` if
+ * only one publicly reachable node remains to report it missing.
+ */
 function isOnlyMissed(viewer: Host | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)
   return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
 }
 
-/** The route of a prefix that a feature has reserved. Its own tests judge that. */
+/** True for the route to a prefix that a feature has reserved. The feature's own tests check such routes. */
 const isReserved = ({ prefix, target }: KernelRoute): boolean =>
   target.type === 'on-link' && prefix.first < prefix.last

@@ -1,4 +1,4 @@
-/** Presents simulations on the report's page: one over time, or several by size. */
+/** Renders simulation results as an HTML page: one run over time, or several runs by cluster size. */
 
 import { type Axis, type Chart, chartSvg, type Point, rates } from '../report/chart.ts'
 import { details, page, violationList } from '../report/page.ts'
@@ -30,7 +30,7 @@ function section(outcome: Outcome, fold: 'open' | ''): string[] {
 
 function overTime(outcome: Outcome): Chart[] {
   const marks = outcome.marks.map(({ atMs, what }) => ({ at: atMs / 1_000, what }))
-  // Nothing happens after the last mark.
+  // Cut the chart shortly after the last mark, because nothing happens later.
   const to = Math.min(outcome.virtualMs / 1_000, 1.15 * Math.max(5, ...marks.map(({ at }) => at)))
   const x = { label: 'virtual time, s', to }
   const samples = outcome.samples.filter(({ atMs }) => atMs / 1_000 <= to)
@@ -56,7 +56,7 @@ function overTime(outcome: Outcome): Chart[] {
   ]
 }
 
-/** Shows the first phase of each. */
+/** Charts the first phase of each run against the cluster size. */
 function acrossSizes(outcomes: readonly Outcome[]): Chart[] {
   const sizes = outcomes.map(({ nodes }) => nodes)
   const x: Axis = { label: 'nodes', from: Math.min(...sizes), to: Math.max(...sizes), scale: 'log' }

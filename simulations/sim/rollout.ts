@@ -1,4 +1,7 @@
-/** Storms during which the operator carries changes from host to host: new keys, a lock-out, and encryption. */
+/**
+ * Storms (runs of random faults) during which the operator rolls out changes host by host: key rotation, locking out a
+ * stolen host, and enabling encryption.
+ */
 
 import type { NodeId } from '../../src/core/records/record.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
@@ -12,10 +15,10 @@ import { keepAlive } from './sites.ts'
 import { endedMs, type Story, storm } from './storm.ts'
 import type { Swarm } from './swarm.ts'
 
-/** The operator visits the hosts within this time, in any order. */
+/** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000
 const checkMs = 250
-/** How often the thief tries a new identity. */
+/** How often the stolen host retries with a new identity. */
 const thiefMs = 12_000
 
 export const rolloutStorm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
@@ -46,12 +49,14 @@ class Rollout implements Story {
     giveKey(swarm)
   }
 
-  /** One or two hosts begin a rotation at the same moment, and every host gets every line. */
+  /**
+   * Starts a key rotation on one host, or on two at once, and then applies every resulting key change to every host.
+   */
   duringHarmlessFaults(): void {
     const count = 1 + this.#random.below(2)
     for (const host of this.#random.sample(this.#swarm.hosts, count)) {
       this.#rotate(host, [])
-      // No message arrives this soon, but the serials differ.
+      // Advance just enough for the serial numbers to differ, but not enough for a message to arrive.
       this.#swarm.world.runFor(0.01)
     }
     for (const line of this.#lines) this.#visitAll((host) => switchKey(host, line))
@@ -98,7 +103,10 @@ class Rollout implements Story {
     this.#thief = undefined
   }
 
-  /** A host may have been set up anew by the time of the visit. */
+  /**
+   * Calls `visit` for each host at a random time. The host is looked up only then, because it may have been reinstalled
+   * meanwhile.
+   */
   #visitAll(visit: (host: Host) => void): void {
     const swarm = this.#swarm
     for (const index of swarm.hosts.keys())
@@ -152,7 +160,7 @@ class Rollout implements Story {
       const isStolen = view.nodes.some(({ record }) => this.#stolen.has(record.origin))
       swarm.expect(view.keyIds[0] !== newest || !isStolen, 'the thief is back', host.name)
       const isRequired = view.own.wireguard?.isRequired === true
-      // An older copy of the state takes the decision with it.
+      // Restoring an older backup of the state also reverts the decision to require encryption.
       const mayForget = swarm.referee.versions.isExempt(host.config.self)
       swarm.expect(isRequired || mayForget || !this.#requiring.has(host), 'it fell back', host.name)
       if (isRequired) this.#requiring.add(host)

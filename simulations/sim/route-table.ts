@@ -1,4 +1,4 @@
-/** The routes of a simulated host in the order of their insertion, and the choice among them. */
+/** The routing tables of a simulated host, with longest-prefix lookup. Routes are listed in insertion order. */
 
 import type { Address } from '../../src/core/ip/address.ts'
 import { hostPrefix } from '../../src/core/ip/prefix.ts'
@@ -9,7 +9,7 @@ type Place = RouteKey & Pick<KernelRoute, 'otherTable'>
 
 export class RouteTable {
   readonly #routes = new Map<string, KernelRoute>()
-  /** By table, then by prefix. */
+  /** An index of the route keys, by table and then by prefix. */
   readonly #tables = new Map<number | undefined, PrefixTrie<Set<string>>>()
 
   get(place: Place): KernelRoute | undefined {

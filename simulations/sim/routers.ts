@@ -32,7 +32,7 @@ const lanOf = (swarm: Swarm, host: Host): number => swarm.hosts.indexOf(host) % 
 function acrossRouters(swarm: Swarm): void {
   for (const host of swarm.hosts) {
     const lan = lanOf(swarm, host)
-    // The seed stays, because all others know its address.
+    // Hosts on LAN 0 keep their address. That includes the seed, whose address all others are configured with.
     if (lan > 0) swarm.readdress(host, lan)
   }
   swarm.start(swarm.hosts, 500)
@@ -45,7 +45,7 @@ function acrossRouters(swarm: Swarm): void {
   )
   if (moved) {
     swarm.readdress(moved, lans - lanOf(swarm, moved))
-    // No other node knows about it yet.
+    // Give the other nodes time to learn of the move.
     swarm.world.runFor(3_000)
     swarm.settle('one has moved')
   }
@@ -74,7 +74,7 @@ function changingUnderlay(swarm: Swarm): void {
   swarm.remark(`probes of a host in an idle minute: at most ${most}`)
 
   const { kernel } = swarm.host(world.random.below(hosts.length))
-  // Beyond the full mesh, the host works through the others in batches.
+  // In a cluster too large for a full mesh, a host retests its paths in batches, which takes longer.
   const batchesMs = hosts.length > fullMeshMax ? 10_000 + hosts.length * 200 : 0
   for (const [name, conditions, withinMs] of [
     ['source check', { checksSources: true, dropsInput: true }, 10_000],

@@ -1,4 +1,4 @@
-/** Implements `npm run sim`: plays a scenario, prints the results, and fails if a check does. */
+/** Implements `npm run sim`: runs a scenario, prints the results, and exits with an error if any check fails. */
 
 import { readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { parseArgs } from 'node:util'
@@ -126,11 +126,11 @@ interface Parsed {
 
 interface Page {
   readonly file: string
-  /** Numbers of hosts. */
+  /** The cluster sizes to simulate. */
   readonly sizes: readonly number[]
 }
 
-/** Returns undefined if help was requested, and an error text for invalid arguments. */
+/** Parses the arguments. Returns an error message if they are invalid, and undefined if help was requested. */
 function parse(args: string[]): Parsed | string | undefined {
   const values = valuesOf(args)
   if (typeof values === 'string') return values
@@ -177,7 +177,7 @@ function scenarioNamed(
     : scenarios.find(({ name }) => name === scenario)
 }
 
-/** Returns a text if the file contains no schedule. */
+/** Reads the fault schedule of a chaos run. Returns an error message if the file contains none. */
 function scheduleIn(file: string): Schedule | string {
   try {
     const [first = ''] = readFileSync(file, 'utf8').split('\n')

@@ -11,18 +11,18 @@ export interface Sample {
   readonly atMs: Millis
   /** The number of running agents. */
   readonly hosts: number
-  /** How many of them have the most common digest. */
+  /** The number of agents that have the most common digest. */
   readonly agreed: number
-  /** How many of them have a correct kernel. */
+  /** The number of agents whose kernel routes are correct. */
   readonly complete: number
   /** The number of losing claims. */
   readonly conflicts: number
-  /** Totals since the start. */
+  /** Messages sent since the start. `bytes` is cumulative too. */
   readonly messages: number
   readonly bytes: number
 }
 
-/** An action of the scenario. */
+/** A timestamped label for something that the scenario did, shown in charts. */
 export interface Mark {
   readonly atMs: Millis
   readonly what: string

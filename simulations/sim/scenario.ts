@@ -1,4 +1,4 @@
-/** The type of a scenario. */
+/** Defines a simulation scenario, and helpers that scenarios share. */
 
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
@@ -11,15 +11,15 @@ export interface Scenario {
   readonly name: string
   readonly promise: string
   readonly nodesMin: number
-  /** Indexes of the hosts that are everybody's seeds. */
+  /** Returns the indexes of the hosts that all hosts use as seeds. */
   readonly seeds: (nodes: number) => readonly number[]
   readonly pool: (nodes: number) => Pool
   readonly timing?: Partial<CoreTiming>
-  /** Nodes need certificates. */
+  /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
-  /** The options of `npm run sim` that select it, if not just its name. */
+  /** The `npm run sim` options that select this scenario, if its name is not enough. */
   readonly chosenBy?: string
-  /** `times`: a factor for the length of the story, if it supports one. */
+  /** Runs the scenario. `times` scales its length, if the scenario supports that. */
   readonly play: (swarm: Swarm, times: number) => void
 }
 

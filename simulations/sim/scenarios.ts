@@ -1,4 +1,7 @@
-/** All scenarios. Each has its own expectations in addition to the permanent checks. */
+/**
+ * Lists all scenarios and defines the basic ones. Each has its own assertions, in addition to the invariants that are
+ * always checked.
+ */
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
@@ -99,7 +102,7 @@ export const scenarios: readonly Scenario[] = [
     nodesMin: 3,
     seeds: onlyFirst,
     pool: wide,
-    // Failed writes are repeated at a resync.
+    // Resync often, because failed writes are retried at a resync.
     timing: { resyncMs: 20_000 },
     play: kernelFaults,
   },
@@ -245,7 +248,7 @@ function aliens(swarm: Swarm): void {
   }
   swarm.referee.stayQuiet('claimed round the aliens')
 
-  // An alien route to a prefix that already has our route must stay, and ours must return once it has gone.
+  // Another program replaces one of our routes. Its route must be left alone, and ours must return once it is removed.
   const subnet = swarm.subnetOf(third)
   if (!subnet) return
   swarm.plant(second, via(subnet))
@@ -301,7 +304,7 @@ function insider(swarm: Swarm): void {
       swarm.world.runFor(5_000)
     }
     member.publish(publish, published)
-    // Any member may evict a node that is absent for longer than the tenure.
+    // Keep the absence short, because any member may evict a node that has been absent for longer than `tenureMs`.
     swarm.referee.endure(name, absent ? 8_000 : 45_000)
     if (!absent) continue
     swarm.start([absent], 0)

@@ -1,4 +1,6 @@
-/** Plays a chaos schedule in the simulator, with the same faults of the same hosts. The result is always the same. */
+/**
+ * Replays the fault schedule of a chaos run deterministically in the simulator, with the same faults on the same hosts.
+ */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
@@ -17,7 +19,7 @@ export const scheduled = (schedule: Schedule, file: string): Scenario => ({
   nodesMin: 3,
   seeds: onlyFirst,
   pool: wide,
-  // The same as for the containers.
+  // The same timing that the chaos runs use for real agents.
   timing: { displacedMs: 3_000, tenureMs: 3_000 },
   play: (swarm) => play(swarm, schedule),
 })
@@ -28,9 +30,9 @@ interface Victims {
   readonly hosts: readonly Host[]
 }
 
-/** Ends the fault. */
+/** Repairs the fault. */
 type Mend = () => void
-/** Returns undefined if the fault is impossible now. */
+/** Injects a fault and returns its repair function, or undefined if the fault cannot apply at the moment. */
 type Play = (victims: Victims) => Mend | undefined
 
 const rightMs = 30_000
@@ -66,7 +68,7 @@ const mute =
 
 const drift = like('drift')
 
-/** Excludes faults that have no equivalent in the simulator. */
+/** The simulator's equivalent of each chaos fault. Faults without an equivalent are omitted. */
 const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'kill-agent': crashAtOnce,
   'kill-reader': like('overrun'),
@@ -184,7 +186,10 @@ function play(swarm: Swarm, { rounds }: Schedule): void {
   if (absentees.size > 0) swarm.remark(`left out: ${[...absentees].join(', ')}`)
 }
 
-/** Starts and ends the faults on time. Impossible ones are skipped. */
+/**
+ * Injects and repairs a round's faults at their scheduled times. Faults that cannot apply are skipped and added to
+ * `absentees`.
+ */
 function playRound(swarm: Swarm, { faults, forMs }: Round, absentees: Set<FaultName>): void {
   const { world } = swarm
   const from = world.now

@@ -1,4 +1,4 @@
-/** Finds the smallest storm that still fails: first fewer hosts, then fewer faults. */
+/** Shrinks a failing storm (a run of random faults) to a minimal case, by trying fewer hosts and then fewer faults. */
 
 import { shrink } from '../shrink.ts'
 import { type Outcome, simulate } from './simulate.ts'
@@ -31,7 +31,7 @@ export const playStorm = (
     ...(onTrace && { onTrace }),
   })
 
-/** Returns `failing` itself if no smaller one fails. */
+/** Returns the smallest failing storm found, which is `failing` itself if no smaller storm fails. */
 export function shrinkStorm(failing: Storm): Promise<Storm> {
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
     (nodes) => (each: Storm) => (nodes < each.nodes ? { ...each, nodes } : undefined),

@@ -1,4 +1,4 @@
-/** Plays one scenario. Everything depends only on its seed. */
+/** Runs one scenario. The run is fully determined by its random seed. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { NetworkFaults } from './network.ts'
@@ -15,9 +15,9 @@ export interface SimulationOptions {
   readonly scenario: Scenario
   readonly nodes: number
   readonly seed: number
-  /** Values that are not given depend on the seed. */
+  /** Network latency, loss and duplication. Values that are omitted are drawn from the seed. */
   readonly faults?: Partial<NetworkFaults>
-  /** A factor for the length of the story, if the scenario supports one. */
+  /** Scales the scenario's length, if the scenario supports that. */
   readonly times?: number
   readonly onTrace?: (line: string) => void
   /** Interval between samples in virtual ms. Undefined for none. */
@@ -31,7 +31,7 @@ export interface Outcome {
   readonly faults: NetworkFaults
   readonly phases: readonly Phase[]
   readonly violations: readonly Violation[]
-  /** Measurements of the scenario itself. */
+  /** Extra lines for the report, with measurements that the scenario took. */
   readonly remarks: readonly string[]
   readonly samples: readonly Sample[]
   readonly marks: readonly Mark[]
@@ -39,7 +39,7 @@ export interface Outcome {
   readonly happenings: number
   readonly traceLines: number
   readonly traceHash: string
-  /** The options of `npm run sim` that repeat it. */
+  /** The `npm run sim` options that reproduce this run. */
   readonly again: string
 }
 
@@ -87,7 +87,10 @@ function replay({ scenario, nodes, seed, times, faults }: SimulationOptions): st
   ].join('')
 }
 
-/** An agent must never throw, so an exception is reported as a violation with its seed. */
+/**
+ * Runs the scenario. An agent must never throw, so an exception is returned as a violation, to be reported with the
+ * seed.
+ */
 function play(scenario: Scenario, swarm: Swarm, times: number): Violation[] {
   try {
     scenario.play(swarm, times)
@@ -100,7 +103,7 @@ function play(scenario: Scenario, swarm: Swarm, times: number): Violation[] {
   }
 }
 
-/** Ranges from a fast local network to a poor connection. */
+/** Draws random network conditions, ranging from a fast LAN to a poor link. */
 function drawnFaults({ random }: World): NetworkFaults {
   const least = random.between(0.05, 5)
   return {

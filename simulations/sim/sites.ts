@@ -1,4 +1,4 @@
-/** Clusters that encrypt, with hosts behind NAT: their layout, their own faults, and their scenarios. */
+/** Layouts, faults and scenarios for encrypted clusters with hosts behind NAT. */
 
 import type { Note } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
@@ -16,8 +16,8 @@ const siteCount = 3
 const keepaliveMs = 25_000
 
 /**
- * All hosts require encryption. The first `open` of them have no NAT, and all but the seed a global IPv6 address. The
- * sites of the others have equal addresses.
+ * Makes all hosts require encryption and spreads them over sites. The first `open` hosts have no NAT and, except for
+ * the seed, a global IPv6 address. The rest are behind NAT, at sites that all use the same private addresses.
  */
 export function spreadOverSites(swarm: Swarm, open: number): void {
   encryptAll(swarm)
@@ -29,7 +29,10 @@ export function spreadOverSites(swarm: Swarm, open: number): void {
   }
 }
 
-/** All hosts require encryption, and stand behind one router that forwards ports to the seed. None sees any NAT. */
+/**
+ * Makes all hosts require encryption and puts them behind one router, which forwards ports to the seed. There is no NAT
+ * between any two hosts.
+ */
 export function gatherInOffice(swarm: Swarm): void {
   const router = addressOf('198.51.100.1')
   const office = behindNat(router)
@@ -44,7 +47,7 @@ function encryptAll(swarm: Swarm): void {
   keepAlive(swarm)
 }
 
-/** Lets the devices send their keepalives, and gives each its own port at a NAT. */
+/** Starts the WireGuard devices' periodic keepalives, and gives each device its own external NAT port. */
 export function keepAlive({ hosts, world }: Swarm): void {
   for (const [index, { wireguard }] of hosts.entries()) wireguard.outsidePort = 1 + index
   const send = () => {
@@ -54,7 +57,10 @@ export function keepAlive({ hosts, world }: Swarm): void {
   send()
 }
 
-/** From now on no host may leak packets to the present subnets, whatever becomes of their nodes. */
+/**
+ * Starts checking that no host sends plaintext to any of the current subnets, whatever later happens to the nodes that
+ * hold them.
+ */
 export function forbidPlaintext(swarm: Swarm): void {
   const claims = swarm.hosts.flatMap((host) => swarm.wordOf(host)?.body.claims ?? [])
   const prefixes = claims.map(({ prefix }) => prefix)
@@ -95,7 +101,7 @@ export const siteFaults = {
   },
 } as const satisfies Record<string, Fault>
 
-/** The agents are dead meanwhile, so they cannot help. */
+/** Applies `harm` to the hosts' kernels after killing their agents, so that the agents cannot repair the damage. */
 function breakDevices(
   swarm: Swarm,
   hosts: readonly Host[],

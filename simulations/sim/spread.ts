@@ -1,4 +1,6 @@
-/** Measures how long all hosts take to learn of a new container, while each starts one a minute. */
+/**
+ * Measures how long it takes for all hosts to learn of a new container, while each host starts one container a minute.
+ */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import { containerNaming } from '../../src/core/addresses/naming.ts'
@@ -28,13 +30,13 @@ export function startedSwarm(options: Pick<SwarmOptions, 'nodes' | 'parts'>): Sw
   return swarm
 }
 
-/** Returns the time that the last host took for each container. */
+/** Returns, for each sampled container, the time until the last host knew of it. */
 export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Millis[] {
   const swarm = startedSwarm(options)
   const { world } = swarm
 
   let containers = 0
-  /** Returns a function that checks whether all hosts know the new container. */
+  /** Starts a container on the host. Returns a function that checks whether all hosts know of it. */
   const run = (host: Host): (() => boolean) => {
     containers += 1
     const name = `shop-web-${containers}`
@@ -47,7 +49,7 @@ export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Mill
     }
   }
   for (const isKnown of swarm.hosts.map(run)) while (!isKnown()) world.runFor(500)
-  // Until it has closed the connections of the start, the seed is a shortcut between all hosts.
+  // Wait for the seed to close its bootstrap connections. Until then it is a shortcut between all hosts.
   world.runFor(45_000)
 
   const waiting = new Map<() => boolean, { readonly at: Millis; readonly isSample: boolean }>()

@@ -1,4 +1,4 @@
-/** A process's side of the simulated network: whom it dials, its connections, and the gossip that it has seen. */
+/** The simulated transport of one process: its dial targets, its connections, and the gossip that it has seen. */
 
 import type { Verdict, WantedPeer } from '../../src/core/effect.ts'
 import type { Entry, NodeId } from '../../src/core/records/record.ts'
@@ -10,28 +10,28 @@ import { internet, type Location } from './location.ts'
 
 export interface Attachment {
   readonly id: NodeId
-  /** Multiaddrs of its host. */
+  /** The host's multiaddrs. */
   readonly addresses: readonly string[]
   readonly location?: Location
-  /** The multiaddr that its connections come from. Default: its first. */
+  /** Returns the source multiaddr of outgoing connections. Defaults to the first of `addresses`. */
   readonly source?: () => string
-  /** Multiaddrs of its seeds. */
+  /** The seeds' multiaddrs. */
   readonly seeds: readonly string[]
-  /** True if its agent knows that node as a member. */
+  /** True if the agent knows the node as a cluster member. */
   readonly hasMember: (node: NodeId) => boolean
   readonly memberAt?: (address: string) => NodeId | undefined
   readonly deliver: (event: TransportEvent) => void
-  /** The ids of its cluster keys, in the order in which it offers them. */
+  /** Returns the ids of the agent's cluster keys, in the order in which they are offered. */
   readonly keyIds?: () => readonly string[]
   readonly admitsKey?: (peer: NodeId, keyId: string) => boolean
-  /** The certificate that it shows to peers. */
+  /** Returns the certificate to present to peers. */
   readonly certificate?: () => Uint8Array
-  /** Explains why a peer with this certificate is refused, or returns an empty text. */
+  /** Returns the reason for rejecting a peer with this certificate, or an empty string to admit it. */
   readonly refusal?: (peer: NodeId, certificate: Uint8Array) => string
 }
 
 export interface Dialler {
-  /** Answered by `dialled`. */
+  /** Starts a dial. The result is reported through `dialled`. */
   dial(address: string): void
   after(delayMs: Millis, action: () => void): void
   jitter(): number
@@ -57,7 +57,7 @@ const meshMin = 3
 export class Station {
   location: Location
   readonly id: NodeId
-  /** The present multiaddrs of its host. */
+  /** The host's current multiaddrs. */
   addresses: readonly string[]
   readonly deliver: (event: TransportEvent) => void
   readonly #dialler: Dialler
@@ -78,11 +78,11 @@ export class Station {
   #gossipIds = 0
   #running = true
   #watched: ReadonlySet<NodeId> = new Set()
-  /** The digest in its heartbeats. */
+  /** The state digest that this node sends in its heartbeats. */
   root = '0'.repeat(16)
-  /** The process is suspended, but its kernel is not. */
+  /** True while the process is suspended. Its kernel keeps working. */
   isFrozen = false
-  /** It dials others and accepts connections. */
+  /** True if the process dials peers and accepts connections. */
   #isOnline = false
   #wanted: readonly string[] = []
   #reportedSelf = false
@@ -125,7 +125,7 @@ export class Station {
     this.#targets.clear()
   }
 
-  /** In the order in which they were made. */
+  /** Returns the open connections, oldest first. */
   connections(): Connection<Station>[] {
     return [...this.#connections.values()]
   }
@@ -134,7 +134,10 @@ export class Station {
     return this.#connections.get(peer)
   }
 
-  /** Takes the complete list. The lower of the two ids dials the first address. Everybody keeps dialling the seeds. */
+  /**
+   * Replaces the list of wanted peers. In each pair, the node with the lower id dials the other's first address. Seeds
+   * always remain dial targets.
+   */
   want(peers: readonly WantedPeer[]): void {
     this.#watched = new Set(peers.flatMap(({ id, watched }) => (watched ? [id] : [])))
     const mine = peers
@@ -145,7 +148,10 @@ export class Station {
     if (this.#isOnline) this.#aimAt(this.#wanted)
   }
 
-  /** Returns the id of the key of a connection to that process, which is empty without keys. Undefined if there is none. */
+  /**
+   * Negotiates the cluster key for a connection to `to`. Returns its id, an empty string if neither side has keys, or
+   * undefined if no key is acceptable to both.
+   */
   keyFor(to: Station): string | undefined {
     const ours = this.#members.keyIds?.() ?? []
     const theirs = to.#members.keyIds?.() ?? []
@@ -196,7 +202,10 @@ export class Station {
     return this.connections().filter(({ isInMesh }) => isInMesh)
   }
 
-  /** Unlike gossipsub, it never prunes, and does not offer messages outside the mesh. */
+  /**
+   * Adds connections to the gossip mesh until it has `meshMin`. Unlike gossipsub, the simulation never prunes the mesh
+   * or advertises messages outside it.
+   */
   #graft(): void {
     const lacking = meshMin - this.mesh().length
     if (lacking <= 0) return
@@ -206,7 +215,10 @@ export class Station {
       connection.isInMesh = true
   }
 
-  /** Explains why it refuses that peer, and informs its agent. Returns an empty text if it does not refuse. */
+  /**
+   * Checks a peer's certificate. Returns the reason for rejecting it, after notifying the agent, or an empty string if
+   * the peer is admitted.
+   */
   refuses(peer: Station): string {
     const certificate = peer.#certificate()
     const reason = this.#refusal(peer.id, certificate)
@@ -215,7 +227,7 @@ export class Station {
     return reason
   }
 
-  /** Called when the peer at the address refused the handshake, or turned out to be this node itself. */
+  /** Called when a handshake with the address failed because either side rejected the other. */
   refused(address: string, reason: string): void {
     if (this.#seeds.includes(address) && !this.#closed.has(address)) {
       this.#closed.add(address)
@@ -244,7 +256,7 @@ export class Station {
     }
   }
 
-  /** Returns false if the message was seen recently. */
+  /** Adds a message to the cache of seen messages. Returns false if it was already there. */
   remember(hash: string, now: Millis): boolean {
     for (const [old, at] of this.#seen) {
       if (at > now) break
@@ -255,7 +267,10 @@ export class Station {
     return true
   }
 
-  /** `again`: deliver a repetition, as after a restart of gossipsub's cache. */
+  /**
+   * Passes new gossip to the agent. With `again`, a duplicate is delivered too, as happens after gossipsub's cache is
+   * reset.
+   */
   receive(gossip: Gossip & { readonly again: boolean }, now: Millis): void {
     if (!this.remember(gossip.entry.hash, now) && !gossip.again) return
     this.#gossipIds += 1
@@ -264,7 +279,7 @@ export class Station {
     this.deliver({ type: 'gossip-received', id: this.#gossipIds, from, entry })
   }
 
-  /** Returns the message if it must be forwarded. */
+  /** Applies the agent's validation result to a gossip message. Returns the message if it is to be forwarded. */
   judge(id: number, verdict: Verdict): Gossip | undefined {
     const gossip = this.#unjudged.get(id)
     this.#unjudged.delete(id)
@@ -287,7 +302,7 @@ export class Station {
     const target = this.#targets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
-    // The watchers of a member dial it, so this node only checks again later.
+    // This seed is already a member, so its watchers dial it. Just check again later.
     if (this.#isLooseSeed(address)) {
       if (this.#closed.delete(address)) this.#reportClosed(address, '')
       return this.#dialLater(address)

@@ -27,14 +27,14 @@ export class FakeStore {
   readonly #leases = new LeaseTable()
   #boot = 0
   #state: 'well' | 'full' | 'hung' = 'well'
-  /** Writes that a hanging disk has not answered. */
+  /** Writes that are blocked while the disk hangs. */
   #hanging: (() => void)[] = []
 
   constructor(options: FakeStoreOptions) {
     this.#later = (synced) => options.later(synced, this.delayMs)
   }
 
-  /** `full`: every write fails. `hung`: writes are answered only when the disk is well again. */
+  /** Sets the disk's condition. `full` fails every write, and `hung` blocks writes until the condition changes. */
   set state(state: 'well' | 'full' | 'hung') {
     this.#state = state
     if (state !== 'hung') for (const write of this.#hanging.splice(0)) this.#later(write)

@@ -1,4 +1,7 @@
-/** Storms: random overlapping faults, drawn in advance. Afterwards everything is fixed and must be right again. */
+/**
+ * Defines storms: scenarios of random, overlapping faults that are drawn in advance from a seed. After all faults are
+ * repaired, the cluster must converge and pass every check.
+ */
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { afresh } from './afresh.ts'
@@ -13,7 +16,7 @@ import { drawConditions } from './underlay.ts'
 
 const allFaults = { ...faults, ...siteFaults, ...networkFaults, ...travelFaults }
 
-/** Does not depend on the number of hosts. Leaving out a fault does not change the others. */
+/** One scheduled fault. It is independent of the cluster size and of the other faults, so a storm can be shrunk. */
 export interface DrawnFault {
   readonly name: keyof typeof allFaults
   readonly atMs: Millis
@@ -25,19 +28,22 @@ export interface DrawnFault {
 
 const stormMs = 60_000
 const faultMsMax = 30_000
-/** Time limit after the last fault was fixed. */
+/** The time limit for converging after the last fault is repaired. */
 const mendedMs = 60_000
-/** Reports about ended nodes are withdrawn within this time. */
+/** The time within which nodes withdraw their reports about nodes that have left or been evicted. */
 export const endedMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
 const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
-/** In these storms all hosts require encryption, and most are behind NAT. */
+/** True if this seed's storm has all hosts require encryption, with most of them behind NAT. */
 export const hasSites = (seed: number): boolean => seed % 13 >= 10
 
-/** Each storm gets some faults of the network, of which there are too few to be drawn often among the others. */
+/**
+ * Draws a storm's faults from its seed. Network faults are drawn separately, because there are so few kinds that they
+ * would otherwise rarely occur.
+ */
 export function drawFaults(seed: number): DrawnFault[] {
   const random = new Random(seed).fork()
   const draw = (kinds: object, count: number): DrawnFault[] => {
@@ -60,16 +66,16 @@ export function drawFaults(seed: number): DrawnFault[] {
 
 const byTime = (a: DrawnFault, b: DrawnFault): number => a.atMs - b.atMs
 
-/** The operator's actions during a storm. They are set up before the hosts start. */
+/** Hooks for what the operator does in each phase of a storm. The object is created before the hosts start. */
 export interface Story {
   duringHarmlessFaults(): void
   duringAllFaults(): void
   afterFaults(): void
-  /** Called once the cluster is calm. */
+  /** Called after the cluster has recovered. */
   atEnd(): void
 }
 
-/** `only`: indexes of the faults to play. All if undefined. */
+/** Creates the storm scenario for a seed. `only` restricts it to the faults with these indexes. */
 export const storm = (
   seed: number,
   only?: ReadonlySet<number>,
@@ -104,7 +110,7 @@ export const storm = (
   },
 })
 
-/** Gives half of the hosts an underlay that lasts beyond the storm. */
+/** Gives about half of the hosts adverse network conditions, which are never repaired. */
 function roughen(swarm: Swarm): void {
   const { random } = swarm.world
   swarm.isRough = true
@@ -113,7 +119,10 @@ function roughen(swarm: Swarm): void {
     if (random.chance(0.5)) kernel.conditions = drawConditions(random)
 }
 
-/** Plays the harmless faults under traffic, and then all faults. The hosts are spread over `lans`. */
+/**
+ * Runs a storm on hosts spread over `lans` LANs. First it injects only the harmless faults and checks that traffic
+ * continues, then it injects all faults.
+ */
 function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: Story): void {
   const { world } = swarm
   for (const [index, host] of swarm.hosts.entries()) {
@@ -121,7 +130,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
   }
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
-  // Every other storm begins with containers, whose addresses and names must outlast it.
+  // Half of the storms start with containers, whose addresses and names must survive.
   if (world.random.chance(0.5)) for (const host of swarm.hosts) swarm.tryAllocate(host)
   world.runFor(5_000)
   if (swarm.host(0).encryption) forbidPlaintext(swarm)
@@ -141,7 +150,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
   story?.afterFaults()
   world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
-  // Replaced nodes are evicted, and reports about them are withdrawn.
+  // Allow time for replaced nodes to be evicted, and for the reports about them to be withdrawn.
   world.runFor(endedMs)
   story?.atEnd()
   swarm.settle('calm', mendedMs)
@@ -150,8 +159,9 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
 }
 
 /**
- * A host that was cut off for longer than tombstones last brings ended nodes back. If an insider's invented nodes then
- * outnumber the living hosts, agents must not evict any, and ask the operator to do it.
+ * Evicts resurrected nodes by hand, as the operator would. A host that was isolated for longer than tombstones last
+ * reintroduces removed nodes. If an attacker's fake nodes then outnumber the live hosts, agents must not evict
+ * automatically, and ask the operator instead.
  */
 function evictRevived(swarm: Swarm): void {
   const seed = swarm.host(0)
@@ -177,7 +187,7 @@ function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {
   mendDue(swarm, fixes, Number.POSITIVE_INFINITY)
 }
 
-/** Runs until then, and fixes the faults that are due on the way. */
+/** Runs the simulation up to `until`, and repairs each fault when its time is up. */
 function mendDue(
   { world }: Swarm,
   fixes: { readonly at: Millis; readonly mend: () => void }[],

@@ -1,4 +1,4 @@
-/** All hosts on one simulated network, and what a scenario can do to them. */
+/** A simulated cluster: all hosts on one network, and the operations that a scenario can perform on them. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
@@ -32,12 +32,12 @@ export interface SwarmOptions {
   readonly nodes: number
   readonly faults: NetworkFaults
   readonly pool: Pool
-  /** Indexes of the hosts that are everybody's seeds. */
+  /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
-  /** The features' parts, if not the default ones. */
+  /** The feature modules to run in each agent, instead of the defaults. */
   readonly parts?: readonly CreatePart[]
-  /** Nodes need certificates. */
+  /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** Interval between samples for a report. Undefined for none. */
   readonly sampleMs?: Millis
@@ -62,13 +62,19 @@ export class Swarm {
   readonly remarks: string[] = []
   /** One sample per `sampleMs`, if set. */
   readonly samples: Sample[] = []
-  /** Actions with their times. */
+  /** A timeline of the scenario's actions, for reports. */
   readonly marks: Mark[] = []
-  /** Set if the underlay keeps paths from their best candidate, so that agents go on writing test routes. */
+  /**
+   * True if network conditions block some preferred paths. Agents then keep writing test routes, which the checkers
+   * ignore.
+   */
   isRough = false
-  /** Set if so many paths stay degraded that one retry a minute need not reach those that could be better. */
+  /**
+   * True if the checkers accept any working route, not just the best. With many degraded paths, one retry a minute may
+   * not reach every path that could improve.
+   */
   acceptsDetours = false
-  /** Runs whenever a port has acted on a host's kernel. */
+  /** An extra check that runs after every port call on a host's kernel. */
   checkKernel: (host: Host) => Violation[] = () => []
   onNote: (note: Note) => void = () => undefined
   readonly #make: (index: number, likeness?: Likeness) => Host
@@ -107,7 +113,7 @@ export class Swarm {
     if (options.sampleMs !== undefined) this.#sampleEvery(options.sampleMs)
   }
 
-  /** Returns a swarm of new hosts with the same settings, in a world of its own. */
+  /** Creates a fresh cluster of the same size and settings, in a separate simulation. */
   twin(): Swarm {
     const { sampleMs: _, ...options } = this.#options
     const world = new World(this.world.random.below(2 ** 31))
@@ -148,14 +154,14 @@ export class Swarm {
     }
   }
 
-  /** Like kill -9. */
+  /** Kills the host's agent, like `kill -9`. */
   crash(host: Host): void {
     this.mark(`crash ${host.name}`)
     this.referee.wanted.delete(host)
     host.crash()
   }
 
-  /** The host becomes unreachable, and nobody is informed. */
+  /** Cuts the host's power. It becomes unreachable without closing its connections. */
   powerOff(host: Host): void {
     this.mark(`power off ${host.name}`)
     this.network.power(host.config.self, false)
@@ -168,7 +174,7 @@ export class Swarm {
     this.start([host], 0)
   }
 
-  /** Replaces the host by another one with the same addresses but without its state. */
+  /** Reinstalls the host: starts a replacement with the same addresses, a new identity and no stored state. */
   setUpAnew(host: Host): Host {
     this.mark(`${host.name} set up anew`)
     const index = this.hosts.indexOf(host)
@@ -182,7 +188,8 @@ export class Swarm {
   }
 
   /**
-   * True if another host has stored its latest record. Otherwise all may forget it when the host's own state is lost.
+   * True if another host has stored this host's latest record, so that the record would survive the loss of this host's
+   * disk.
    */
   isReachable(host: Host): boolean {
     const hash = ownEntry(host)?.hash
@@ -200,7 +207,9 @@ export class Swarm {
     return fresh
   }
 
-  /** Starts another host with a copy of this one's disk. The copy does not have to keep running. */
+  /**
+   * Starts a clone with a copy of the host's disk and identity. The checkers do not require the clone to keep running.
+   */
   copy(host: Host): Host {
     this.#moves += 1
     const index = this.hosts.length + this.#moves
@@ -213,11 +222,11 @@ export class Swarm {
     return twin
   }
 
-  /** The host's agent goes on running, but the checkers expect the others to do without it. */
+  /** Marks a host as stolen. Its agent keeps running, but the checkers expect the other nodes to exclude it. */
   disown(host: Host): void {
     this.mark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
-    // Unused addresses are counted on from the number of hosts.
+    // New addresses derive from `hosts.length + #moves`, so compensate for the removed host.
     this.#moves += 1
     this.referee.wanted.delete(host)
     this.referee.allocations.grants.forget(host)
@@ -235,7 +244,9 @@ export class Swarm {
     return anew
   }
 
-  /** Restores an older copy of the state on a stopped host, which may then use a version again. */
+  /**
+   * Restores a backup on a stopped host. The host may then reuse version numbers, so it is exempted from that check.
+   */
   restore(host: Host, copy: StoredState): void {
     host.store.copy(copy)
     this.referee.versions.exempt(host.config.self)
@@ -246,7 +257,7 @@ export class Swarm {
     this.#loseDisk(copy)
   }
 
-  /** The host's last records may have reached no other disk, so the checkers must not expect them. */
+  /** Removes from the ledgers any record that was only on this host's disk, so that the checkers do not expect it. */
   #loseDisk({ config: { self } }: Host): void {
     const left = this.hosts.flatMap(storedBy).filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
@@ -263,7 +274,7 @@ export class Swarm {
     }
   }
 
-  /** Printed with the final results. */
+  /** Adds a line to the final report. */
   remark(text: string): void {
     this.remarks.push(text)
   }
@@ -281,7 +292,7 @@ export class Swarm {
     this.#admissionChanged()
   }
 
-  /** An agent answers once it has stored the revocation. Like an operator, this tries again until one has answered. */
+  /** Sends the revocation to all other agents. Like an operator, retries until one confirms that it has stored it. */
   #installRevocation(revocation: Uint8Array, revoked: Host): void {
     const others = this.running.filter((other) => other !== revoked)
     const ids = others.map((other) => other.command({ type: 'install', credentials: [revocation] }))
@@ -291,7 +302,7 @@ export class Swarm {
     })
   }
 
-  /** Signs a new certificate. `pinned`: the host's subnets. */
+  /** Issues and installs a new certificate, which pins the subnets in `pinned` to the host. */
   certify(host: Host, pinned: readonly Prefix[] = []): void {
     if (!this.#operator) return
     this.mark(`certify ${host.name}`)
@@ -307,7 +318,7 @@ export class Swarm {
   readdress(host: Host, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
-    // A host stays behind its NAT, where the other LANs do not extend.
+    // A host behind NAT stays there, so it uses a separate range of LAN numbers.
     this.place(
       host,
       placeOf(this.hosts.length + 4_096 + this.#moves, host.location.outside ? 9 + lan : lan),
@@ -336,7 +347,7 @@ export class Swarm {
     for (const { text } of host.place) this.#places.set(text, host)
   }
 
-  /** Runs until the host's agent has left and ended. */
+  /** Makes the host leave the cluster, and runs the simulation until its agent has exited. */
   leave(host: Host): void {
     this.referee.wanted.delete(host)
     host.command({ type: 'leave' })
@@ -344,7 +355,7 @@ export class Swarm {
     this.expect(host.exitCode === 0, `the leaver ended with ${host.exitCode}`, host.name)
   }
 
-  /** Runs until the command is answered. */
+  /** Sends a command, runs the simulation until it completes, and checks that it succeeded. */
   command(host: Host, command: Command): void {
     this.#await(host, host.command(command), command.type)
   }
@@ -375,7 +386,7 @@ export class Swarm {
     for (let count = 0; count < 3 && host.isRunning; count += 1) this.referee.allocations.ask(host)
   }
 
-  /** Ends one container without waiting for the answer. */
+  /** Releases one container's addresses without waiting for the result. */
   tryRelease(host: Host): void {
     const { attachment } = leasesOf(host)[0] ?? {}
     if (!attachment || !host.isRunning) return
@@ -383,7 +394,7 @@ export class Swarm {
     host.command({ type: 'release', attachment, address: undefined })
   }
 
-  /** Ends the containers with these leases. */
+  /** Releases these leases and waits for each result. */
   release(host: Host, leases: readonly Lease[]): void {
     for (const { attachment } of leases) {
       this.referee.allocations.grants.mayBeReleased(host, attachment.id)
@@ -391,7 +402,7 @@ export class Swarm {
     }
   }
 
-  /** Called while no agent is running. What is on no disk is lost. */
+  /** Removes from the ledgers every entry that is on no disk. Call it while no agent is running. */
   forgetUnstored(): void {
     this.referee.ledgers.reduce((group) =>
       this.referee
@@ -418,7 +429,7 @@ export class Swarm {
     this.world.trace.add(`${this.world.now} heal`)
   }
 
-  /** Adds an alien route, which replaces any with the same key. */
+  /** Adds a route on behalf of another program, replacing any route with the same key. */
   plant(host: Host, route: Omit<KernelRoute, 'owned'>): void {
     const alien = { ...route, owned: false }
     this.referee.planted.get(host)?.set(keyText(route), alien)
@@ -430,7 +441,7 @@ export class Swarm {
     host.kernel.removeRoute(route)
   }
 
-  /** Adds a member that is not an agent. */
+  /** Adds a malicious member, which can publish forged entries. */
   insider(): Insider {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
     const insider = new Insider(this.world, this.network, { pool: this.#options.pool, addresses })

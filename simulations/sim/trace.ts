@@ -24,7 +24,7 @@ export class Trace {
     this.#listener(line)
   }
 
-  /** Covers all lines so far. */
+  /** The hash of all lines added so far. */
   get hash(): string {
     this.#flush()
     return this.#hash.copy().digest('hex')

@@ -10,7 +10,7 @@ import type { Violation } from './observed.ts'
 import { linkMtu, pathMtu } from './underlay.ts'
 import { deviceName, type FakeWireguard } from './wireguard.ts'
 
-/** A container of the host with this name. */
+/** A container that sends and receives test traffic. `name` and `subnet` are those of its host. */
 export interface Endpoint extends Socket {
   readonly name: string
   readonly subnet: Prefix
@@ -29,7 +29,7 @@ export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[]
   ].flatMap((what) => (what ? { checker: 'traffic', host: host.name, what } : []))
 }
 
-/** With `required`, a host whose containers can send never lets a packet to a known subnet out in plaintext. */
+/** Checks that a host which requires encryption never sends container packets to a known subnet in plaintext. */
 export function noPlaintext(
   { name, kernel }: Pick<Endpoint, 'name' | 'kernel'>,
   { known, own }: Record<'known' | 'own', readonly Prefix[]>,
@@ -45,7 +45,8 @@ export function noPlaintext(
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
-  // With pools, the kill switch forwards decrypted packets only to the prefixes that it lists as the host's own.
+  // If the kill switch covers whole pools, it forwards decrypted packets only to the prefixes that it lists as the
+  // host's own.
   const isForwarded = (subnet: Prefix) => {
     const { pools = [], own: listed = [] } = kernel.firewall.killSwitch ?? {}
     return pools.length === 0 || listed.some((prefix) => overlaps(prefix, subnet))
@@ -75,7 +76,7 @@ interface Socket {
 
 export const exchange = (a: Socket, b: Socket): boolean => delivers(a, b) && delivers(b, a)
 
-/** True if the packet reaches the other host and is let in. By default it is as large as its route allows. */
+/** True if a packet reaches the other host and is accepted there. `size` defaults to the route's MTU. */
 export function delivers(from: Socket, to: Socket, size?: number): boolean {
   const target = from.kernel.routeTo(to.address)
   if (target?.type === 'encrypted')
@@ -84,7 +85,7 @@ export function delivers(from: Socket, to: Socket, size?: number): boolean {
   if (target?.type !== 'via' && target?.type !== 'tunnel') return false
   const here = from.kernel.conditions
   const there = to.kernel.conditions
-  // The kernel fragments what exceeds the route's MTU.
+  // The kernel fragments packets that exceed the route's MTU.
   const routeMtu = target.mtu ?? (target.type === 'via' ? linkMtu : 1_450)
   if (Math.min(size ?? routeMtu, routeMtu) > pathMtu(target, [here, there])) return false
   if (target.type === 'via') return to.kernel.has(target.nextHop) && !here.checksSources

@@ -1,4 +1,7 @@
-/** Faults that change what agents conclude about the network: moves, routing rules, interfaces and ill-timed dials. */
+/**
+ * Faults that change what agents detect about the network: hosts that move, routing rules, extra interfaces and badly
+ * timed dials.
+ */
 
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
@@ -9,11 +12,11 @@ import { behindNat, type Location } from './location.ts'
 import type { Swarm } from './swarm.ts'
 
 const home = behindNat(addressOf('203.0.113.77'))
-/** Longer than a verdict takes. */
+/** The shortest stay at another site. It is long enough for the agent to detect its new NAT situation. */
 const visitMsMin = 10_000
 
 export const networkFaults = {
-  // As another VPN's exit node does.
+  // Diverts all traffic with a policy rule, as another VPN does when it uses an exit node.
   'policy-rule': (_swarm, hosts) => {
     const target = { type: 'via', nextHop: addressOf('100.64.0.1'), ifindex: uplinkIndex } as const
     const route = { prefix: prefixOf('0.0.0.0/0'), metric: 0, otherTable: 52, target, owned: false }
@@ -28,7 +31,8 @@ export const networkFaults = {
       }
     }
   },
-  // The hosts connect from that network. Every other one keeps it.
+  // Adds an interface on a private network, from which the hosts then connect. The repair removes it from only half of
+  // them.
   'second-interface': (swarm, hosts) => {
     for (const host of hosts)
       swarm.connectPrivately(host, addressOf(`10.77.0.${1 + swarm.hosts.indexOf(host)}`))
@@ -37,7 +41,7 @@ export const networkFaults = {
         swarm.connectPrivately(host, undefined)
     }
   },
-  // The host's first connection comes too late for a comparison before the timeout.
+  // Restarts a host and delays its first connection, so that the initial sync cannot finish before the join timeout.
   'late-seed': (swarm, hosts) => {
     const { network, world } = swarm
     const host = hosts.at(-1)
@@ -61,7 +65,8 @@ export const networkFaults = {
 
 export const travelFaults = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
-  // The record of the old node stays at home until the operator evicts it.
+  // Moves a host to a home network, then brings it back and reinstalls it. The old node's record still shows the home
+  // network until the operator evicts it.
   'return-set-up-anew': (swarm, hosts) => {
     const host = hosts.findLast(({ location }) => location.outside)
     if (!host) return nothing
@@ -80,11 +85,11 @@ export const travelFaults = {
           ?.location,
     ),
   'guest-network': (swarm, hosts) => {
-    // A guest that stays goes on trying the direct path.
+    // A host that stays on the guest network keeps retesting the direct path.
     swarm.isRough = true
     return visit(swarm, hosts, ({ outside }) => outside && behindNat(outside, 'guests'))
   },
-  // The agents restart, so that peers dial them back meanwhile.
+  // Makes dial-backs to the hosts fail. The agents are restarted to trigger dial-backs during the fault.
   'lost-dial-backs': (swarm, hosts) => {
     const hit = hosts.filter(({ isRunning }) => isRunning)
     for (const host of hit) {
@@ -98,7 +103,7 @@ export const travelFaults = {
   },
 } as const satisfies Record<string, Fault>
 
-/** One host behind NAT goes there, and mostly returns. It may keep its address. */
+/** Moves one host behind NAT to `destination`. The repair usually moves it back to its previous site and addresses. */
 function visit(
   swarm: Swarm,
   hosts: readonly Host[],

@@ -6,15 +6,15 @@ import type { NodeRecord } from '../../src/core/records/record.ts'
 import type { Random } from './random.ts'
 
 export interface Conditions {
-  /** Its switch port drops packets from pool addresses. */
+  /** True if the host's switch port drops packets whose source is a pool address. */
   readonly checksSources?: boolean
-  /** Wrapped packets reach it only inside IPv6. */
+  /** True if tunnelled packets reach the host only over IPv6. */
   readonly blocksIpv4?: boolean
-  /** Larger packets vanish, although its interface takes 1,500 bytes. */
+  /** The real path MTU. Larger packets are silently dropped, although the interface's MTU is 1,500. */
   readonly mtu?: number
-  /** Its firewall lets in only replies. */
+  /** True if the host's firewall accepts only replies. */
   readonly dropsInput?: boolean
-  /** The share of probes and echoes that do not reach it. */
+  /** The fraction of probes and echoes to the host that are lost. */
   readonly lossRate?: number
 }
 
@@ -41,7 +41,10 @@ interface Viewpoint {
   readonly conditionsAt?: (address: Address) => Conditions | undefined
 }
 
-/** Returns undefined if the host has no next hop of this family. */
+/**
+ * Returns the route target that an agent should choose for `other`, or undefined if `other` has no next hop in this
+ * family.
+ */
 export function bestTarget(
   { own, uplink, tunnel, conditionsAt }: Viewpoint,
   other: NodeRecord | undefined,

@@ -33,10 +33,10 @@ const flowMs = 30_000
 
 export class FakeWireguard {
   location = internet
-  /** The port that this device gets at the outside of its NAT. */
+  /** The external port that the NAT maps this device to. */
   outsidePort = 1
   isBlocked = false
-  /** Set by the host. `reached`: the devices of the hosts that this one reaches. */
+  /** The clock and the devices of all reachable hosts. The simulated host sets both. */
   around = { now: (): Millis => 0, reached: (): readonly FakeWireguard[] => [] }
   readonly kernel: FakeKernel
   readonly #peers = new Map<string, Peer>()
@@ -49,7 +49,7 @@ export class FakeWireguard {
     this.kernel = kernel
   }
 
-  /** Returns the adapter of one process. */
+  /** Creates the function with which one agent process configures the device. */
   adapter(publicKey: string): (wanted: WireguardState | undefined) => ResourceOutcome {
     const changes = new PeerChanges()
     return (wanted) => {
@@ -70,13 +70,16 @@ export class FakeWireguard {
     }
   }
 
-  /** Must be called every 25 s. */
+  /** Sends the persistent keepalives. Must be called every 25 s. */
   keepAlive(): void {
     for (const peer of this.#peers.values())
       if (peer.keepaliveSeconds > 0) this.#reach(peer, 'send')
   }
 
-  /** Returns the kernel that takes the packet out of WireGuard for good. `look` leaves no trace on the way. */
+  /**
+   * Follows a packet through WireGuard, including a relay, and returns the kernel that finally receives it. With
+   * `look`, no NAT state, endpoints or counters are updated.
+   */
   carry(packet: Packet, how: 'send' | 'look', relaysLeft = 1): FakeKernel | undefined {
     const peer = this.#peerFor(packet.to)
     const other = peer && this.#reach(peer, how)

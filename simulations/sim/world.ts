@@ -1,4 +1,4 @@
-/** Virtual time. All events of a simulation are planned here and run one after the other. */
+/** The simulator's scheduler. It keeps virtual time and runs all scheduled events in order. */
 
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
@@ -6,7 +6,7 @@ import { Agenda } from './agenda.ts'
 import { Random } from './random.ts'
 import { Trace } from './trace.ts'
 
-/** More than any scenario needs. Reaching it means an endless loop. */
+/** The limit on scheduled events. No scenario needs this many, so reaching it indicates an endless loop. */
 const happeningsMax = 200_000_000
 
 export class World {
@@ -25,12 +25,12 @@ export class World {
     return this.#now
   }
 
-  /** The number of events that were planned. */
+  /** The number of events scheduled so far. */
   get happenings(): number {
     return this.#seq
   }
 
-  /** Times are whole microseconds, so that they print the same on every machine. */
+  /** Schedules an action. The time is rounded up to whole microseconds, so that it prints the same on every machine. */
   plan(at: Millis, action: () => void): void {
     this.#seq += 1
     invariant(this.#seq < happeningsMax, 'a simulation comes to an end')
