@@ -7,7 +7,7 @@ interface Rule {
   readonly to: readonly string[]
 }
 
-/** The core's floors, from the bottom. */
+/** The layers of src/core, lowest first. Each may import only the layers before it. */
 const floors = [
   'ip|text',
   'step',
@@ -23,17 +23,20 @@ const floors = [
   'addresses',
 ]
 
-/** The types that all floors exchange, and the codes. */
+/** The shared types and message codes, which every layer of the core may import. */
 const vocabulary =
   '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
 
-/** A feature may import only these others. */
+/** The only imports that are allowed between features. */
 export const featurePairs: Readonly<Record<string, readonly string[]>> = {
   podman: ['cni'],
   policy: ['kubernetes'],
 }
 
-/** The top folders of src/, from the bottom. One may import those before it, so no circle can cross them. */
+/**
+ * The top-level folders of src/, lowest first. Each may import only the folders before it, which rules out cycles
+ * between them.
+ */
 const layers = [
   'core',
   'ports',
@@ -49,7 +52,7 @@ const layers = [
 ]
 
 const featureList = '^src/features/features[.]ts$'
-/** The type of a description, and the offers between features. */
+/** The files that every feature may import: the `Feature` type and the interfaces that features offer each other. */
 const contracts = '^src/features/(feature|offers)[.]ts$'
 
 /** These folders may import only what is listed. */
@@ -64,7 +67,7 @@ const closed: readonly Rule[] = [
     from: '^src/features/(\\w+)/(core/|codes[.]ts)',
     to: ['^src/core/', '^src/features/($1/core/|offers[.]ts$)'],
   },
-  // Every process loads the descriptions.
+  // Every process loads all feature.ts files, so they must import little.
   {
     from: '^src/features/(\\w+)/feature[.]ts$',
     to: ['^src/(core/|config/(field|parsers)[.]ts$)', contracts, '^src/features/$1/'],
@@ -91,14 +94,14 @@ const closed: readonly Rule[] = [
     from: '^src/features/page/browser/',
     to: [
       '^src/(features/page/browser|messages/status|core/ip|core/text)/',
-      // Only types of messages.
+      // These files provide only message types.
       '^src/(features/page/(messages|pool-map)|wire/proto/starling)[.]ts$',
       ...['preact', '@preact'].map(folderOf),
     ],
   },
 ]
 
-/** These folders may import only what is listed of this project, and any package. */
+/** These folders may import only the listed project files, but any package. */
 const bordered: readonly Rule[] = [
   ...layers.slice(0, -1).map((layer, at) => ({
     from: `^src/${layer}/`,
@@ -157,7 +160,10 @@ const bordered: readonly Rule[] = [
   },
 ]
 
-/** These folders must not reach the others, however many imports are in between. The list of features loads nothing. */
+/**
+ * `from` must not import `to`, even indirectly. Imports through the feature list do not count, because it loads
+ * features lazily.
+ */
 const outOfReach: readonly Rule[] = [
   { from: '^simulations/sim/', to: ['^src/adapters/'] },
   {
@@ -186,7 +192,7 @@ const owners: readonly Rule[] = [
 const ours = '^(src|simulations|bench|test)/'
 
 const forbidden: IForbiddenRuleType[] = [
-  // A feature's code names the types of its settings, which its description declares.
+  // Cycles through feature.ts are allowed, because a feature's code imports the settings types that are declared there.
   {
     name: 'no cycles',
     from: {},
@@ -228,7 +234,7 @@ export interface Architecture {
   readonly violations: readonly string[]
 }
 
-/** Reads `folders` of the project at `baseDir`. Imports of types count, too. */
+/** Checks the import rules for `folders` of the project at `baseDir`. Type-only imports count too. */
 export async function architectureOf(
   baseDir: string,
   folders: readonly string[],

@@ -51,7 +51,7 @@ async function copySources(destination: string): Promise<void> {
   }
 }
 
-/** Downloads the packages outside, where the registry's certificates and proxy are known. */
+/** Fills npm's cache from outside the chroot, where the registry's certificates and proxy are configured. */
 async function fillCache(root: string): Promise<void> {
   const cwd = join(root, sources)
   const options = ['--ignore-scripts', '--no-audit', '--cache', join(root, home, '.npm')]

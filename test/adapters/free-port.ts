@@ -3,7 +3,8 @@
 import { createServer } from 'node:net'
 
 /**
- * The kernel gives ports from 32768 on to outgoing connections, so another test could take one of them at any moment.
+ * Stay below the ephemeral range, which starts at 32768. Another test's outgoing connection could take a port there at
+ * any moment.
  */
 const lowest = 12_000
 const highest = 32_767

@@ -11,7 +11,10 @@ const scalars: Readonly<Record<string, string>> = {
   bytes: 'Uint8Array',
 }
 
-/** `isPart`: a feature's file, which extends the calls and the status of the base. */
+/**
+ * Generates the TypeScript source for a .proto file. Set `isPart` for a feature's file, which extends the base API's
+ * calls and status.
+ */
 export function messageTypes(path: string, { isPart }: { readonly isPart: boolean }): string {
   const parsed = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
   const all = parsed.root.lookup(parsed.package ?? '') as protobuf.Namespace
@@ -51,13 +54,16 @@ function interfaceOf({ name, fieldsArray }: protobuf.Type): string {
   return ['', `export interface ${nameOf(name)} {`, ...fields, '}'].join('\n')
 }
 
-/** The comment in the .proto says whether a message may be absent. */
+/**
+ * Returns a field's TypeScript type. A message field is nullable if its comment in the .proto contains the word
+ * "Absent".
+ */
 function typeOf({ type, repeated, comment }: protobuf.Field): string {
   const scalar = scalars[type]
   if (repeated) return `readonly ${scalar ?? nameOf(type)}[]`
   return scalar ?? nameOf(type) + (/\bAbsent\b/.test(comment ?? '') ? ' | null' : '')
 }
 
-/** The core has its own types named Route, Claim and Lease. */
+/** Returns a message's TypeScript name. The suffix avoids clashes with the core's Route, Claim and Lease. */
 const nameOf = (message: string): string =>
   /(Request|Response)$/.test(message) ? message : `${message}Message`

@@ -1,4 +1,4 @@
-/** The two versions of gRPC's reflection differ only in their package. */
+/** Provides the .proto source for both versions of gRPC reflection, which differ only in their package name. */
 
 import { readFileSync } from 'node:fs'
 

@@ -1,4 +1,4 @@
-/** Creates clusters of any size for the page, with an example of everything that it must show. */
+/** Builds fake cluster views of any size for tests of the web page, with an example of everything that it must show. */
 
 import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
@@ -10,10 +10,10 @@ import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from './fake-a
 export interface ClusterOptions {
   readonly nodes: number
   readonly pool?: Pool
-  /** By number. All others are alive. Node 0 is the viewer. */
+  /** Liveness by node index. Unlisted nodes are alive. Node 0 is the local node. */
   readonly liveness?: ReadonlyMap<number, Liveness>
   readonly tentative?: readonly number[]
-  /** Another node claims the same subnet. */
+  /** The indexes of nodes whose subnet another node also claims. */
   readonly contested?: readonly number[]
   readonly leaving?: readonly number[]
   readonly excluded?: readonly string[]
@@ -22,7 +22,7 @@ export interface ClusterOptions {
 
 export const defaultPool: Pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }
 
-/** As long as a real id. */
+/** Returns a fake node id of realistic length. */
 export const idOf = (index: number): NodeId =>
   index === 0 ? nodeA : (`12D3KooW${String(index).padStart(4, '0')}${nodeB.slice(12)}` as NodeId)
 

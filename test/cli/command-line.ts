@@ -6,7 +6,10 @@ import { describeSettings } from '../../src/cli/settings-help.ts'
 import { features } from '../../src/features/features.ts'
 import { schema } from '../product.ts'
 
-/** Returns the name of the command that takes `line`, as a shell would run it. Rejects if there is none. */
+/**
+ * Parses a shell command line and returns the name of the starling subcommand that would run. Rejects if the line is
+ * invalid.
+ */
 export async function takerOf(line: string): Promise<string> {
   const [, own = ''] = /\bstarling (.*?)(?: [<>|&;#].*|\).*|$)/.exec(line) ?? []
   const words = own
@@ -27,7 +30,7 @@ export async function takerOf(line: string): Promise<string> {
   try {
     await program.parseAsync(words ?? [], { from: 'user' })
   } catch (thrown) {
-    // Help ends the program with an exception, too.
+    // Commander also throws after printing help, with exit code 0.
     if (!(thrown instanceof CommanderError) || thrown.exitCode !== 0) throw thrown
   }
   return taken
@@ -41,7 +44,7 @@ export function* leaves(command: Command, above = ''): Generator<[string, Comman
   }
 }
 
-/** `COUNT` stands for a number, `SHELL` for a shell. */
+/** Makes an option or argument accept upper-case placeholders such as `COUNT` or `SHELL`. */
 function takePlaceholders(taker: Option | Argument): void {
   const { parseArg } = taker
   if (!parseArg) return

@@ -48,14 +48,14 @@ export const realClock: Clock = {
   },
 }
 
-/** Records what the fake agent was asked, and lets a test change its answers. */
+/** A handle that records the fake agent's commands and lets a test change its responses. */
 export interface FakeAgent {
   readonly socket: string
   readonly commands: Command[]
   view: AgentView
   result: (command: Command) => CommandResult
   note(note: Note): void
-  /** Earlier events. */
+  /** The past events that the API returns to clients. */
   recent: Noted[]
   /** How many clients are watching. */
   readonly watching: () => number
@@ -76,7 +76,7 @@ const policy = {
   find: () => [],
 }
 
-/** Removes `directory` at the end. */
+/** Starts the API server on a socket in `directory`. Stopping the agent removes the directory. */
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
@@ -196,7 +196,7 @@ export function installed(index: number, origin: NodeId, name: string): RouteVie
   }
 }
 
-/** An inability that an agent in a container may report. */
+/** Returns one sample limitation, of the kind that an agent in a container reports. */
 export const noInabilities = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]
@@ -210,13 +210,16 @@ export const fakeSettings = [
   { key: 'clusterKey', values: ['********'], from: 'flag', where: '--cluster-key' },
 ]
 
-/** A cluster in which no other agent answers. */
+/** A stub for calls to other agents, which always fail. */
 export const noRemote: Remote = {
   call: () => Promise.reject(new Error('no answer')),
   answerCalls: () => undefined,
 }
 
-/** The host of `healthyView`: its own subnet is on its bridge, all else is behind its uplink, and everybody answers. */
+/**
+ * Fake network lookups that match `healthyView`. The host's subnet is on its bridge, everything else is routed over the
+ * uplink, and all neighbours respond.
+ */
 export const fakeInspection: Inspection = {
   lookUp: async (to) => {
     const found = { isOwned: true, isDown: false, error: '' }
@@ -379,7 +382,7 @@ export function healthyView(): AgentView {
   }
 }
 
-/** Shows one example of everything that can be wrong with routes, claims and peers. */
+/** Returns a view with one example of everything that can be wrong with routes, claims and peers. */
 export function troubledView(): AgentView {
   const healthy = healthyView()
   const extra = { prefix: prefixOf('10.9.0.0/16'), metric: 0 }

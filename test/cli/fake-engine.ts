@@ -7,16 +7,16 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 
 export interface FakeEngine {
-  /** In the format of DOCKER_HOST. */
+  /** The server's address, in the format of DOCKER_HOST. */
   readonly host: string
   version: string
-  /** In the API's format. New networks are added here. */
+  /** The networks, in the Docker API's format. Networks that a client creates are appended. */
   networks: object[]
   /** If set, creating a network fails with this message. */
   refusal: string
-  /** If set, every request gets this answer. */
+  /** If set, the body of every response. */
   raw: string
-  /** Further answers by path. Each is given once, apart from the last. */
+  /** Queued responses by request path. Each is sent once, except that the last one repeats. */
   readonly answers: Map<string, (readonly [status: number, body: object])[]>
   stop(): Promise<void>
 }

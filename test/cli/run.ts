@@ -13,12 +13,13 @@ export interface Outcome {
 
 export type Running = ChildProcessByStdio<null, Readable, Readable>
 
-/** Runs the sources, unless a test run sets the built program. */
+/** The program under test: the TypeScript sources, unless LAB_PROGRAM points to a build. */
 export const executable =
   process.env.LAB_PROGRAM ?? fileURLToPath(new URL('../../src/starling.ts', import.meta.url))
 
 /**
- * `npm test` keeps compiled code here. Hundreds of these processes start, and would spend most of their time compiling.
+ * Pass on the compile cache that `npm test` sets. Tests start hundreds of these processes, which would otherwise spend
+ * most of their time compiling.
  */
 const { PATH, NODE_COMPILE_CACHE } = process.env
 const inherited = { PATH, ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }) }

@@ -32,7 +32,7 @@ export class SettingsPlace {
     return readFileSync(this.keyFile, 'utf8').trim()
   }
 
-  /** Starts an agent that says it has read the file, and has these further settings. */
+  /** Starts a fake agent that reports having loaded the settings file, plus the settings in `more`. */
   async startAgent(more: readonly SettingMessage[] = []): Promise<FakeAgent> {
     const read = { key: 'clusterKeyFile', values: [this.keyFile], from: 'file' }
     const settings = [{ ...read, where: `${this.file}:1` }, ...more]

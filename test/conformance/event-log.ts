@@ -1,4 +1,4 @@
-/** Records the kernel's events, and waits for one without sleeping. */
+/** Records kernel events, and lets a test wait for a specific event without polling. */
 
 import type { KernelChange } from '../../src/core/kernel/route.ts'
 import type { KernelEvent } from '../../src/ports/kernel.ts'
@@ -25,7 +25,7 @@ export class EventLog {
     this.events.length = 0
   }
 
-  /** Returns the first change that `wanted` accepts, from the past or the future. */
+  /** Returns the first recorded change that matches `wanted`, waiting for it if necessary. */
   change(what: string, wanted: (change: KernelChange) => boolean): Promise<KernelChange> {
     return this.#first(what, () => this.changes.find(wanted))
   }

@@ -16,15 +16,15 @@ import { noAnswers } from '../../src/core/kernel/route.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 
-/** Another process on the host. What it does is drift or an alien change to the kernel under test. */
+/** Changes the kernel's state as another program would, bypassing the adapter under test. */
 export interface Hand {
   addRoute(route: HandRoute): Promise<void>
   removeRoute(route: HandRoute): Promise<void>
   setLink(name: string, state: 'up' | 'down'): Promise<void>
-  /** `text` looks like 10.0.1.70/24. */
+  /** Adds an address, given in CIDR form such as 10.0.1.70/24. */
   addAddress(link: string, text: string): Promise<void>
   removeAddress(link: string, text: string): Promise<void>
-  /** The rule comes before the one for the main table. */
+  /** Adds or removes a policy rule that consults `table` before the main table. */
   setRule(table: number, state: 'present' | 'absent'): Promise<void>
   /** Adds an alien route that uses a new nexthop object. */
   addNexthopRoute(prefix: string, id: number): Promise<void>
@@ -38,17 +38,17 @@ export interface HandRoute {
   readonly prefix: string
   readonly via: string
   readonly metric?: number
-  /** `ours`: has the scope's route protocol, like a route left by an earlier run. */
+  /** `ours` uses starling's route protocol, like a route left by an earlier run. */
   readonly protocol: 'ours' | 'alien'
   /** Default: the agent's table. */
   readonly table?: number
 }
 
 export interface Host {
-  /** Not started. Its scope is table 254, its interest 172.16.0.0/12. */
+  /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
   readonly hand: Hand
-  /** The only link beside the loopback: up, with 10.0.1.70/24. No route is inside the interest. */
+  /** The only link apart from loopback. It is up and has 10.0.1.70/24. The watched prefix initially has no routes. */
   readonly link: string
   /** Stops the kernel and removes the host. */
   stop(): Promise<void>
@@ -88,14 +88,19 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
       (await host.kernel.apply(changes)).map((result) => result.outcome)
     const routesTo = async (text: string) =>
       (await host.kernel.dump()).routes.filter((route) => route.prefix.text === text)
-    /** The kernel reports a removed link or address before it removes the routes. */
+    /**
+     * Waits until a route is gone. The kernel reports a removed link or address before it removes the dependent routes.
+     */
     const noRouteTo = async (text: string) => {
       const expired = AbortSignal.timeout(10_000)
       while ((await routesTo(text)).length > 0) {
         assert.ok(!expired.aborted, `there is a route to ${text}`)
       }
     }
-    /** Makes one more change by the other process. Once it arrives, nothing earlier can still come. */
+    /**
+     * Acts as a barrier: makes one more external change and waits for its notification. All earlier notifications have
+     * arrived by then.
+     */
     const fence = async () => {
       const route: HandRoute = { prefix: '172.31.255.0/24', via: '10.0.1.99', protocol: 'alien' }
       await host.hand.addRoute(route)

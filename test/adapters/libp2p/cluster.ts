@@ -14,7 +14,7 @@ import { freePort } from '../free-port.ts'
 
 export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, { type: T }>
 
-/** This is generous because other processes share the machine. */
+/** How long a test waits for an event. It is generous, because other processes share the machine. */
 export const deadlineMs = 30_000
 
 /** Returns the n-th key pair, which is the same in every run. */
@@ -30,7 +30,7 @@ export class TestNode {
   readonly events: TransportEvent[] = []
   readonly transport: Transport
   readonly traffic = noTraffic()
-  /** Stands for the core's answer. */
+  /** Validates incoming gossip, in place of the core. */
   judge: (event: EventOf<'gossip-received'>) => Verdict | undefined = () => 'accept'
   readonly #waiting = new Set<() => void>()
 
@@ -62,7 +62,7 @@ export class TestNode {
     return this.keys.id
   }
 
-  /** The node as its record describes it. */
+  /** This node's id and address, in the form that another transport needs to connect to it. */
   get wanted(): WantedPeer {
     return { id: this.id, addresses: [`/ip4/127.0.0.1/tcp/${this.port}`], watched: true }
   }
@@ -103,7 +103,7 @@ export class TestNode {
     return this.event('peer-disconnected', (event) => event.peer === peer.id, n)
   }
 
-  /** Checks after every event. */
+  /** Waits until `holds` returns true, checking after every event. Rejects after `deadlineMs`. */
   until(holds: () => boolean, what: string): Promise<void> {
     if (holds()) return Promise.resolve()
     return new Promise((resolve, reject) => {
@@ -142,8 +142,8 @@ export async function node(
 }
 
 /**
- * Publishes new entries until `other` has received one, because gossipsub uses a connection only a moment after it
- * opens.
+ * Publishes new entries until each of `others` has received one. This is needed because gossipsub starts to use a
+ * connection only a moment after it opens.
  */
 export async function gossipReady(from: TestNode, ...others: TestNode[]): Promise<void> {
   let seqno = 1_000_000

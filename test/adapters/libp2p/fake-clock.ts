@@ -16,7 +16,9 @@ export class FakeClock implements Clock {
     return () => this.#timers.delete(timer)
   }
 
-  /** Fires every timer at its time, and waits until the work that it started has finished. */
+  /**
+   * Advances the clock. Fires each timer at its due time, and lets the work that it triggers finish before the next.
+   */
   async advance(ms: number): Promise<void> {
     const end = this.#now + ms
     for (;;) {

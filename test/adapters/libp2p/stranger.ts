@@ -1,4 +1,4 @@
-/** A peer that uses this cluster's protocol names but breaks its rules: it sends what a test tells it to. */
+/** A misbehaving libp2p peer for tests. It uses the cluster's protocol names, but sends whatever the test chooses. */
 
 import type { TestContext } from 'node:test'
 import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
@@ -13,10 +13,10 @@ const topic = '/starling/test/records/1'
 
 export class Stranger extends TestNode {
   readonly node: Node
-  /** The sync stream that the other side opened. A mute peer takes any stream. */
+  /** The sync stream that the other side opened. For a mute peer, the first incoming stream of any protocol. */
   readonly incoming: Promise<Stream>
   connection: Connection | undefined
-  /** For a mute peer: streams that others opened and that wait for their first message. */
+  /** The incoming streams that a mute peer has left unanswered. */
   readonly unanswered: Stream[] = []
 
   constructor(keys: KeyPair, port: number, node: Node, incoming: Promise<Stream>) {
@@ -35,7 +35,10 @@ export class Stranger extends TestNode {
   }
 }
 
-/** Connects a silent, subscribed peer to `other`. If `mute`, it answers nothing at all, like a suspended host. */
+/**
+ * Connects a peer to `other`. The peer subscribes to gossip but sends nothing by itself. A `mute` peer does not even
+ * respond, like a suspended host.
+ */
 export async function stranger(
   t: TestContext,
   keys: KeyPair,
@@ -71,7 +74,7 @@ export async function stranger(
   return made
 }
 
-/** Accepts streams. The type declares this method private. */
+/** The internals of a libp2p connection that accept incoming streams. libp2p's own type declares them private. */
 interface Receiver {
   readonly muxer: StreamMuxer
   onIncomingStream(event: MessageEvent): void

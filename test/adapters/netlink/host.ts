@@ -1,5 +1,6 @@
 /**
- * Sets up this process's namespace as a host: a link with an address, and `ip` as another process that changes routes.
+ * Sets up this process's network namespace as a test host with one uplink. The `ip` command acts as another program
+ * that changes routes.
  */
 
 import { execFile } from 'node:child_process'
@@ -30,7 +31,7 @@ export async function ip(command: string): Promise<string> {
   return (await execute('ip', command.split(' '))).stdout
 }
 
-/** Stands for another process that writes routes with protocol `protocol`, as fast as the adapter does. */
+/** Simulates another program that writes routes with the given route protocol, as fast as the adapter does. */
 export class Meddler {
   readonly #socket = new RequestSocket(512)
   readonly #writer: RouteWriter
@@ -67,7 +68,7 @@ export function isMonitor(pid: number | string): boolean {
   }
 }
 
-/** Returns keys for `count` host routes inside the interest. */
+/** Returns keys for `count` host routes inside the watched prefixes. */
 export function hostKeys(count: number, metric = 0): RouteKey[] {
   return Array.from({ length: count }, (_, i) => ({
     prefix: prefixOf(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
@@ -75,7 +76,7 @@ export function hostKeys(count: number, metric = 0): RouteKey[] {
   }))
 }
 
-/** Looks often, because these facts are cheap to read. */
+/** Waits until a condition holds. It polls often, because kernel state is cheap to read. */
 export const eventually = (what: string, holds: () => boolean | Promise<boolean>): Promise<true> =>
   until(what, holds, 60_000, { pauseMs: 5 })
 
@@ -89,7 +90,7 @@ export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): P
   })
 }
 
-/** Removes what earlier tests left. For `reader`, see `NetlinkOptions`. */
+/** Creates the test host, after cleaning up from earlier tests. For `reader`, see `NetlinkOptions`. */
 export async function makeHost(
   uplink: Partial<UplinkOptions> = {},
   reader?: string,

@@ -1,11 +1,17 @@
-/** Runs a test file inside its own namespace, which ends with its last process, so that nothing needs cleaning up. */
+/**
+ * Runs a test file in its own Linux namespace. The namespace disappears with its last process, so nothing needs
+ * cleaning up.
+ */
 
 import { spawn, spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
 const marker = 'TEST_NAMESPACE_OF'
 
-/** `--pid` also creates mounts and a /proc, so that only the namespace's own processes are visible. */
+/**
+ * The `unshare` flags for each kind of namespace. `--pid` also mounts a new /proc, so that only the namespace's own
+ * processes are visible.
+ */
 const flags = {
   '--net': ['--net'],
   '--mount': ['--mount'],
@@ -14,8 +20,8 @@ const flags = {
 type Kind = keyof typeof flags
 
 /**
- * Returns true inside the namespace. Outside, it runs the file at `url` again inside, and ends this process with the
- * result. If no namespace can be created, the test fails instead of being skipped.
+ * Returns true if this process is already inside the namespace. Otherwise reruns the file at `url` in a new namespace
+ * and exits with its exit code. If no namespace can be created, the test fails instead of being skipped.
  */
 export async function inNamespace(url: string, kind: Kind = '--net'): Promise<boolean> {
   if (process.env[marker] === url) return true
@@ -35,7 +41,7 @@ function missingFor(kind: Kind): string {
   return `unshare ${kind} fails: ${probe.error?.message ?? probe.stderr.trim()}`
 }
 
-/** Standard output is inherited, so the results from inside count as this file's results. */
+/** Runs the file under `unshare`. The child inherits stdout, so the test runner counts its results as this file's. */
 function runInside(kind: Kind, file: string, env: NodeJS.ProcessEnv): Promise<number> {
   return new Promise((resolve, reject) => {
     const child = spawn('unshare', [...flags[kind], process.execPath, ...process.execArgv, file], {

@@ -1,4 +1,4 @@
-/** Tracks what a listener believes about the kernel's routes, from answers and events alone. */
+/** Reconstructs the kernel's routes from only the adapter's results and events, so that tests can compare the two. */
 
 import assert from 'node:assert/strict'
 import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
@@ -47,7 +47,7 @@ export class RouteModel {
     }
   }
 
-  /** Fails unless the belief matches the kernel, after everything under way has arrived. */
+  /** Asserts that the reconstructed routes match the kernel, after any pending dump has completed. */
   async check(): Promise<void> {
     await this.#reading
     const believed = textsOf(this.#routes.values())

@@ -1,4 +1,4 @@
-/** Starts a kernel adapter, reports that it runs, and stays until it is killed. */
+/** A child process for tests. It starts a kernel adapter, prints "started", and runs until it is killed. */
 
 import { makeKernel } from './host.ts'
 

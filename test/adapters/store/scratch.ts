@@ -23,7 +23,7 @@ const writer = fileURLToPath(new URL('./writer.ts', import.meta.url))
 export const spawnWriter = (mode: string, directory: string): ChildProcess =>
   spawn(process.execPath, [writer, mode, directory], { stdio: ['ignore', 'pipe', 'inherit'] })
 
-/** Does the same on a separate filesystem, mounted at `directory` for that process alone. */
+/** Like `spawnWriter`, but on a tmpfs that is mounted at `directory` for that process only. */
 export const spawnWriterOn = (
   mount: { readonly options: string; readonly mode: string },
   directory: string,

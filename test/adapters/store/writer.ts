@@ -1,4 +1,6 @@
-/** Uses a state directory until the store's tests kill it, or make its disk fail. */
+/**
+ * A child process for the store's tests. It writes to a state directory while the test kills it or makes its disk fail.
+ */
 
 import { chmodSync } from 'node:fs'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
@@ -24,7 +26,7 @@ async function loop(state: string): Promise<void> {
   }
 }
 
-/** Prints how each step ended: `ok`, or the StoreError. */
+/** Runs each store operation once and prints its result: `ok`, or the StoreError. */
 async function once(state: string): Promise<void> {
   const keys = await attempt('identity', () => openIdentity(state, seed))
   const store = await openStore(state, keys?.id ?? selfKeys.id)

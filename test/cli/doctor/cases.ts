@@ -1,4 +1,4 @@
-/** Tests a list of the doctor's checks against a table of facts and verdicts. */
+/** Runs table-driven tests of `starling doctor` checks. Each case changes some host facts and expects a verdict. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
