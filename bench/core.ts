@@ -104,10 +104,10 @@ class Station {
         for (const { type } of effect.changes) this.#routes += type === 'add' ? 1 : -1
         return {
           type: 'routes-applied',
-          results: effect.changes.map((change) => ({ change, outcome: 'done', error: '' })),
+          results: effect.changes.map((change) => ({ change, outcome: 'done' })),
         }
       case 'reconcile':
-        return { type: 'reconciled', resource: effect.resource, outcome: { error: '' } }
+        return { type: 'reconciled', resource: effect.resource, outcome: {} }
       default:
         return undefined
     }

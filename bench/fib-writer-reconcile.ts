@@ -157,7 +157,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     containers: { inspect: () => Promise.resolve([]) },
     leases: { commit: () => Promise.resolve(), replace: () => Promise.resolve() },
     firewall: {
-      reconcile: () => Promise.resolve({ error: '' }),
+      reconcile: () => Promise.resolve({}),
     },
     transport: {
       goOnline: () => undefined,

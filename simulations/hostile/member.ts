@@ -55,7 +55,7 @@ export class Member {
             credentials: {
               required: true,
               own: () => membership?.certificate,
-              refusal: () => '',
+              refusal: () => undefined,
             },
           }
     const options = {

@@ -221,8 +221,7 @@ export class Host {
       keyIds: () => this.#process?.agent.forTransport.keyIds() ?? [],
       admitsKey: (peer, keyId) => this.#process?.agent.forTransport.admitsKey(peer, keyId) === true,
       certificate: () => this.#process?.agent.forTransport.certificate() ?? new Uint8Array(),
-      refusal: (peer, certificate) =>
-        this.#process?.agent.forTransport.refusal(peer, certificate) ?? '',
+      refusal: (peer, certificate) => this.#process?.agent.forTransport.refusal(peer, certificate),
       deliver: (event) => this.#deliver(event),
     })
     const clock = new HostClock(this.#world.now, {

@@ -64,7 +64,7 @@ export class FakeKernel {
   /** The routing tables that a policy rule consults before the main table. */
   readonly #rules = new Set<number>()
   /** Why forwarding cannot be switched on. Empty if it can. */
-  forwardingError = ''
+  forwardingError: string | undefined
   /** The simulated contents of the nftables table that tracks traffic activity. */
   activity: Activity = { sent: [], heard: [] }
   conditions: Conditions = {}
@@ -142,7 +142,7 @@ export class FakeKernel {
       const [outcome, error] = this.#attempt(change)
       if (outcome === 'done') this.#writes += 1
       if (outcome === 'done' && isTestRoute(change.key)) this.testWrites += 1
-      return { change, outcome, error }
+      return { change, outcome, ...(error && { error }) }
     })
   }
 
@@ -158,10 +158,10 @@ export class FakeKernel {
   }
 
   checkForwarding(): ForwardingAnswer {
-    if (this.forwardingError !== '') return { restored: [], error: this.forwardingError }
+    if (this.forwardingError !== undefined) return { restored: [], error: this.forwardingError }
     const restored = this.#forwards ? [] : ['net.ipv4.ip_forward']
     this.#forwards = true
-    return { restored, error: '' }
+    return { restored }
   }
 
   /** The addresses for which the bridge answers neighbour requests. */
@@ -188,7 +188,7 @@ export class FakeKernel {
     return { ifindex: uplinkIndex, name: link.name, nextHops, mtu: link.mtu, alternates }
   }
 
-  configureBridge(bridge: BridgeState): string {
+  configureBridge(bridge: BridgeState): string | undefined {
     this.#answers = bridge.answers
     for (const held of [...this.#addresses]) {
       const name = this.#links.get(held.ifindex)?.name
@@ -197,29 +197,29 @@ export class FakeKernel {
       const isFormer = bridge.former.some((gone) => gone.link === name && sameHolding(held, gone))
       if (isFormer || (name === bridge.name && held.owned)) this.#dropAddress(held)
     }
-    if (bridge.addresses.length === 0) return ''
+    if (bridge.addresses.length === 0) return undefined
     const link = this.#linkNamed(bridge.name) ?? this.#makeLink(bridge.name, 'bridge')
     if (link.kind !== 'bridge') return `${bridge.name} is not a bridge`
     if (!link.up) this.setLink(bridge.name, 'up')
     for (const wanted of bridge.addresses) {
       this.#putAddress({ ...wanted, ifindex: link.ifindex, owned: true })
     }
-    return ''
+    return undefined
   }
 
   configureFirewall({ resource, desired }: FirewallRequest): ResourceOutcome {
-    if (resource === 'survey' || resource === 'transit') return { error: '' }
+    if (resource === 'survey' || resource === 'transit') return {}
     this.firewall = { ...this.firewall, [resource]: desired }
-    return { error: '' }
+    return {}
   }
 
   configureTunnel(
     tunnel: TunnelState | undefined,
     name = tunnelDevice(this.#scope.protocol),
-  ): string {
+  ): string | undefined {
     if (!tunnel) {
       this.removeLink(name)
-      return ''
+      return undefined
     }
     const { ifindex } = this.#linkNamed(name) ?? this.#makeLink(name, 'tunnel')
     if (!this.isUp(ifindex)) this.setLink(name, 'up')
@@ -234,7 +234,7 @@ export class FakeKernel {
     for (const held of this.#addresses.filter((one) => one.ifindex === ifindex)) {
       if (!wanted.some((one) => sameAddress(one, held))) this.removeAddress(held)
     }
-    return ''
+    return undefined
   }
 
   scanBridge(questions: readonly NeighbourQuestion[]): BridgeScan {
@@ -392,7 +392,7 @@ export class FakeKernel {
     this.#failures = count
   }
 
-  #attempt(change: RouteChange): [RouteResult['outcome'], string] {
+  #attempt(change: RouteChange): [RouteResult['outcome'], string?] {
     if (this.#failures > 0) {
       this.#failures -= 1
       return ['failed', 'ENOBUFS']
@@ -407,7 +407,7 @@ export class FakeKernel {
       for (const held of this.#addresses)
         if (held.length === key.prefix.length && holds(key.prefix, held.address))
           this.#connect(held)
-      return ['done', '']
+      return ['done']
     }
     if (found) {
       if (!found.owned) this.#inTheWay.add(keyText(key))
@@ -420,7 +420,7 @@ export class FakeKernel {
       return ['not-on-link', 'ENETUNREACH']
     }
     this.#routes.set({ ...key, target, owned: true })
-    return ['done', '']
+    return ['done']
   }
 
   /** Returns the link on which an address is reached without a gateway. `ifindex` 0 allows any. */

@@ -26,8 +26,8 @@ export interface Attachment {
   readonly admitsKey?: (peer: NodeId, keyId: string) => boolean
   /** Returns the certificate to present to peers. */
   readonly certificate?: () => Uint8Array
-  /** Returns the reason for rejecting a peer with this certificate, or an empty string to admit it. */
-  readonly refusal?: (peer: NodeId, certificate: Uint8Array) => string
+  /** Returns the reason for rejecting a peer with this certificate, or undefined to admit it. */
+  readonly refusal?: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
 export interface Dialler {
@@ -65,7 +65,7 @@ export class Station {
   readonly #seeds: readonly string[]
   readonly #members: Pick<Attachment, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
   readonly #certificate: () => Uint8Array
-  readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string
+  readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
   /** Seeds that refuse this node. */
   readonly #closed = new Set<string>()
   /** The node at each dialled address. */
@@ -96,7 +96,7 @@ export class Station {
     this.#wanted = attachment.seeds
     this.#members = attachment
     this.#certificate = attachment.certificate ?? (() => new Uint8Array())
-    this.#refusal = attachment.refusal ?? (() => '')
+    this.#refusal = attachment.refusal ?? (() => undefined)
     this.#dialler = dialler
     this.deliver = (event) => {
       if (this.#running) attachment.deliver(event)
@@ -216,10 +216,10 @@ export class Station {
   }
 
   /**
-   * Checks a peer's certificate. Returns the reason for rejecting it, after notifying the agent, or an empty string if
+   * Checks a peer's certificate. Returns the reason for rejecting it, after notifying the agent, or undefined if
    * the peer is admitted.
    */
-  refuses(peer: Station): string {
+  refuses(peer: Station): string | undefined {
     const certificate = peer.#certificate()
     const reason = this.#refusal(peer.id, certificate)
     const address = socketOf(peer.addresses[0] ?? '')

@@ -66,7 +66,7 @@ export class FakeWireguard {
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
       for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
-      return { error: '', counters: countersOf(wanted?.peers ?? [], found) }
+      return { counters: countersOf(wanted?.peers ?? [], found) }
     }
   }
 

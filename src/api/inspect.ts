@@ -99,7 +99,7 @@ async function inspectDirection(
   // Evaluate once with placeholders, to find out which of the kernel queries below are needed.
   const asked = judgeHost({ ...known, ...unasked }).map(({ code }) => code)
   const isForwarded = asked.includes('firewall')
-  const [inputError, forwarding, firewall, neighbour, reply] = await Promise.all([
+  const [input, forwarding, firewall, neighbour, reply] = await Promise.all([
     isForwarded ? inspection.comeIn({ from, to, ifindex: back.ifindex }) : undefined,
     isForwarded ? inspection.forwarding(from.family, iif) : unasked.forwarding,
     isForwarded
@@ -110,7 +110,7 @@ async function inspectDirection(
       : unasked.neighbour,
     asked.includes('neighbour') ? replyOf(view, inspection, { from, to }) : undefined,
   ])
-  return judgeHost({ ...known, inputError, forwarding, firewall, neighbour, reply })
+  return judgeHost({ ...known, input, forwarding, firewall, neighbour, reply })
 }
 
 /**
@@ -142,8 +142,8 @@ async function replyOf(
   return answersGateway ? { type: 'gateway-only', asker: hop, gateway, missing } : undefined
 }
 
-const unasked: Pick<HostFacts, 'inputError' | 'forwarding' | 'firewall' | 'neighbour'> = {
-  inputError: undefined,
+const unasked: Pick<HostFacts, 'input' | 'forwarding' | 'firewall' | 'neighbour'> = {
+  input: undefined,
   forwarding: 'unknown',
   firewall: { verdict: 'unknown', by: '' } satisfies FirewallVerdict,
   neighbour: 'unknown' satisfies Neighbour,

@@ -271,11 +271,11 @@ export class Agent {
     if (isFirst) unleased.start(kernel.router.locals.served)
   }
 
-  #ownPersisted(error: string): void {
+  #ownPersisted(error: string | undefined): void {
     const { store, publisher, kernel, staged } = this.#parts
     store.persisted(error)
     staged.persisted()
-    if (error === '') publisher.stored()
+    if (error === undefined) publisher.stored()
     this.#context.wake('claims', 'subnets')
     if (this.#context.phase === 'left') kernel.wake()
   }

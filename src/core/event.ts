@@ -153,10 +153,10 @@ export type Event =
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
-  | { readonly type: 'own-persisted'; readonly error: string }
-  | { readonly type: 'lists-persisted'; readonly error: string }
+  | { readonly type: 'own-persisted'; readonly error?: string | undefined }
+  | { readonly type: 'lists-persisted'; readonly error?: string | undefined }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */
-  | { readonly type: 'leases-persisted'; readonly error: string }
+  | { readonly type: 'leases-persisted'; readonly error?: string | undefined }
   | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerAnswer[] }
   /** The addresses that nobody answered for. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }

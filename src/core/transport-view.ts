@@ -23,8 +23,8 @@ export interface TransportView {
   /** False for a peer that may not use the cluster key with this id. */
   admitsKey(peer: NodeId, keyId: string): boolean
   certificate(): Uint8Array | undefined
-  /** Explains why a peer with this certificate is not admitted, or returns an empty text. */
-  refusal(peer: NodeId, certificate: Uint8Array): string
+  /** Explains why a peer with this certificate is not admitted, or returns undefined. */
+  refusal(peer: NodeId, certificate: Uint8Array): string | undefined
 }
 
 export function transportViewOf(parts: Parts): TransportView {

@@ -49,8 +49,8 @@ export interface AgentView {
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
   readonly kept: readonly KeptView[]
-  /** Returns why a feature lets no container start yet, or an empty text. */
-  readonly unready?: () => string
+  /** Returns why a feature lets no container start yet, or undefined. */
+  readonly unready?: () => string | undefined
   /** Returns undefined unless a feature passes the packets for this address on to others. */
   readonly translationOf?: (address: Address) => Translation | undefined
 }

@@ -4,6 +4,7 @@ import type { Address, Family } from '../core/ip/address.ts'
 import type { OwnTables } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
+  InputLookup,
   Neighbour,
   Packet,
   RouteLookup,
@@ -18,10 +19,9 @@ import type { AgentView } from '../core/view.ts'
 export interface Inspection {
   lookUp(to: Address): Promise<RouteLookup>
   /**
-   * Looks up the route for a packet that arrives on `ifindex`. Returns the kernel's error, an empty string if there is
-   * none, or undefined if the kernel gives no result.
+   * Looks up the route for a packet that arrives on `ifindex`. Returns undefined if the kernel gives no result.
    */
-  comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<string | undefined>
+  comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<InputLookup | undefined>
   /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
   neighbour(address: Address, ifindex: number): Promise<Neighbour>
   /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */

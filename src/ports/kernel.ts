@@ -63,11 +63,11 @@ export interface Kernel {
   /**
    * Configures the bridge idempotently, creating it if it needs addresses. Removes only unwanted addresses that carry
    * this agent's protocol number, and `former` addresses on any link. The bridge answers neighbour requests for the
-   * addresses in `answers`. Returns an error message, or an empty string on success.
+   * addresses in `answers`. Returns an error message, or undefined on success.
    */
-  configureBridge(bridge: BridgeState): Answer<string>
-  /** Creates or removes the tunnel interface idempotently. Returns an error message, or an empty string on success. */
-  configureTunnel(tunnel: TunnelState | undefined): Answer<string>
+  configureBridge(bridge: BridgeState): Answer<string | undefined>
+  /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */
+  configureTunnel(tunnel: TunnelState | undefined): Answer<string | undefined>
   /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
   configureWireguard(wanted: WireguardState | undefined): Answer<ResourceOutcome>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */

@@ -66,7 +66,7 @@ export class EffectRunner {
       case 'persist-own':
         return this.#write(store.persistOwn(effect.own), 'own-persisted')
       case 'persist-known':
-        return this.#ask(store.persistKnown(effect.known), () => unwritable(''), unwritable)
+        return this.#ask(store.persistKnown(effect.known), () => unwritable(undefined), unwritable)
       case 'persist-lists':
         return this.#write(store.persistLists(effect), 'lists-persisted')
       case 'persist-leases': {
@@ -177,7 +177,7 @@ export class EffectRunner {
       resource,
       outcome,
     })
-    const ended = (error: string): Event => answered({ error })
+    const ended = (error: string | undefined): Event => answered({ error })
     // nft is slow, so it bypasses the kernel queue.
     if (request.table) return this.#ask(firewall.reconcile(request), answered, ended)
     switch (request.resource) {
@@ -231,7 +231,7 @@ export class EffectRunner {
   #write(written: Answer<unknown>, type: `${'own' | 'lists' | 'leases'}-persisted`): void {
     this.#ask(
       written,
-      () => ({ type, error: '' }),
+      () => ({ type }),
       (error) => ({ type, error }),
     )
   }
@@ -267,9 +267,14 @@ export class EffectRunner {
 
 const unreadable = (reason: string): Event => ({ type: 'kernel-unreadable', reason })
 
-const unwritable = (reason: string): Event => ({
+const unwritable = (reason: string | undefined): Event => ({
   type: 'problem-reported',
-  report: { code: 'store-unwritable', subject: 'known nodes', reason, active: reason !== '' },
+  report: {
+    code: 'store-unwritable',
+    subject: 'known nodes',
+    reason: reason ?? '',
+    active: reason !== undefined,
+  },
 })
 
 /** `stop` is deferred too, so that the note with its reason is logged first. */

@@ -241,7 +241,7 @@ export const fakeInspection: Inspection = {
           nextHop: addressOf('10.0.1.71'),
         }
   },
-  comeIn: async () => '',
+  comeIn: async () => ({ ok: true }),
   neighbour: async () => 'answers',
   answers: async () => true,
   forwarding: async () => 'on',

@@ -173,10 +173,10 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
       }
       const indexOf = async () =>
         (await host.kernel.dump()).links.find(({ name, up }) => up && name === device.name)?.ifindex
-      assert.equal(await host.kernel.configureTunnel(device), '')
+      assert.equal(await host.kernel.configureTunnel(device), undefined)
       const tunnel = await indexOf()
       assert.ok(tunnel)
-      assert.equal(await host.kernel.configureTunnel(device), '')
+      assert.equal(await host.kernel.configureTunnel(device), undefined)
       assert.equal(await indexOf(), tunnel, 'it is left as it is')
       const ends = [
         {
@@ -215,7 +215,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
         assert.deepEqual(await routesTo(text), [{ ...key, target, owned: true }])
       }
       assert.deepEqual(await outcomes(remove('172.16.4.0/22')), ['done'])
-      assert.equal(await host.kernel.configureTunnel(undefined), '')
+      assert.equal(await host.kernel.configureTunnel(undefined), undefined)
       assert.equal(await indexOf(), undefined)
       for (const { text } of ends) await noRouteTo(text)
     })
@@ -241,7 +241,8 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
         results.map((result) => result.change),
         changes,
       )
-      for (const { outcome, error } of results) assert.equal(error === '', outcome === 'done')
+      for (const { outcome, error } of results)
+        assert.equal(error === undefined, outcome === 'done')
       assert.deepEqual((await routesTo('172.16.4.0/22'))[0]?.target, via('10.0.1.73'))
       assert.deepEqual((await routesTo('172.16.16.0/22'))[0]?.target, via('10.0.1.72'))
       assert.equal((await routesTo('172.20.0.0/22'))[0]?.owned, false)
@@ -412,23 +413,23 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
           .map((a) => `${a.address.text}/${a.length}${a.owned ? ' ours' : ''}`)
           .sort()
       }
-      assert.equal(await configure([]), '')
+      assert.equal(await configure([]), undefined)
       assert.deepEqual(await held(), [], 'nothing is made for nothing')
-      assert.equal(await configure(['172.16.4.1']), '')
+      assert.equal(await configure(['172.16.4.1']), undefined)
       const { links } = await host.kernel.dump()
       assert.equal(links.find((link) => link.name === 'starling0')?.up, true)
       assert.deepEqual(await held(), ['172.16.4.1/22 ours'])
       await host.hand.addAddress('starling0', '172.16.9.1/24')
-      assert.equal(await configure(['172.16.8.1']), '')
+      assert.equal(await configure(['172.16.8.1']), undefined)
       assert.deepEqual(await held(), ['172.16.8.1/22 ours', '172.16.9.1/24'])
-      assert.equal(await configure(['172.16.8.1']), '')
+      assert.equal(await configure(['172.16.8.1']), undefined)
       assert.deepEqual(await held(), ['172.16.8.1/22 ours', '172.16.9.1/24'])
-      assert.equal(await configure([]), '')
+      assert.equal(await configure([]), undefined)
       assert.deepEqual(await held(), ['172.16.9.1/24'])
       const former = { link: 'starling0', address: addressOf('172.16.9.1'), length: 24 }
-      assert.equal(await configure([], [{ ...former, link: 'elsewhere0' }]), '')
+      assert.equal(await configure([], [{ ...former, link: 'elsewhere0' }]), undefined)
       assert.deepEqual(await held(), ['172.16.9.1/24'])
-      assert.equal(await configure([], [former]), '')
+      assert.equal(await configure([], [former]), undefined)
       assert.deepEqual(await held(), [])
     })
 
@@ -439,7 +440,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
         former: [],
         answers: noAnswers,
       })
-      assert.match(error, /not a bridge/)
+      assert.match(error ?? '', /not a bridge/)
     })
 
     test('forwarding is on after a request, and that it was off is reported once', async () => {
@@ -447,11 +448,9 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
       await log.change('the switch', (change) => change.type === 'forwarding-changed')
       assert.deepEqual(await host.kernel.checkForwarding([4], []), {
         restored: ['net.ipv4.ip_forward'],
-        error: '',
       })
       assert.deepEqual(await host.kernel.checkForwarding([4], [host.link]), {
         restored: [],
-        error: '',
       })
     })
 

@@ -68,19 +68,19 @@ class Ports {
       apply: (changes) =>
         this.#asked(
           'apply',
-          changes.map((made) => ({ change: made, outcome: 'done' as const, error: '' })),
+          changes.map((made) => ({ change: made, outcome: 'done' as const })),
         ),
       lookUpNextHops: () => this.#asked('look-up', []),
       locateUplink: () => this.#asked('locate', { ifindex: 2, name: 'eth0', nextHops: [] }),
-      configureBridge: () => this.#asked('bridge', ''),
-      configureTunnel: () => this.#asked('tunnel', ''),
-      configureWireguard: () => this.#asked('wireguard', { error: '' }),
+      configureBridge: () => this.#asked('bridge', undefined),
+      configureTunnel: () => this.#asked('tunnel', undefined),
+      configureWireguard: () => this.#asked('wireguard', {}),
       lookUpUsage: () => this.#asked('usage', []),
       scanBridge: () => this.#asked('scan', { answering: [], silentPorts: [] }),
       probeNeighbours: () => this.#asked('probe', { silent: [], answering: [] }),
       readActivity: () => Promise.resolve({ sent: [], heard: [] }),
       forgetNeighbours: (addresses) => this.#asked(`forget ${addresses.length}`, undefined),
-      checkForwarding: () => this.#asked('forwarding', { restored: [], error: '' }),
+      checkForwarding: () => this.#asked('forwarding', { restored: [] }),
     }
     const store: Store = {
       load: () => Promise.resolve({ own: ownAt(0), known: [] }),
@@ -93,7 +93,7 @@ class Ports {
       replace: (changes) => this.#asked(`leases anew ${changes.length}`, undefined),
     }
     const firewall: Firewall = {
-      reconcile: () => this.#asked('firewall', { error: '' }),
+      reconcile: () => this.#asked('firewall', {}),
       watch: () => undefined,
       tables: () => ({}),
       stop: () => Promise.resolve(),
@@ -162,7 +162,7 @@ describe('a batch of effects', () => {
     assert.deepEqual(ports.types, ['routes-applied'])
     ports.answer('persist 1')
     await quiet()
-    assert.deepEqual(ports.events.at(-1), { type: 'own-persisted', error: '' })
+    assert.deepEqual(ports.events.at(-1), { type: 'own-persisted' })
   })
 
   it('continues if it cannot be stored, and says why', async () => {

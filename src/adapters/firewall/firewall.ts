@@ -113,15 +113,15 @@ export function programFirewall({
     if (!asked) {
       rules.markDirty()
       await stopIfIdle()
-      return { error: '' }
+      return {}
     }
     await rules.refresh({ isWatched: await catchUp() })
-    return { error: '', findings: await survey(rules, asked) }
+    return { findings: await survey(rules, asked) }
   }
   const keepTransit = async (desired: Transit): Promise<ResourceOutcome> => {
     await transit.keep(desired)
     if (transit.hasChain) await catchUp()
-    return { error: '' }
+    return {}
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Concurrent requests share one run of nft.
@@ -156,8 +156,8 @@ export function programFirewall({
           return await keepTransit(request.desired)
         const outcome = await apply(request).finally(prepareSpare)
         if (request.table) tables = { ...tables, [request.resource]: request.desired }
-        if (outcome === 'removed') return { error: '', wasRemoved: true }
-        return { error: '', restored: outcome === 'restored' ? [request.resource] : [] }
+        if (outcome === 'removed') return { wasRemoved: true }
+        return { restored: outcome === 'restored' ? [request.resource] : [] }
       } catch (thrown) {
         const isProgramMissing = thrown instanceof ProgramError && thrown.isAbsent
         const contents = () =>

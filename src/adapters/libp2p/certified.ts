@@ -13,10 +13,10 @@ export interface Credentials {
   readonly required: boolean
   readonly own: () => Uint8Array | undefined
   /**
-   * Explains why a peer with this certificate is not admitted, or returns an empty text. An empty certificate means
+   * Explains why a peer with this certificate is not admitted, or returns undefined. An empty certificate means
    * none.
    */
-  readonly refusal: (peer: NodeId, certificate: Uint8Array) => string
+  readonly refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
 export interface Refused {
@@ -72,10 +72,11 @@ function prover({ required, own, refusal }: Credentials, watcher: CertificateWat
     await frames.write(own() ?? new Uint8Array(), options)
     const certificate = new Uint8Array((await frames.read(options)).subarray())
     const why = refusal(peer, certificate)
-    await frames.write(Buffer.from(why), options)
+    // On the wire, an empty frame means that the peer is admitted.
+    await frames.write(Buffer.from(why ?? ''), options)
     const verdict = Buffer.from((await frames.read(options)).subarray()).toString()
     if (verdict !== '') throw new Error(`${notAdmitted}${plain(verdict)}`)
-    if (why !== '') {
+    if (why !== undefined) {
       watcher.refused({ peer, address, certificate })
       // Gives the peer time to read the reason. The handshake's time limit applies.
       await frames.read(options).catch(() => undefined)

@@ -33,17 +33,17 @@ export class BridgeKeeper {
     this.#node = node
   }
 
-  /** Applies the wanted state. Returns an error message, or an empty string on success. */
-  async configure(wanted: BridgeState): Promise<string> {
+  /** Applies the wanted state. Returns an error message, or undefined on success. */
+  async configure(wanted: BridgeState): Promise<string | undefined> {
     try {
       const links = await this.#editor.links()
       const found = links.find(({ name }) => name === wanted.name)
       if (wanted.addresses.length === 0) {
         await this.#readdress(wanted, links)
-        if (found?.kind !== 'bridge') return ''
+        if (found?.kind !== 'bridge') return undefined
         await this.#filter(found, wanted)
         await this.#answer(found, wanted.answers)
-        return ''
+        return undefined
       }
       const bridge = found ?? (await this.#create(wanted.name))
       if (bridge.kind !== 'bridge') {
@@ -62,7 +62,7 @@ export class BridgeKeeper {
       await this.#readdress(wanted, links, ifindex)
       await this.#adopt(ifindex)
       await this.#answer(bridge, wanted.answers)
-      return ''
+      return undefined
     } catch (thrown) {
       return textOf(thrown)
     }

@@ -87,13 +87,13 @@ export class DryRunKernel implements Kernel {
           'undone',
         )
         this.#routes.delete(key)
-        return { change, outcome: 'done', error: '' }
+        return { change, outcome: 'done' }
       }
       this.#record(this.#routeCommand(change, nameOf))
       if (change.type === 'add') {
         this.#routes.set(key, { ...change.key, target: change.target, owned: true })
       } else this.#removed.add(key)
-      return { change, outcome: 'done', error: '' }
+      return { change, outcome: 'done' }
     })
   }
 
@@ -127,7 +127,7 @@ export class DryRunKernel implements Kernel {
     if (wanted && !(await find())) await this.#editor.write('', { type: 'wireguard', name })
     const link = await find()
     if (link && !wanted) await this.#editor.write('', { type: 'remove', ifindex: link.ifindex })
-    if (!link || !wanted) return { error: '' }
+    if (!link || !wanted) return {}
     await bringUp(this.#editor, link, wanted)
     const peers = wanted.peers.map(
       ({ publicKey, allowed, endpoints: [endpoint] }) =>
@@ -138,7 +138,7 @@ export class DryRunKernel implements Kernel {
       (words) => `wg set ${name} ${words}`,
     )
     for (const command of this.#peerCommands) this.#record(command)
-    return { error: '' }
+    return {}
   }
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {

@@ -43,7 +43,7 @@ export async function checkForwarding(
   }
   // Cover any uplinks added since forwarding was enabled. An error here does not affect forwarding.
   if (wanted.includes(6) && (await trustsRouters(settings))) await believe().catch(() => undefined)
-  return { restored, error: errors.join('; ') }
+  return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
 }
 
 function textOf(name: string, thrown: unknown): string {

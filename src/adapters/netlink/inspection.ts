@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address, Family } from '../../core/ip/address.ts'
 import { isWrapping } from '../../core/kernel/route.ts'
 import { routeText } from '../../core/kernel/route-text.ts'
-import type { Neighbour, RouteLookup } from '../../core/paths/explain/lookup.ts'
+import type { InputLookup, Neighbour, RouteLookup } from '../../core/paths/explain/lookup.ts'
 import type { Inspection } from '../../ports/inspection.ts'
 import type { KernelScope } from '../../ports/kernel.ts'
 import { codeOf } from '../../ports/thrown.ts'
@@ -87,17 +87,18 @@ class Inspector {
     }
   }
 
-  async comeIn({ from, to, ifindex }: Incoming): Promise<string | undefined> {
+  async comeIn({ from, to, ifindex }: Incoming): Promise<InputLookup | undefined> {
     const { answer, error } = await this.#ask(
       (writer) =>
         writeLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
       readLookup,
     )
-    if (answer) return ''
+    if (answer) return { ok: true }
     // Since Linux 6.13, every failure is EINVAL. Restore EXDEV, which older kernels return for the reverse path filter,
     // if that filter is strict.
-    if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex)))) return 'EXDEV'
-    return error || undefined
+    if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex))))
+      return { ok: false, error: 'EXDEV' }
+    return error ? { ok: false, error } : undefined
   }
 
   async neighbour(address: Address, ifindex: number): Promise<Neighbour> {
@@ -138,13 +139,13 @@ class Inspector {
   async #ask<T>(
     write: Write,
     read: (message: Message) => T | undefined,
-  ): Promise<{ answer: T | undefined; error: string }> {
+  ): Promise<{ answer: T | undefined; error: string | undefined }> {
     let answer: T | undefined
-    let error = ''
+    let error: string | undefined
     try {
       await this.#socket.ask(write, (message) => {
         answer ??= read(message)
-        error ||= failureOf(message) ?? ''
+        error ||= failureOf(message)
       })
     } catch (thrown) {
       error = codeOf(thrown)

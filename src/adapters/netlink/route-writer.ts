@@ -100,7 +100,7 @@ export class RouteWriter {
 }
 
 function resultOf(change: RouteChange, error: string | undefined): RouteResult {
-  if (error === undefined) return { change, outcome: 'done', error: '' }
+  if (error === undefined) return { change, outcome: 'done' }
   return { change, outcome: outcomeOf(change, error), error }
 }
 

@@ -13,16 +13,17 @@ import type { LinkEditor } from './link-editor.ts'
 export async function configureTunnel(
   editor: LinkEditor,
   wanted: TunnelState | undefined,
-): Promise<string> {
+): Promise<string | undefined> {
   const name = tunnelDevice(editor.protocol)
   try {
     let links = await editor.links()
     const found = links.find((link) => link.name === name)
-    if (found && found.kind !== 'vxlan') return wanted ? `${name} exists and is not a tunnel` : ''
+    if (found && found.kind !== 'vxlan')
+      return wanted ? `${name} exists and is not a tunnel` : undefined
     if (found && found.udpPort !== wanted?.port) {
       await editor.write(`cannot remove ${name}`, { type: 'remove', ifindex: found.ifindex })
     }
-    if (!wanted) return ''
+    if (!wanted) return undefined
     const { port } = wanted
     if (found?.udpPort !== port) {
       await editor.write(`cannot create ${name}`, { type: 'vxlan', name, port })
@@ -31,7 +32,7 @@ export async function configureTunnel(
     const device = links.find((link) => link.name === name)
     if (!device) return `${name} vanished`
     await bringUp(editor, device, wanted)
-    return ''
+    return undefined
   } catch (thrown) {
     return reasonOf(thrown)
   }

@@ -306,7 +306,7 @@ export type FromLeaseWorker =
   | { readonly type: 'opened'; readonly stored: StoredLeases }
   /** The file could not be read, and was left untouched. */
   | { readonly type: 'unreadable'; readonly reason: string }
-  /** `error` is empty if the last commit is durable. */
-  | { readonly type: 'committed'; readonly error: string }
+  /** `error` is absent if the last commit is durable. */
+  | { readonly type: 'committed'; readonly error?: string | undefined }
   /** The result of the last commit is unknown until the file can be read again. */
   | { readonly type: 'stuck'; readonly reason: string }

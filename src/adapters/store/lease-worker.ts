@@ -47,13 +47,13 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
   const batch = database.batch + 1
   try {
     database.commit(changes, batch)
-    send({ type: 'committed', error: '' })
+    send({ type: 'committed' })
   } catch (error) {
     // After a disk error neither SQLite nor the kernel's cache can be trusted, so the file is read again.
     database.close()
     database = undefined
     const isThere = (await readBatch(error)) === batch
-    send({ type: 'committed', error: isThere ? '' : reasonOf(error) })
+    send({ type: 'committed', error: isThere ? undefined : reasonOf(error) })
   }
 }
 

@@ -108,10 +108,10 @@ class LeaseThread {
     await this.#worker.terminate()
   }
 
-  #settle(error: string): void {
+  #settle(error: string | undefined): void {
     const waited = this.#waiting
     this.#waiting = undefined
-    if (error === '') waited?.resolve()
+    if (error === undefined) waited?.resolve()
     else waited?.reject(new Error(error))
   }
 }

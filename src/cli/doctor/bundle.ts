@@ -37,12 +37,12 @@ export interface BundleOptions {
   readonly report: Report
 }
 
-/** Returns an error message if `path` already exists, or else an empty string. */
-export const refusal = (path: string): string =>
-  existsSync(path) ? `${path} is there already: remove it, or name another file` : ''
+/** Returns an error message if `path` already exists, or else undefined. */
+export const refusal = (path: string): string | undefined =>
+  existsSync(path) ? `${path} is there already: remove it, or name another file` : undefined
 
-/** Writes the bundle. Resolves with an error message, or with an empty string on success. */
-export async function packBundle(options: BundleOptions): Promise<string> {
+/** Writes the bundle. Resolves with an error message, or with undefined on success. */
+export async function packBundle(options: BundleOptions): Promise<string | undefined> {
   const { facts, path, socket } = options
   // Fetch leases and events here: no check uses them, so they are not in `facts`.
   const answers = await talkTo(socket, (agent) =>
@@ -94,7 +94,7 @@ export async function packBundle(options: BundleOptions): Promise<string> {
     // A tar archive must end with two zero blocks, but the library writes fewer for some archive sizes.
     const archive = Buffer.concat([createTar(entries, { attrs }), Buffer.alloc(1_024)])
     await createFile(path, gzipSync(archive), 0o600)
-    return ''
+    return undefined
   } catch (thrown) {
     const code = codeOf(thrown)
     if (code === 'EEXIST') return refusal(path)

@@ -27,7 +27,7 @@ export async function doctor(args: readonly string[], features: Features): Promi
   const loaded = loadOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
   if (!loaded) return exitCode.usage
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
-  const taken = bundle === undefined ? '' : packer?.refusal(bundle)
+  const taken = bundle === undefined ? undefined : packer?.refusal(bundle)
   if (taken) return fail(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(writtenSetting)
   const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all, features)
@@ -57,7 +57,7 @@ export async function doctor(args: readonly string[], features: Features): Promi
       settings,
       report: json,
     })
-    if (failure !== '') return fail(wanted, 'bundle-unwritable', failure)
+    if (failure !== undefined) return fail(wanted, 'bundle-unwritable', failure)
     console.error(`wrote ${bundle}`)
   }
   return verdict === 'fail' ? exitCode.failed : exitCode.fine

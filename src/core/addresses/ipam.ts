@@ -50,8 +50,8 @@ type FindFormerHolder = (
 export class Ipam {
   readonly allocator: Allocator
   readonly #context: Context
-  /** Why the stored leases cannot be read. Empty if they can. */
-  #unreadable: string
+  /** Why the stored leases cannot be read. Undefined if they can. */
+  #unreadable: string | undefined
   readonly #book = new LeaseBook()
   readonly #writes: LeaseWrites
   readonly #retryTimer: Timer
@@ -65,7 +65,7 @@ export class Ipam {
     this.#context = context
     this.#writes = new LeaseWrites(context)
     this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))
-    this.#unreadable = typeof stored === 'string' ? stored : ''
+    this.#unreadable = typeof stored === 'string' ? stored : undefined
     const { leases, resting } = typeof stored === 'string' ? nothing : stored
     this.allocator = new Allocator(context, this.#book, this.#writes, resting)
     this.#hasStored = leases.length > 0
@@ -85,7 +85,7 @@ export class Ipam {
 
   /** True if the leases are unreadable, so that the containers' addresses are unknown. */
   get isUnreadable(): boolean {
-    return this.#unreadable !== ''
+    return this.#unreadable !== undefined
   }
 
   get isWriting(): boolean {
@@ -167,9 +167,10 @@ export class Ipam {
       this.#book.beginGrant(lease)
     }
     const result = adopted(leases)
-    if (leases.length === 0 && this.#unreadable === '') return this.#writes.answer(id, result)
+    if (leases.length === 0 && this.#unreadable === undefined)
+      return this.#writes.answer(id, result)
     const done = () => {
-      this.#unreadable = ''
+      this.#unreadable = undefined
       this.#context.report('unreadable')
       this.#endGrant(leases)
     }
@@ -196,10 +197,10 @@ export class Ipam {
   }
 
   /** Handles the answer to the last `persist-leases`. */
-  persisted(error: string): void {
-    this.#hasStored ||= error === ''
+  persisted(error: string | undefined): void {
+    this.#hasStored ||= error === undefined
     // A write would replace an unreadable file.
-    if (error !== '' && this.#unreadable === '') this.#retryTimer.dueIn(retryMs)
+    if (error !== undefined && this.#unreadable === undefined) this.#retryTimer.dueIn(retryMs)
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
       const unwanted = leases.filter((lease) => this.#book.at(lease.address) === lease)
@@ -257,7 +258,7 @@ export class Ipam {
   }
 
   flush(): void {
-    this.#writes.flush(this.#unreadable !== '')
+    this.#writes.flush(this.#unreadable !== undefined)
   }
 
   /** Always returns the same object. */

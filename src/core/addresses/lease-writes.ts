@@ -79,7 +79,7 @@ export class LeaseWrites {
    * Handles the store's answer. Returns the writes that succeeded after all their callers had got the answer that they
    * failed. Nobody will come back for those leases.
    */
-  written(error: string): readonly Write[] {
+  written(error: string | undefined): readonly Write[] {
     const context = this.#context
     const writes = this.#pending
     this.#pending = []
@@ -87,8 +87,8 @@ export class LeaseWrites {
     this.isSlow = false
     context.report('slow')
     context.wake('leases')
-    context.report('leases', error !== '' && { code: 'leases-unwritable', reason: error })
-    const unwanted = error === '' ? this.#finish(writes) : this.#fail(writes, error)
+    context.report('leases', error !== undefined && { code: 'leases-unwritable', reason: error })
+    const unwanted = error === undefined ? this.#finish(writes) : this.#fail(writes, error)
     this.#timer.dueAt(firstDue(this.#next))
     return unwanted
   }

@@ -173,12 +173,12 @@ export class Admission {
     this.#shown.delete(peer)
   }
 
-  /** Explains why the node with this certificate is refused, or returns an empty text. */
-  refusalOf(peer: NodeId, certificate: Uint8Array): string {
-    if (this.trust.mode !== 'signed') return ''
+  /** Explains why the node with this certificate is refused, or returns undefined. */
+  refusalOf(peer: NodeId, certificate: Uint8Array): string | undefined {
+    if (this.trust.mode !== 'signed') return undefined
     const shown = certificate.length === 0 ? undefined : certificate
     const fault = this.trust.standing(peer, shown, this.#context.wallMs)
-    return fault ? faultText(fault) : ''
+    return fault ? faultText(fault) : undefined
   }
 
   problems(): Problem[] {

@@ -61,8 +61,8 @@ export class PathActivity {
     this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
   }
 
-  read({ sent, heard, error = '' }: Activity & { readonly error?: string }): void {
-    this.#countRead(this.#timer.isSet ? error : '')
+  read({ sent, heard, error }: Activity & { readonly error?: string }): void {
+    this.#countRead(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
       this.#world.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
@@ -84,19 +84,20 @@ export class PathActivity {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: ActivityWatch | undefined, error: string): void {
-    if (desired && error === '') this.#timer.dueIn(readMs)
+  #applied(desired: ActivityWatch | undefined, error: string | undefined): void {
+    if (desired && error === undefined) this.#timer.dueIn(readMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
-    this.#countRead('')
+    this.#countRead(undefined)
   }
 
   /** A single read may find the table missing just before the reconciler restores it. */
-  #countRead(error: string): void {
-    this.#failedReads = error === '' ? 0 : this.#failedReads + 1
+  #countRead(error: string | undefined): void {
+    this.#failedReads = error === undefined ? 0 : this.#failedReads + 1
     this.#context.report(
       'activity',
-      this.#failedReads > 1 && { code: 'firewall-failed', part: activityTable.part, error },
+      error !== undefined &&
+        this.#failedReads > 1 && { code: 'firewall-failed', part: activityTable.part, error },
     )
   }
 

@@ -4,7 +4,7 @@ import { bitsOf } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Host } from '../kernel/networks.ts'
-import type { BridgeState, ResourceOutcome } from '../kernel/resources.ts'
+import type { BridgeState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
 import {
   type BridgeAnswers,
   type KernelChange,
@@ -148,7 +148,7 @@ export class Bridge implements Resource<BridgeState> {
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }
 
-  problem({ error }: ResourceOutcome): Problem {
+  problem({ error }: ResourceFailure): Problem {
     return { code: 'bridge-failed', name: this.#context.config.bridge, error }
   }
 

@@ -1,7 +1,7 @@
 /** The resource that switches on IP forwarding. The host's settings stay as they are until it forwards for others. */
 
 import type { Family } from '../ip/address.ts'
-import type { Forwarding, ResourceOutcome } from '../kernel/resources.ts'
+import type { Forwarding, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { Resource } from './reconciler.ts'
@@ -35,7 +35,7 @@ export class ForwardingSwitch implements Resource<Forwarding> {
     if (!error) this.#how = 'again'
   }
 
-  problem({ error }: ResourceOutcome): Problem {
+  problem({ error }: ResourceFailure): Problem {
     return { code: 'forwarding-off', error }
   }
 }

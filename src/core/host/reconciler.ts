@@ -4,6 +4,7 @@
  */
 
 import type {
+  ResourceFailure,
   ResourceName,
   ResourceOutcome,
   ResourceRequest,
@@ -43,7 +44,7 @@ export interface Resource<T = unknown> {
   isShown?(desired: T): boolean
   /** Called with each outcome. If `isInKernel` exists, a success waits for the dump that shows it. */
   applied?(desired: T, outcome: ResourceOutcome): void
-  problem(failure: ResourceOutcome): Problem | undefined
+  problem(failure: ResourceFailure): Problem | undefined
 }
 
 interface Slot {
@@ -157,7 +158,7 @@ export class Reconciler {
     if (!slot.pending) return false
     const { isInKernel, isShown } = slot.resource
     const needsDump =
-      outcome.error === '' && isInKernel !== undefined && !isShown?.(slot.pending.desired)
+      outcome.error === undefined && isInKernel !== undefined && !isShown?.(slot.pending.desired)
     if (needsDump) slot.pending.outcome = outcome
     else this.#conclude(slot, outcome)
     return needsDump
@@ -212,7 +213,10 @@ export class Reconciler {
     // The outcome may have shortened the interval.
     if (value)
       slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
-    this.#context.report(`host/${name}`, wasDesired && error !== '' && resource.problem(outcome))
+    this.#context.report(
+      `host/${name}`,
+      wasDesired && error !== undefined && resource.problem({ ...outcome, error }),
+    )
     if (error && !wasDesired && slot.failures === 0) {
       this.#context.note({ code: 'sweep-failed', resource: name, error })
     }

@@ -10,7 +10,7 @@ import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } fro
 export interface Failure {
   readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
-  readonly error: string
+  readonly error: string | undefined
   /** The target that could not be written. Undefined for a removal. */
   readonly target: RouteTarget | undefined
 }

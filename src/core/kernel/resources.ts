@@ -37,8 +37,8 @@ interface Request<Name, State> {
 }
 
 export interface ResourceOutcome {
-  /** Empty if the resource is as desired. An error alone proves nothing about its state. */
-  readonly error: string
+  /** Absent if the resource is as desired. An error alone proves nothing about its state. */
+  readonly error?: string | undefined
   /** The adapter saw that the resource does not exist, and could not create it. */
   readonly isAbsent?: boolean
   /** The program that the adapter needs is not installed. */
@@ -53,6 +53,8 @@ export interface ResourceOutcome {
   /** Counters for the WireGuard peers that have a keepalive. */
   readonly counters?: readonly PeerCounter[]
 }
+
+export type ResourceFailure = ResourceOutcome & { readonly error: string }
 
 /** How many bytes have arrived from a WireGuard peer. */
 export interface PeerCounter {

@@ -126,8 +126,8 @@ export interface RouteResult {
     /** CAP_NET_ADMIN is missing. */
     | 'forbidden'
     | 'failed'
-  /** The kernel's error name, such as ENETUNREACH. Empty on success. */
-  readonly error: string
+  /** The kernel's error name, such as ENETUNREACH. Absent on success. */
+  readonly error?: string
 }
 
 /** A change made by another process or by the kernel itself. */
@@ -198,8 +198,8 @@ export interface UsageAnswer {
 export interface ForwardingAnswer {
   /** Settings that had to be switched on, such as `net.ipv4.ip_forward`. */
   readonly restored: readonly string[]
-  /** Explains what cannot be switched on. Empty if all is well. */
-  readonly error: string
+  /** Explains what cannot be switched on. Absent on success. */
+  readonly error?: string
 }
 
 /** Asks whether any neighbour answers for `address`. `from` is this host's address on that link. */

@@ -51,16 +51,18 @@ export class ListCache {
     this.#timer.dueBy(dueAt)
   }
 
-  /** Handles the result of a write. An empty error means success. */
-  persisted(error: string): void {
+  /** Handles the result of a write. */
+  persisted(error: string | undefined): void {
     const written = this.#writing
     if (!written) return
     const { now } = this.#context
     this.#writing = undefined
     this.#timer.dueBy(now)
-    const problem = { code: 'store-unwritable', subject: 'lists', reason: error } as const
-    this.#context.report('store-lists', error !== '' && problem)
-    if (error !== '') {
+    this.#context.report(
+      'store-lists',
+      error !== undefined && { code: 'store-unwritable', subject: 'lists', reason: error },
+    )
+    if (error !== undefined) {
       this.#restsUntil = now + retryMs
       this.#dueAt.set(written.node, now + retryMs)
     } else if (written.lists.length > 0) this.#stored.add(written.node)

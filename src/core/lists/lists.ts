@@ -195,7 +195,7 @@ export class Lists {
     this.#context.wake('lists')
   }
 
-  persisted(error: string): void {
+  persisted(error: string | undefined): void {
     this.#cache.persisted(error)
   }
 

@@ -62,12 +62,12 @@ export class OwnStore {
     this.#context.emit({ type: 'persist-own', own: this.#writing.own })
   }
 
-  /** Handles the result of a write. An empty error means success. */
-  persisted(error: string): void {
+  /** Handles the result of a write. */
+  persisted(error: string | undefined): void {
     const written = this.#writing
     if (!written) return
     this.#writing = undefined
-    if (error !== '') {
+    if (error !== undefined) {
       this.#report(error)
       this.#failReplies(error, this.#context.now)
       return this.#timer.dueIn(againMs)

@@ -78,7 +78,7 @@ export async function runTrial(
       ...options,
       // A temporary identity, which no other node knows.
       keys: keyPairFromSeed(randomBytes(32)),
-      credentials: { required: false, own: () => undefined, refusal: () => '' },
+      credentials: { required: false, own: () => undefined, refusal: () => undefined },
       dialsOnly: true,
       listen: isRunning ? [] : options.listen,
       seeds: asks ? options.seeds : [],

@@ -164,7 +164,7 @@ export interface Inspection {
   readonly unread: readonly Unread[]
   /** Versions that all plugins support, ascending. If there are none, `lack` explains why. */
   readonly versions: readonly Version[]
-  readonly lack: string
+  readonly lack?: string
   /**
    * How the installed plugin compares to the bundled one. `other` is a different version, and `unknown` means that no
    * comparison was possible.
@@ -188,7 +188,7 @@ export async function inspect({ binDir, confDir }: Places): Promise<Inspection> 
   try {
     const { directory, versions } = await survey(binDir)
     const plugin = await comparePlugin(join(directory, ipamPlugin))
-    return { files, ours, unread, versions, lack: '', plugin, directory }
+    return { files, ours, unread, versions, plugin, directory }
   } catch (thrown) {
     if (!(thrown instanceof InstallationError)) throw thrown
     return { files, ours, unread, versions: [], lack: thrown.message, plugin: 'unknown' }

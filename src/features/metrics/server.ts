@@ -30,7 +30,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
   const { endpoint, operator, kernelWaitMs } = options
   const { counts, stop } = countNotes(operator.watch)
   const isReady = readiness(operator.view)
-  const scrape = scraper(options, counts, () => isReady() === '')
+  const scrape = scraper(options, counts, () => isReady() === undefined)
   const exposition = async (accept = '') => {
     const added = await Promise.all(
       options.metrics.map(async (metric): Promise<Metric> => {
@@ -93,10 +93,10 @@ function scraper(
 }
 
 const judge = (response: ServerResponse, verdict: HealthProblem): void =>
-  verdict === '' ? reply(response, 200, 'ok') : reply(response, 503, verdict)
+  verdict === undefined ? reply(response, 200, 'ok') : reply(response, 503, verdict)
 
-/** Empty if all is well, otherwise a line that explains the problem. */
-export type HealthProblem = string
+/** One line that explains why a health check fails. Undefined if the check passes. */
+export type HealthProblem = string | undefined
 
 /**
  * A kernel request that takes longer than this fails the liveness check. Requests normally take milliseconds, or
@@ -110,7 +110,7 @@ const kernelWaitMsMax = 30_000
  */
 export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
   if (kernelWaitMs === undefined) return 'the agent is stopping'
-  if (kernelWaitMs < kernelWaitMsMax) return ''
+  if (kernelWaitMs < kernelWaitMsMax) return undefined
   const seconds = Math.round(kernelWaitMs / 1_000)
   return `the kernel has not answered for ${seconds} s: routes are not kept`
 }
@@ -122,9 +122,9 @@ export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
 export function readiness(view: () => AgentView): () => HealthProblem {
   let isReady = false
   return () => {
-    if (isReady) return ''
+    if (isReady) return undefined
     const verdict = unready(view())
-    isReady = verdict === ''
+    isReady = verdict === undefined
     return verdict
   }
 }
@@ -133,7 +133,7 @@ function unready(view: AgentView): HealthProblem {
   const { phase, convergence, routes } = view
   if (phase === 'joining') return 'it is joining, and has not compared its records with a peer yet'
   if (!convergence.claimed) return 'it has no confirmed subnet'
-  if (convergence.kernelEqual) return view.unready?.() ?? ''
+  if (convergence.kernelEqual) return view.unready?.()
   const wanted = routes.filter((route) => route.wanted)
   const missing = wanted.filter(({ state }) => state !== 'installed').length
   if (missing > 0)

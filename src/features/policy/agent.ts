@@ -30,7 +30,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     idle: () => gate.recheck(),
   })
   const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
-  let lastLack = ''
+  let lastLack: string | undefined
   const checking = repeat(clock, async () => {
     const lack = await conntrack.lack()
     if (lack !== lastLack) deliver({ type: 'conntrack-checked', lack })

@@ -53,13 +53,13 @@ export class Conntrack {
   }
 
   /**
-   * Returns a message that names the missing module if the kernel lacks conntrack over netlink. Returns an empty string
+   * Returns a message that names the missing module if the kernel lacks conntrack over netlink. Returns undefined
    * otherwise, even after other errors.
    */
-  async lack(): Promise<string> {
+  async lack(): Promise<string | undefined> {
     const code = await this.#check().catch(codeOf)
     const modules = ['nf_conntrack_netlink']
-    return code === 'EINVAL' ? lackText({ release: release(), modules }) : ''
+    return code === 'EINVAL' ? lackText({ release: release(), modules }) : undefined
   }
 
   released(address: string): void {

@@ -38,7 +38,7 @@ async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   ])
   return {
     restored: outcomes.flatMap(({ restored = [] }) => restored),
-    failed: outcomes.filter(({ error }) => error !== ''),
+    failed: outcomes.filter(({ error }) => error !== undefined),
   }
 }
 

@@ -16,7 +16,7 @@ const credentials = (
     required,
     own: () => own,
     refusal: (_peer, shown) =>
-      !required || Buffer.compare(shown, pass) === 0 ? '' : 'it has no certificate',
+      !required || Buffer.compare(shown, pass) === 0 ? undefined : 'it has no certificate',
     ...more,
   },
 })
@@ -88,7 +88,7 @@ describe('a node that needs certificates', () => {
 
   it('disconnects a node that is no longer admitted', async (t) => {
     let admits = true
-    const refusal = () => (admits ? '' : 'the operator revoked it')
+    const refusal = () => (admits ? undefined : 'the operator revoked it')
     const b = await node(t, high, credentials(pass, true, { refusal }))
     const a = await node(t, low, {
       ...credentials(pass, true),

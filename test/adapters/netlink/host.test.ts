@@ -42,7 +42,7 @@ function bridges(): void {
     })
 
   test('an address on a bridge without ports works at once, also in IPv6', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     const shown = await ip('-json -6 address show dev starling0 scope global')
     const [bridge] = JSON.parse(shown) as { addr_info: { tentative?: boolean }[] }[]
     assert.deepEqual(
@@ -62,13 +62,13 @@ function bridges(): void {
         former: [],
         answers: noAnswers,
       })
-    assert.equal(await gateways(['172.16.4.1', 22]), '')
+    assert.equal(await gateways(['172.16.4.1', 22]), undefined)
     await ip('route add 172.16.4.9/32 dev starling0')
-    assert.equal(await gateways(['172.16.8.1', 22], ['172.16.4.1', 32]), '')
+    assert.equal(await gateways(['172.16.8.1', 22], ['172.16.4.1', 32]), undefined)
     assert.match(await ip('route show 172.16.4.9/32'), /dev starling0/)
     const shown = await ip('-4 -oneline address show dev starling0')
     assert.deepEqual(shown.match(/172[^ ]*/g)?.sort(), ['172.16.4.1/32', '172.16.8.1/22'])
-    assert.equal(await gateways(['172.16.8.2', 22]), '')
+    assert.equal(await gateways(['172.16.8.2', 22]), undefined)
     assert.match(await ip('-4 -oneline address show dev starling0'), /172.16.8.2\/22/)
   })
 
@@ -91,9 +91,9 @@ function bridges(): void {
         .filter((line) => line !== '')
         .sort()
     const [one, two] = ['fd00:10:0:4::5', 'fd00:10:0:4::6'].map(addressOf) as [Address, Address]
-    assert.equal(await answering(noAnswers), '')
+    assert.equal(await answering(noAnswers), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
-    assert.equal(await answering({ arp: true, neighbours: [one] }), '')
+    assert.equal(await answering({ arp: true, neighbours: [one] }), undefined)
     assert.deepEqual(
       ['ipv4/conf/IF/proxy_arp', 'ipv6/conf/IF/proxy_ndp', 'ipv4/neigh/IF/proxy_delay'].map(
         setting,
@@ -113,12 +113,12 @@ function bridges(): void {
     }
     assert.match((await proxies()).join(), /^fd00:10:0:4::5 +proxy/)
     await ip('-6 neigh add proxy fd00:10:0:4::9 dev starling0')
-    assert.equal(await answering({ arp: true, neighbours: [two] }), '')
+    assert.equal(await answering({ arp: true, neighbours: [two] }), undefined)
     assert.deepEqual(
       (await proxies()).map((line) => line.split(' ')[0]),
       ['fd00:10:0:4::6', 'fd00:10:0:4::9'],
     )
-    assert.equal(await answering(noAnswers), '')
+    assert.equal(await answering(noAnswers), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.deepEqual(
       (await proxies()).map((line) => line.split(' ')[0]),
@@ -127,7 +127,7 @@ function bridges(): void {
   })
 
   test('a correct bridge is not written to', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     await log.change('the address', (change) => change.type === 'address-added')
     await ip('address add 10.0.2.5/24 dev starling0')
     await log.change(
@@ -135,7 +135,7 @@ function bridges(): void {
       (change) => change.type === 'address-added' && change.address.address.text === '10.0.2.5',
     )
     log.clear()
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     await ip('address del 10.0.2.5/24 dev starling0')
     await log.change('a second mark', (change) => change.type === 'address-removed')
     const reported = log.changes.filter(
@@ -154,7 +154,7 @@ function bridges(): void {
   }
 
   test('a bridge keeps its hardware address when ports are added', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     const before = await hardwareAddress()
     await ip(`link set ${host.link}p address 00:00:00:00:00:01`)
     await ip(`link set ${host.link}p master starling0`)
@@ -162,18 +162,18 @@ function bridges(): void {
   })
 
   test('a deleted bridge is reported and created again', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     const before = await hardwareAddress()
     await ip('link del starling0')
     const removed = await log.change('the removal', (change) => change.type === 'link-removed')
     assert.equal(removed.type === 'link-removed' && removed.name, 'starling0')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.equal(await hardwareAddress(), before, 'containers know it as their neighbour')
     assert.match(await ip('address show dev starling0'), /172\.16\.4\.1\/22/)
   })
 
   test('ports of a deleted bridge are attached again', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     const masterOf = async (link: string) => {
       const [shown] = JSON.parse(await ip(`-json link show ${link}`)) as { master?: string }[]
       return shown?.master
@@ -183,7 +183,7 @@ function bridges(): void {
     await host.kernel.dump()
     await ip('link del starling0')
     await log.change('the removal', (change) => change.type === 'link-removed')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.equal(await masterOf('stays'), 'starling0')
     await ip('link del stays')
   })
@@ -205,7 +205,7 @@ function bridges(): void {
   }
 
   test('a container that advertises itself as a router cannot give the host a route or an address', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     await plugIn('starling0')
     advertise('fe80::66', '2001:db8:66::')
     // The same bridge then accepts the next advertisement, which shows that the first one had arrived.
@@ -231,7 +231,7 @@ function bridges(): void {
     advertise('fe80::66', '2001:db8:66::')
     await eventually('it is believed', async () => (await learned('starling0')).length === 3)
     await ip('-6 route add 2001:db8:1::/64 dev starling0')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.deepEqual(await learned('starling0'), ['2001:db8:1::/64'], "an operator's route stays")
     await ip('link del port0')
   })
@@ -242,7 +242,7 @@ function bridges(): void {
     await ip('link set port0 address 02:00:00:00:00:01')
     const before = await hardwareAddress()
     assert.equal(before, '02:00:00:00:00:01')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.equal(await hardwareAddress(), before)
     await ip('link del port0')
     assert.equal(await hardwareAddress(), before)
@@ -254,12 +254,12 @@ function bridges(): void {
     await ip('link del port0')
     const none = '00:00:00:00:00:00'
     assert.equal(await hardwareAddress(), none)
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.notEqual(await hardwareAddress(), none)
   })
 
   test('a port that somebody detaches is reported and attached again', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     await ip('link add stays type veth peer name stays-peer')
     await ip('link set stays master starling0')
     await ip('link add ends type veth peer name ends-peer')
@@ -273,15 +273,15 @@ function bridges(): void {
     await ip('link set stays nomaster')
     const reported = await log.change('the port', (change) => change.type === 'port-left')
     assert.equal(reported.type === 'port-left' && reported.name, 'stays')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.match(await ip('link show stays'), /master starling0/)
     await ip('link del stays')
   })
 
   test('a bridge that was set down is set up', async () => {
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     await ip('link set starling0 down')
-    assert.equal(await configure(), '')
+    assert.equal(await configure(), undefined)
     assert.ok((await host.kernel.dump()).links.some((l) => l.name === 'starling0' && l.up))
   })
 }
@@ -431,12 +431,10 @@ function forwarding(): void {
     assert.equal((await host.kernel.locateUplink([])).name, host.link)
     assert.deepEqual(await host.kernel.checkForwarding([4], []), {
       restored: ['net.ipv4.ip_forward'],
-      error: '',
     })
     assert.deepEqual([read(v4), read(v6)], ['1', '0'])
     assert.deepEqual(await host.kernel.checkForwarding([4, 6], []), {
       restored: ['net.ipv6.conf.all.forwarding'],
-      error: '',
     })
     assert.deepEqual([read(v4), read(v6)], ['1', '1'])
     assert.deepEqual([believes(host.link), believes('other0')], ['2', '1'])

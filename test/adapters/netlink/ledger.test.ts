@@ -17,7 +17,7 @@ function written(
   outcome: RouteResult['outcome'] = 'done',
 ) {
   const change = type === 'add' ? ({ type, key, target } as const) : ({ type, key } as const)
-  return { firstSeq, results: [{ change, outcome, error: '' }] }
+  return { firstSeq, results: [{ change, outcome }] }
 }
 
 test('a successful add makes everything before it old, and nothing after it', () => {
@@ -68,7 +68,6 @@ test('writes forgotten too early cannot be judged until the monitor has passed t
     (one): RouteResult => ({
       change: { type: 'remove', key: one },
       outcome: 'done',
-      error: '',
     }),
   )
   ledger.record({ firstSeq: 1, results })

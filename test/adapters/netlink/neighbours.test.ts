@@ -34,7 +34,7 @@ function suite(): void {
       former: [],
       answers: noAnswers,
     })
-    assert.equal(error, '')
+    assert.equal(error, undefined)
     // All neighbours answer within a quarter of a second here.
     for (const family of ['ipv4', 'ipv6']) {
       const folder = `/proc/sys/net/${family}/neigh/${bridge}`

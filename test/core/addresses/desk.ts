@@ -110,11 +110,11 @@ export class Desk {
   }
 
   /** Lets the store answer. */
-  write(error = ''): void {
+  write(error?: string): void {
     const changes = this.pending
     assert.ok(changes, 'the store was asked')
     this.pending = undefined
-    if (error === '') this.table.apply(changes)
+    if (error === undefined) this.table.apply(changes)
     this.ipam.persisted(error)
     this.perform()
   }

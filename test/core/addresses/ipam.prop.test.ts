@@ -64,7 +64,7 @@ class World {
         this.#open.set(desk.askRelease(step.id, step.address ?? undefined), step)
         break
       case 'write':
-        if (desk.pending) desk.write(step.fails ? 'EIO' : '')
+        if (desk.pending) desk.write(step.fails ? 'EIO' : undefined)
         break
       case 'wait':
         desk.wait(step.ms)

@@ -247,7 +247,7 @@ describe('ipam', () => {
 
   it('answers a repeated release like the first one, and not earlier', () => {
     for (const [error, answer] of [
-      ['', '172.16.8.2'],
+      [undefined, '172.16.8.2'],
       ['no space left', 'leases-unwritable'],
     ] as const) {
       const desk = new Desk([small])
@@ -258,7 +258,7 @@ describe('ipam', () => {
       }
       desk.write(error)
       for (const question of questions) assert.equal(textOf(desk.answer(question)), answer)
-      assert.equal(desk.free('a'), error === '' ? '' : '172.16.8.2')
+      assert.equal(desk.free('a'), error === undefined ? '' : '172.16.8.2')
     }
   })
 

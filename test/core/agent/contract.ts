@@ -30,7 +30,7 @@ export class Contract {
     }
     if (event.type === 'own-persisted') {
       assert.ok(this.#writing, 'an answer to nobody')
-      if (event.error === '') this.#stored = this.#writing
+      if (event.error === undefined) this.#stored = this.#writing
       this.#writing = undefined
     }
     for (const effect of effects) this.#observe(effect)

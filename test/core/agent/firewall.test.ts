@@ -256,7 +256,7 @@ describe('masquerading', () => {
 
   it('that others removed is reported', () => {
     const { table, first } = pair({ firewall: masquerading })
-    first.firewallAnswers = { masquerade: { restored: ['masquerade'], error: '' } }
+    first.firewallAnswers = { masquerade: { restored: ['masquerade'] } }
     first.push({ type: 'firewall-changed' })
     table.pass(1_000)
     assert.deepEqual(first.notes('firewall-restored'), [

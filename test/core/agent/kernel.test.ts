@@ -80,7 +80,7 @@ describe('forwarding that cannot be switched on', () => {
     const before = tries()
     table.pass(24_000)
     assert.equal(tries() - before, 3)
-    host.kernel.forwardingError = ''
+    host.kernel.forwardingError = undefined
     table.pass(8_000)
     assert.deepEqual([isOff(), host.kernel.forwards], [false, true])
   })

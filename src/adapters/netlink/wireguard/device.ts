@@ -40,7 +40,7 @@ export class WireguardDevice {
       })
       link = undefined
     }
-    if (!wanted || !privateKey) return { error: '' }
+    if (!wanted || !privateKey) return {}
     const lack = link ? undefined : await this.#create()
     if (lack) return { error: `${lack}; wireguard-go is not on the PATH`, isProgramMissing: true }
     link ??= await this.#find()
@@ -55,7 +55,6 @@ export class WireguardDevice {
     await control.writePeers(this.#changes.take(wanted.peers, found.peers))
     await bringUp(this.#editor, link, wanted)
     return {
-      error: '',
       isUserspace: link.kind === 'tun',
       counters: countersOf(wanted.peers, found.peers),
     }

@@ -3,6 +3,7 @@
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { sysctlName } from '../../text/sysctl.ts'
+import type { InputLookup } from './lookup.ts'
 import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
 import { guardSteps, natSteps, type TableFacts } from './tables.ts'
@@ -19,8 +20,8 @@ export interface HostFacts {
   /** The route back to `from`, or to the host in front of it. The packet arrives this way. */
   readonly back: RouteLookup
   readonly ahead: RouteLookup
-  /** Why the kernel would not accept the packet from outside, or empty. Undefined if it was not asked. */
-  readonly inputError: string | undefined
+  /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
+  readonly input: InputLookup | undefined
   /** Forwarding on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
@@ -155,12 +156,12 @@ function forwardingStep({ from, back, forwarding }: HostFacts): Step {
   }
 }
 
-function inputStep({ from, back, inputError }: HostFacts): Step {
-  if (inputError === undefined) return step('input', 'unknown', 'the kernel was not asked')
-  if (inputError === '') {
+function inputStep({ from, back, input }: HostFacts): Step {
+  if (input === undefined) return step('input', 'unknown', 'the kernel was not asked')
+  if (input.ok) {
     return step('input', 'ok', `the kernel takes it in from ${back.interface}`)
   }
-  if (inputError === 'EXDEV') {
+  if (input.error === 'EXDEV') {
     return step(
       'input',
       'wrong',
@@ -171,7 +172,7 @@ function inputStep({ from, back, inputError }: HostFacts): Step {
   return step(
     'input',
     'wrong',
-    `the kernel drops packets from ${from.text} that arrive on ${back.interface}: ${inputError}`,
+    `the kernel drops packets from ${from.text} that arrive on ${back.interface}: ${input.error}`,
     'ip rule and ip route show which table such packets are looked up in',
   )
 }

@@ -44,3 +44,6 @@ export interface FirewallVerdict {
   /** True if `--open-forward` would let the packet pass. */
   readonly isOpenable?: boolean
 }
+
+/** Whether the kernel accepts a packet that arrives on an interface. */
+export type InputLookup = { readonly ok: true } | { readonly ok: false; readonly error: string }

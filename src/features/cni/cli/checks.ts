@@ -55,7 +55,7 @@ export const checks: readonly Check<CniFacts>[] = [
     judge: ({ cni, cniConfDir }) =>
       judged(cni, 'CNI plugins', ({ ours, versions, lack, plugin }) => {
         if (ours.length === 0 && cniConfDir === '') return []
-        if (lack !== '') return fail(lack, 'apt-get install containernetworking-plugins')
+        if (lack !== undefined) return fail(lack, 'apt-get install containernetworking-plugins')
         if (plugin === 'absent') return fail('the plugin starling-ipam is missing', install)
         const newest = `CNI ${versions.at(-1) ?? '?'}`
         if (plugin === 'other') {

@@ -26,7 +26,7 @@ async function find({ cniConfDir }: InstalledAgent<Own>['config']): Promise<Conn
   const found = await inspect({ confDir: '/etc/cni/net.d' }).catch(reasonOf)
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
-  if (found.lack !== '') return { skipped: found.lack }
+  if (found.lack !== undefined) return { skipped: found.lack }
   // Runtimes use the first file, so ours could take containers away from another network.
   if (found.ours.length === 0 && first)
     return {

@@ -49,7 +49,8 @@ export class Redirect {
       ...resource,
       applied: (_, outcome) => {
         const { error, isAbsent = false, isProgramMissing = false } = outcome
-        if (error === '' || isAbsent || isProgramMissing) this.isMissing = error !== ''
+        if (error === undefined || isAbsent || isProgramMissing)
+          this.isMissing = error !== undefined
         resource.applied?.(undefined, outcome)
       },
     })

@@ -37,8 +37,8 @@ declare module '../../../core/event.ts' {
     policy:
       | { readonly type: 'links-read'; readonly links: Links }
       | { readonly type: 'links-unreadable'; readonly error: string }
-      /** `lack` names the missing kernel module, or is empty if conntrack works. */
-      | { readonly type: 'conntrack-checked'; readonly lack: string }
+      /** `lack` names the missing kernel module, or is undefined if conntrack works. */
+      | { readonly type: 'conntrack-checked'; readonly lack: string | undefined }
   }
 }
 
@@ -115,18 +115,20 @@ export class Policy implements FeaturePart, PolicyView {
   #links: Links | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
-  #readError = ''
+  #readError: string | undefined
   /** True if the bridge may lack its netfilter flags and setting them has not been requested yet. */
   #needsFlags = true
   #failure: PolicyView['obstacle']
-  #conntrackLack = ''
+  #conntrackLack: string | undefined
   /** The leases from which `containers` was computed. Undefined forces a new classification. */
   #classified: readonly Attached[] | undefined
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
 
   constructor(context: Context, base: Base, source: Source) {
     const unready = () =>
-      source.isKnown ? '' : 'network policy cannot write its rules yet: starling status says why'
+      source.isKnown
+        ? undefined
+        : 'network policy cannot write its rules yet: starling status says why'
     this.view = {
       policy: this,
       isolate: source.mode,
@@ -247,7 +249,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #linksRead(links: Links): void {
-    this.#readError = ''
+    this.#readError = undefined
     this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isEqual(links, this.#links)) return
     this.#reclassify()
@@ -321,11 +323,10 @@ export class Policy implements FeaturePart, PolicyView {
 
   #applied(state: PolicyState | undefined, { error, isProgramMissing }: ResourceOutcome): void {
     const before = this.written
-    const failure: PolicyView['obstacle'] = isProgramMissing
-      ? { why: 'no-nft', error: '' }
-      : { why: 'nft-failed', error }
-    this.#failure = state && error !== '' ? failure : undefined
-    this.written = state && error === '' ? this.#containersOf.get(state) : undefined
+    if (!state || error === undefined) this.#failure = undefined
+    else
+      this.#failure = isProgramMissing ? { why: 'no-nft', error: '' } : { why: 'nft-failed', error }
+    this.written = state && error === undefined ? this.#containersOf.get(state) : undefined
     if (this.written && this.written !== before) this.#rulesWritten(this.written)
     // Update the problems, because containers are reported as cut off only while the kernel has rules.
     if (!this.written !== !before) this.#reclassify()

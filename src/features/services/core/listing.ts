@@ -32,8 +32,8 @@ export interface Container {
 
 export interface Backend {
   readonly address: Address
-  /** Why it gets no new connections, in one word. Empty if it is ready. */
-  readonly unready: string
+  /** Why it gets no new connections, in one word. Undefined if it is ready. */
+  readonly unready: string | undefined
 }
 
 /** The node is on the address's LAN, and has a ready container. */
@@ -103,7 +103,7 @@ const containerLine = (service: string, { name, backends }: Container): string =
   [
     `${service},${backends[0]?.address.text}`,
     `#${name}`,
-    ...backends.map(({ address, unready }) => `+${address.text}${unready && `,${unready}`}`),
+    ...backends.map(({ address, unready }) => `+${address.text}${unready ? `,${unready}` : ''}`),
   ].join(' ')
 
 const serviceLine = ({ service, claims, lan, requests, until, forgets }: Listing): string =>
@@ -157,7 +157,7 @@ export function containerOn(line: string): Container {
   const backends = words.flatMap((word) => {
     const [text = '', unready = ''] = word.slice(1).split(',', 2)
     const address = word.startsWith('+') ? parseAddress(text) : undefined
-    return address ? { address, unready: unready.slice(0, 20) } : []
+    return address ? { address, unready: unready.slice(0, 20) || undefined } : []
   })
   return { name: name.slice(0, 200), backends }
 }

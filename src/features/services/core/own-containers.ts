@@ -145,10 +145,10 @@ function whyUnready(
   lease: Lease,
   { isolates, labels: { check } }: { isolates: boolean; labels: Labels },
   findings: Findings,
-): string {
+): string | undefined {
   if (findings.isAbandoned(lease)) return 'ended'
   if (lease.workload?.state) return lease.workload.state
   if (isolates && lease.former) return 'reused'
   const isOpen = check === 0 || findings.isOpen(lease, check)
-  return isOpen ? '' : `port-${check}`
+  return isOpen ? undefined : `port-${check}`
 }

@@ -48,7 +48,7 @@ export class Ruleset {
       spacingMs: 20,
       applied: (state: TableState | undefined, outcome) => {
         const before = this.written
-        this.#hasFailed = outcome.error !== ''
+        this.#hasFailed = outcome.error !== undefined
         this.written = state && !this.#hasFailed ? this.#writtenBy.get(state) : undefined
         const hasChanged = !isEqual(before, this.written)
         if (hasChanged) context.note({ code: 'services-written' })

@@ -139,7 +139,7 @@ function translation(view: ServiceView, targets: readonly Address[], place = '')
 
 function reasonOf(backends: readonly Backend[]): string {
   const [first, ...others] = backends.filter(({ unready }) => unready)
-  if (!first) return ''
+  if (!first?.unready) return ''
   const port = /^port-(\d+)$/.exec(first.unready)?.[1]
   const reason = port
     ? `it accepts no connections on port ${port}`

@@ -36,7 +36,7 @@ const near: HostFacts = {
   isRouted: true,
   back: lookupOf({}),
   ahead: uplink,
-  inputError: '',
+  input: { ok: true },
   forwarding: 'on',
   firewall: { verdict: 'pass', by: 'policy accept of FORWARD' },
   neighbour: 'answers',
@@ -152,7 +152,7 @@ describe('a host on the path', () => {
     ],
     [
       'a reverse path filter',
-      { ...near, inputError: 'EXDEV' },
+      { ...near, input: { ok: false, error: 'EXDEV' } },
       'input',
       'wrong',
       /reverse path filter/,

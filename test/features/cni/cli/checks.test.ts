@@ -8,7 +8,7 @@ import { soundFacts } from '../../../cli/doctor/facts.ts'
 const sound = (): CniFacts => ({
   ...soundFacts(),
   cniConfDir: '',
-  cni: known({ files: [], ours: [], unread: [], versions: [], lack: '', plugin: 'unknown' }),
+  cni: known({ files: [], ours: [], unread: [], versions: [], plugin: 'unknown' }),
 })
 
 const cases: readonly Case<CniFacts>[] = [
@@ -22,7 +22,6 @@ const cases: readonly Case<CniFacts>[] = [
         ours: ['/c/10-starling.conflist'],
         unread: [],
         versions: ['1.0.0'],
-        lack: '',
         plugin: 'same',
       }),
     },
@@ -37,7 +36,6 @@ const cases: readonly Case<CniFacts>[] = [
         ours: [],
         unread: [{ path: '/c/1', why: 'it is not JSON: line 1, column 5' }],
         versions: [],
-        lack: '',
         plugin: 'unknown',
       }),
     },
@@ -69,7 +67,6 @@ const cases: readonly Case<CniFacts>[] = [
         ours: ['/c/1'],
         unread: [],
         versions: ['1.0.0'],
-        lack: '',
         plugin: 'absent',
       }),
     },
@@ -84,7 +81,6 @@ const cases: readonly Case<CniFacts>[] = [
         ours: ['/c/1'],
         unread: [],
         versions: ['1.0.0'],
-        lack: '',
         plugin: 'other',
       }),
     },
@@ -99,7 +95,6 @@ const cases: readonly Case<CniFacts>[] = [
         ours: ['/c/1'],
         unread: [],
         versions: ['1.0.0'],
-        lack: '',
         plugin: 'same',
       }),
     },

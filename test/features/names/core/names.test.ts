@@ -373,7 +373,7 @@ describe('the redirect', () => {
     assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
     assert.equal(isMissingAfter({ error: 'nft is not there', isProgramMissing: true }), true)
     assert.equal(isMissingAfter({ error: 'nft did not end' }), true)
-    assert.equal(isMissingAfter({ error: '' }), false)
+    assert.equal(isMissingAfter({}), false)
   })
 })
 
