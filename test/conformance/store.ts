@@ -1,4 +1,4 @@
-/** The conformance suite for `Store`, whatever it stores on. */
+/** The conformance suite that every implementation of `Store` must pass. */
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
@@ -14,9 +14,9 @@ import { hashText } from '../../src/wire/lists.ts'
 import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
 
 export interface StoreBench {
-  /** The store of the running process. */
+  /** The store under test. */
   readonly store: Store
-  /** Ends that process without warning, and opens what is left. */
+  /** Simulates a crash and reopens the store. */
   crash(): Promise<Store>
   close(): Promise<void>
 }
@@ -27,7 +27,7 @@ export function keysOf(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
 }
 
-/** `open` returns an empty store for the node with `selfKeys`. */
+/** Registers the conformance tests. `open` must return an empty store for the node with `selfKeys`. */
 export function storeConformance(name: string, open: () => Promise<StoreBench>): void {
   const within = (check: (bench: StoreBench) => Promise<void>) => async () => {
     const bench = await open()
@@ -165,7 +165,7 @@ const plainOwn = (own: OwnState): OwnState =>
 
 const plain = ({ entry, remainMs }: Carried): Carried => ({ entry: plainEntry(entry), remainMs })
 
-// The codec marks the bytes that it decoded with a property. A copy compares without it.
+// Copies an entry for deep comparison. The copy lacks the property that the codec attaches to the bytes it has decoded.
 const plainEntry = (entry: Entry): Entry => ({ ...entry, envelope: new Uint8Array(entry.envelope) })
 
 const hashes = (known: readonly Carried[]): string[] => known.map(({ entry }) => entry.hash)

@@ -7,7 +7,9 @@ import { tombstoneOf } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
 import { defaultPool, nodeOf, nodeWith, prefixOf, recordOf } from './specimens.ts'
 
-/** Decoders and literals create plain objects, so the generated ones must be plain to be equal. */
+/**
+ * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
+ */
 export const plainRecord = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
   fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
 
@@ -54,7 +56,7 @@ export const anyClaim: fc.Arbitrary<Claim> = plainRecord({
   fence: fc.integer({ min: 0, max: 3 }),
   state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
-  // Covers clocks that were never set, and clocks that were.
+  // Timestamps from both unset clocks (near 1970) and correct clocks.
   confirmedAtMs: fc.constantFrom(1, 2, 1_700_000_000_001, 1_700_000_000_002),
 }).map((claim) => (claim.state === 'tentative' ? { ...claim, confirmedAtMs: 0 } : claim))
 

@@ -1,4 +1,4 @@
-/** Creates nodes, claims, records and entries for tests, with plain defaults. */
+/** Test fixtures: nodes, claims, records and entries with simple defaults. */
 
 import assert from 'node:assert/strict'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../../src/core/config.ts'
@@ -40,7 +40,7 @@ export const poolOf = (text: string, subnetLength: number): Pool => ({
 
 export const defaultPool = poolOf('172.16.0.0/12', 22)
 
-/** A node with its keys, always the same for the same number. Its address is 10.0.x.y, by that number. */
+/** A test node. Its keys and its 10.0.x.y address are derived deterministically from its number. */
 export interface Specimen {
   readonly keys: KeyPair
   readonly id: NodeId
@@ -68,7 +68,7 @@ export function nodeOf(number: number): Specimen {
   return made
 }
 
-/** Nodes 1 to `count` by ascending id. */
+/** Returns nodes 1 to `count`, sorted by id. */
 export const nodesInOrder = (count: number): Specimen[] =>
   Array.from({ length: count }, (_, index) => nodeOf(index + 1)).sort((a, b) =>
     a.id < b.id ? -1 : 1,
@@ -127,7 +127,7 @@ export const recordOf = (node: Specimen, more: Partial<NodeRecord> = {}): NodeRe
   ...more,
 })
 
-/** Ends `record` with a tombstone, signed by the node itself or by `author`. */
+/** Returns a tombstone for `record`: an eviction if `author` is given, otherwise a leave. */
 export const tombstoneOf = (record: NodeRecord, author?: NodeId): Tombstone =>
   endOf(nodeWith(record.origin).seal(record), {
     reason: author ? 'evicted' : 'left',

@@ -1,4 +1,7 @@
-/** Creates a directory with a Debian from this machine's own packages: the essential ones, and others on request. */
+/**
+ * Builds a minimal Debian root directory from the packages installed on this machine: the essential ones, and others on
+ * request.
+ */
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -20,14 +23,14 @@ export const environment = {
 interface Installed {
   readonly name: string
   readonly essential: boolean
-  /** In Debian's terms: one of each group is required. */
+  /** The dependencies, as groups of alternatives. One package from each group is required. */
   readonly depends: readonly (readonly string[])[]
   readonly provides: readonly string[]
 }
 
 const information = '/var/lib/dpkg/info'
 const merged = ['bin', 'sbin', 'lib', 'lib64']
-/** No program reads these files. */
+/** Paths that are not copied, because no program under test reads them. */
 const superfluous = /^\/usr\/share\/(doc|man|info|locale|zoneinfo)\//
 
 export class BareDebian {
@@ -54,7 +57,10 @@ export class BareDebian {
     return machine
   }
 
-  /** Takes a whole system of another release. `add` would mix this machine's packages into it. */
+  /**
+   * Unpacks a complete root filesystem of another release. Do not call `add` on the result, which would mix in this
+   * machine's packages.
+   */
   static async unpack(root: string, archive: string): Promise<BareDebian> {
     await mkdir(root, { recursive: true })
     await run('tar', ['--extract', '--numeric-owner', '--file', archive, '--directory', root])
@@ -73,7 +79,7 @@ export class BareDebian {
     await run('chroot', [this.root, 'ldconfig'])
   }
 
-  /** Returns a command that runs inside, and whose processes end with it. `namespace` is the network that it sees. */
+  /** Wraps a command so that it runs in the chroot, and in the network namespace `namespace` if given. */
   command(words: readonly string[], namespace?: string): [string, ...string[]] {
     const script = `mount -t proc proc ${this.root}/proc && mount --rbind /dev ${this.root}/dev && exec chroot ${this.root} "$@"`
     const inside = ['unshare', '--mount', 'sh', '-c', script, 'sh', ...words] as const
@@ -81,7 +87,7 @@ export class BareDebian {
     return ['nsenter', `--net=/run/netns/${namespace}`, ...inside]
   }
 
-  /** Resolves whatever the outcome. */
+  /** Runs a command in the chroot. Resolves even if the command fails. */
   run(...words: readonly string[]): Promise<Outcome> {
     return outcomeOf(this.command(words))
   }
@@ -98,7 +104,7 @@ export class BareDebian {
   async #copyFiles(packages: readonly string[]): Promise<void> {
     const names = await readdir(information)
     const ofPackage = Map.groupBy(names, (name) => name.replace(/(:[a-z0-9]+)?\.[a-z0-9]+$/, ''))
-    // Since format 1, these file names include the architecture.
+    // Copy dpkg's `format` file too, which declares that these file names include the architecture.
     const own = ['format', ...packages.flatMap((name) => ofPackage.get(name) ?? [])]
     const lists = own.filter((name) => name.endsWith('.list'))
     const texts = await Promise.all(lists.map((name) => readFile(join(information, name), 'utf8')))
@@ -120,7 +126,7 @@ export class BareDebian {
   }
 }
 
-/** Resolves whatever the outcome. */
+/** Runs a command and resolves with its exit code and output, even if it fails. */
 export function outcomeOf(command: readonly [string, ...string[]]): Promise<Outcome> {
   const [program, ...words] = command
   return new Promise((resolve) => {
@@ -147,14 +153,17 @@ async function installed(): Promise<readonly Installed[]> {
     }))
 }
 
-/** Strips versions and architectures. */
+/** Parses a dpkg dependency field into groups of package names, without versions and architectures. */
 const names = (field: string): string[][] =>
   field
     .split(',')
     .filter((part) => part.trim() !== '')
     .map((part) => part.split('|').map((name) => name.trim().replace(/[ (:].*/, '')))
 
-/** Throws if one of `packages` is not installed here. */
+/**
+ * Returns `packages`, the essential packages and all their dependencies. Throws if a requested package is not installed
+ * on this machine.
+ */
 function closure(known: readonly Installed[], packages: readonly string[]): string[] {
   const byName = new Map(known.map((each) => [each.name, each]))
   for (const each of known)

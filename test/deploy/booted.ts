@@ -1,6 +1,4 @@
-/**
- * Boots a directory with a Debian on a host of the lab: systemd is its first process, and sees nothing of the machine.
- */
+/** Boots a Debian root directory on a lab host, with systemd as PID 1, isolated from the real machine. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
@@ -11,7 +9,9 @@ import type { Outcome } from '../../simulations/lab/programs.ts'
 import { removeControlGroups, removeRemains } from '../../simulations/lab/remains.ts'
 import { type BareDebian, outcomeOf } from './bare-debian.ts'
 
-/** These units would change this machine's sysctls, and take time. */
+/**
+ * The targets whose default units are disabled. Those units would change this machine's sysctls and slow down the boot.
+ */
 const wants = ['sysinit', 'sockets', 'timers', 'multi-user', 'graphical', 'local-fs', 'getty']
 const units = '/usr/lib/systemd/system'
 
@@ -62,7 +62,7 @@ export class Booted {
     )
   }
 
-  /** Resolves whatever the outcome. */
+  /** Runs a command in the booted system. Resolves even if the command fails. */
   run(...words: readonly string[]): Promise<Outcome> {
     const namespaces = ['--mount', '--net', '--pid', '--uts', '--ipc', '--cgroup', '--root', '--wd']
     return outcomeOf(['nsenter', '--target', String(this.#pid), ...namespaces, ...words])
@@ -73,27 +73,27 @@ export class Booted {
     return (await this.run('systemctl', 'show', '--value', '--property', name, unit)).stdout.trim()
   }
 
-  /** Ends all of its processes at once. Its files and its network namespace stay. */
+  /** Kills all processes of the system at once. Its files and network namespace remain. */
   async powerOff(): Promise<void> {
     this.#process.kill('SIGKILL')
-    // The first process ends last.
+    // PID 1 is the last process of its namespace to exit.
     await until('systemd has ended', async () =>
       /^$|\) Z /.test(await present(`/proc/${this.#pid}/stat`)),
     )
     await removeControlGroups(this.#host.namespace)
   }
 
-  /** Removes everything that it created, including its host's namespace and the directory. */
+  /** Kills the system and removes its root directory and the host's network namespace. */
   async remove(): Promise<void> {
     this.#process.kill('SIGKILL')
     await removeRemains({ namespace: this.#host.namespace, directory: this.#debian.root })
   }
 }
 
-/** Empty if the process has ended. */
+/** Reads a file. Returns an empty string on failure, as for the /proc files of a process that has exited. */
 const present = (file: string): Promise<string> => readFile(file, 'latin1').catch(() => '')
 
-/** Every cgroup hierarchy into which a process can simply be moved. */
+/** Lists the cgroup hierarchies that a process can join without further setup, which excludes cpuset. */
 async function controlGroups(types: RegExp): Promise<string[]> {
   const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n')
   return mounts
@@ -115,7 +115,10 @@ function scriptOf(name: string, root: string, groups: readonly string[]): string
   ].join('\n')
 }
 
-/** Mounts kernel filesystems in the root. Only network settings can be changed there. */
+/**
+ * Returns the script that mounts the kernel filesystems and starts systemd. Of the sysctls, only the network ones are
+ * writable.
+ */
 function inside(name: string, root: string, groups: readonly string[]): string {
   const top = '/sys/fs/cgroup'
   return [

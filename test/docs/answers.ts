@@ -1,4 +1,4 @@
-/** Describes the JSON of every command, by the command as a person types it. */
+/** Maps every CLI command to the structure of its JSON output. */
 
 import { messageShape } from './proto-shapes.ts'
 import type { Shape } from './shape.ts'
@@ -34,7 +34,7 @@ export const answers = {
   doctor: printedShape('src/cli/doctor/doctor.ts', 'doctor'),
   watch: {
     ...event,
-    // The API sends these as text, and the command parses them.
+    // The API sends `fields` as a string, which the command parses into an object.
     fields: event.fields.map((field) =>
       field.name === 'fields' ? { ...field, type: 'object' } : field,
     ),

@@ -1,9 +1,12 @@
-/** Compares generated parts of pages with the code. `npm run docs` writes them. */
+/** Checks that the generated parts of the documentation are up to date. `npm run docs` rewrites them. */
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 
-/** Compares the text between `<!-- generated… -->` and `<!-- end… -->`. `mark` follows those words. */
+/**
+ * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `made`. `mark` is the suffix that
+ * identifies the pair of markers.
+ */
 export function assertGenerated(path: URL, made: string, mark = ''): void {
   const text = readFileSync(path, 'utf8')
   const start = text.indexOf('\n', text.indexOf(`<!-- generated${mark}`)) + 1

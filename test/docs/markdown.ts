@@ -11,7 +11,7 @@ export function commandsIn(text: string): {
     .split('\n')
     .flatMap((line) => line.split(/ (?:\||&&|\|\|) |\$\(/))
     .map((part) => part.trim().replace(/^(?:\w*[$#] )?(?:sudo )?/, ''))
-  // In a table, a pipe has a backslash before it.
+  // Unescape pipes, which Markdown tables write with a backslash.
   const quoted = codeSpansIn(prose).map((span) => span.replace(/\s+/g, ' ').replaceAll('\\|', '|'))
   // `starling COMMAND` stands for any command.
   const isCommand = (line: string): boolean => /^starling (?![A-Z]+\b)\S/.test(line)
@@ -51,7 +51,7 @@ export function anchorsIn(text: string): ReadonlySet<string> {
 const codeSpansIn = (prose: string): readonly string[] =>
   [...prose.matchAll(/`([^`]+)`/g)].map(([, span = '']) => span)
 
-/** Code blocks are fenced, or indented by four spaces after an empty line. */
+/** Splits Markdown into code and prose. A code block is fenced, or indented by four spaces after an empty line. */
 function partsOf(text: string): { readonly code: string; readonly prose: string } {
   const code: string[] = []
   const prose: string[] = []

@@ -8,7 +8,7 @@ import type { Field, Shape } from './shape.ts'
 const { root } = protobuf.parse(joinedProto(project), { alternateCommentMode: true })
 const made = new Map<string, Shape>()
 
-/** Returns the same object for the same message, so that shared messages can be found. */
+/** Returns a message's JSON structure. Results are cached, so that shared messages can be recognised by identity. */
 export function messageShape(name: string): Shape {
   const known = made.get(name)
   if (known) return known
@@ -25,7 +25,7 @@ function fieldOf({ name, type, repeated, comment }: protobuf.Field): Field {
     name,
     type: scalar ?? 'object',
     isList: repeated,
-    // The comment says whether a message may be absent. It is then null in JSON.
+    // A message field may be null in JSON if its comment contains the word "Absent".
     isNullable: scalar === undefined && /\bAbsent\b/.test(text),
     isOptional: false,
     meaning: text.replace(/\bAbsent\b/g, 'Null').replace(/"([a-z-]+)"/g, '`$1`'),

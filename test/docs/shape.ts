@@ -7,9 +7,9 @@ export interface Shape {
 
 export interface Field {
   readonly name: string
-  /** For people, such as `string` or `number or list`. */
+  /** The type as shown in the docs, such as `string` or `number or list`. */
   readonly type: string
-  /** The field is a list of that type. */
+  /** True if the field is a list of `type`. */
   readonly isList: boolean
   readonly isNullable: boolean
   /** The field may be missing. */

@@ -1,4 +1,7 @@
-/** Reads the JSON of commands from the types of the code that prints it, and from their comments. */
+/**
+ * Derives the structure of each command's JSON output from the TypeScript types and doc comments of the code that
+ * prints it.
+ */
 
 import ts from 'typescript'
 import type { Field, Shape } from './shape.ts'
@@ -22,7 +25,7 @@ const files = [
 const program = programOf(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
-/** Returns the last JSON that the function `name` in `file` prints. */
+/** Returns the structure of the last JSON value that the function `name` in `file` prints. */
 export function printedShape(file: (typeof files)[number], name: string): Shape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))
@@ -32,7 +35,10 @@ export function printedShape(file: (typeof files)[number], name: string): Shape 
   return shapeOf(checker.getTypeAtLocation(value), name)
 }
 
-/** Leaves out packages: they take most of the time, and no printed type comes from one. */
+/**
+ * Creates a compiler program that does not resolve npm packages. They would take most of the time, and no printed type
+ * comes from them.
+ */
 function programOf(paths: readonly string[]): ts.Program {
   const { config } = ts.readConfigFile(`${directory}tsconfig.json`, ts.sys.readFile)
   const { options } = ts.convertCompilerOptionsFromJson(config.compilerOptions, directory)
@@ -116,19 +122,19 @@ function typeText(type: ts.Type): string {
   return 'object'
 }
 
-/** Returns the comment, followed by the allowed words if it does not name them. */
+/** Returns a field's doc comment, followed by its allowed values unless the comment already lists them. */
 function meaningOf(symbol: ts.Symbol, values: readonly ts.Type[]): string {
   const comment = ts.displayPartsToString(symbol.getDocumentationComment(checker))
   const text = comment.replace(/\s+/g, ' ')
   const words = values
     .flatMap((type) => (type.isStringLiteral() ? [`\`${type.value}\``] : []))
-    // The compiler's own order depends on what else it has read.
+    // Sort, because the compiler's order of union members depends on which other files it has read.
     .sort()
   const isNamed = words.length > wordsMax || words.every((word) => text.includes(word))
   return isNamed ? text : `${text} One of ${listed(words, 'or')}.`
 }
 
-/** Longer lists, such as the names of settings, have their own page. */
+/** The most allowed values to list inline. Longer lists, such as the names of settings, have their own page. */
 const wordsMax = 10
 
 const listed = (words: readonly string[], last: string): string =>

@@ -1,4 +1,4 @@
-/** Attacks real agents in a lab, and checks that everything still holds. */
+/** Runs attacks against real agents in a lab, and checks that the agents' guarantees hold. */
 
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
@@ -6,13 +6,16 @@ import { attackAgents } from '../../simulations/hostile/arena.ts'
 import { byArena, type Case, cases } from '../../simulations/hostile/cases.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
 
-/** Tests all attacks that this part of an agent defends against, and those that share agents with them. */
+/**
+ * Registers tests for the attacks that the component `fixes` defends against, and for other attacks that share a
+ * cluster with them.
+ */
 export function testAttacks(fixes: Case['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {
     requireLabMachine()
 
     for (const together of byArena(cases).filter(([first]) => first.fixes === fixes)) {
-      // The first test plays all attacks of its arena. Each test reports one result.
+      // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.
       let outcomes: ReturnType<typeof attackAgents> | undefined
       for (const [index, one] of together.entries()) {
         test(`${one.name}: ${one.promise}`, async (t) => {

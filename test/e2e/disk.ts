@@ -28,7 +28,7 @@ export class Disk {
     return disk
   }
 
-  /** Fills the last free block, again and again. */
+  /** Fills all free space. Can be called again to take space that has been freed since. */
   async fill(): Promise<void> {
     const file = join(this.directory, 'filler')
     await run('dd', [
@@ -45,7 +45,7 @@ export class Disk {
     await rm(join(this.directory, 'filler'))
   }
 
-  /** Does what the kernel does after a disk error. This cannot be undone. */
+  /** Makes the filesystem read-only, as the kernel does after a disk error. This cannot be undone. */
   async makeReadOnly(): Promise<void> {
     await run('mount', ['-o', 'remount,abort', this.directory])
   }

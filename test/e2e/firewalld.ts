@@ -1,6 +1,9 @@
 /** Creates the rules of firewalld 1.3 for forwarded packets, as input for nft. */
 
-/** `trusted` says how packets match the zone of this name. Without it, all are in `public`. */
+/**
+ * Returns the nft table. `trusted` assigns an interface or source to the `trusted` zone; all other packets are in
+ * `public`.
+ */
 export function firewalldTable(
   trusted: { readonly interface?: string; readonly source?: string } = {},
 ): string {

@@ -1,11 +1,14 @@
-/** Reads from an agent over a connection that stays open between polls. A new one costs both ends 30 ms of CPU time. */
+/**
+ * Queries an agent over a connection that stays open between polls, because connecting costs both ends 30 ms of CPU
+ * time.
+ */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { sawCode } from '../../simulations/lab/seen-codes.ts'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
 import type { Calls } from '../../src/wire/proto/starling.ts'
 
-/** These calls change nothing. */
+/** The read-only API calls. */
 type Reading = 'Status' | 'Claims' | 'Routes' | 'Leases' | 'Peers'
 
 interface Spare {
@@ -13,12 +16,12 @@ interface Spare {
   readonly closing: NodeJS.Timeout
 }
 
-/** Longer than the pause between two polls. */
+/** How long an idle connection stays open. It is longer than the pause between two polls. */
 const keptMs = 1_000
-/** By the agent's process id, so that no connection is used with the next agent. */
+/** The idle connections, keyed by the agent's pid so that none is reused after a restart. */
 const spares = new Map<number, Spare>()
 
-/** Resolves and rejects like `host.ask`. */
+/** Makes an API call like `host.ask`, but reuses the connection. */
 export async function inquire<Name extends Reading>(
   host: LabHost,
   name: Name,

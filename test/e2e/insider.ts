@@ -1,5 +1,6 @@
 /**
- * Plays a member of the cluster in a network namespace of the lab. Each line of input names what to publish or withdraw.
+ * A program that acts as a malicious cluster member in a lab namespace. Each line on stdin tells it what to publish or
+ * withdraw.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -13,19 +14,19 @@ import type { Entry, NodeRecord } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
-/** The program's first argument. */
+/** The settings, passed as JSON in the program's first argument. */
 export interface Place {
   readonly address: string
   readonly pool: string
   readonly subnetLength: number
 }
 
-/** One line of input. The program answers with a line when it is done. */
+/** One command on stdin. The program prints a line when it has carried it out. */
 export interface Line {
-  /** `farewell`: all nodes that it invented leave. */
+  /** What to publish. `farewell` makes all fake nodes leave. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
-  /** The name of the node that it is about. */
+  /** The name of the victim node. */
   readonly of?: string
 }
 
@@ -112,7 +113,10 @@ async function obey({ publish, to, of }: Line): Promise<void> {
   console.log('done')
 }
 
-/** These are newer than all earlier records, and have no claims, because the end of a claim would fence its subnet. */
+/**
+ * Returns a final record and a tombstone for each fake node. The records supersede all earlier ones and have no claims,
+ * because a tombstone would fence any claimed subnet.
+ */
 function farewells(): Entry[] {
   const version = { incarnation: 9, seqno: 1 }
   const ends = [...made.values()].flatMap((keys) => {

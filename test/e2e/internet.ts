@@ -1,4 +1,4 @@
-/** Lays out a lab as the internet: servers with public addresses, and sites behind NAT routers. */
+/** Builds a lab topology that models the internet: servers with public addresses, and sites behind NAT routers. */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip } from '../../simulations/lab/iproute.ts'
@@ -42,7 +42,10 @@ export async function addSite(
   return hosts
 }
 
-/** The switch is the internet. Network N is 198.18.N.0/24, with one customer at .2. */
+/**
+ * Connects a namespace to the lab's switch, which acts as the internet. Network N is 198.18.N.0/24, and the namespace
+ * gets .2.
+ */
 async function connect(lab: Lab, customer: string, port: string, number: number): Promise<void> {
   await shell(
     { namespace: `${lab.name}-switch` },

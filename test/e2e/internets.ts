@@ -1,4 +1,4 @@
-/** The underlays in which servers and sites behind NAT meet across the internet. */
+/** Network topologies in which public servers and sites behind NAT connect across a simulated internet. */
 
 import assert from 'node:assert/strict'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
@@ -22,7 +22,7 @@ async function serverAndHome(lab: Lab): Promise<void> {
   await addSite(lab, 2, 1)
 }
 
-/** The last host of the site is in a second network, which the router keeps apart. */
+/** Builds a server and a site whose last host is on a guest network, which the router isolates. */
 async function guestNetwork(lab: Lab): Promise<void> {
   await addServer(lab, 1)
   const [, guest] = (await addSite(lab, 2, 2)) as [LabHost, LabHost]
@@ -37,7 +37,7 @@ async function guestNetwork(lab: Lab): Promise<void> {
   )
 }
 
-/** The second server has only IPv6, and the home only IPv4. */
+/** Builds a dual-stack server, an IPv6-only server and an IPv4-only home. */
 async function twoFamilies(lab: Lab): Promise<void> {
   for (const number of [1, 2]) {
     const server = await addServer(lab, number)
@@ -55,7 +55,10 @@ async function twoFamilies(lab: Lab): Promise<void> {
   await nameSeed(lab, seed, '2001:2:1::2')
 }
 
-/** As rented servers have it: single addresses behind a gateway. The second has no public one. */
+/**
+ * Builds a private network of the kind that hosting providers offer, with /32 addresses behind a gateway. The second
+ * host has no public address.
+ */
 async function privateNetwork(lab: Lab): Promise<void> {
   const server = await addServer(lab, 1)
   const other = await lab.addHost()
@@ -82,7 +85,7 @@ async function privateNetwork(lab: Lab): Promise<void> {
   )
 }
 
-/** A router forwards the ports to the server. */
+/** Builds two sites behind NAT. The first site's router forwards starling's ports to its host. */
 async function serverAtHome(lab: Lab): Promise<void> {
   await addSite(lab, 1, 1, '192.168.7')
   for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
@@ -101,7 +104,9 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
   }
 }
 
-/** The router is where the packets would leave in plaintext. */
+/**
+ * Diverts all of a host's traffic to its router, as another VPN's exit node would, and checks that no plaintext leaks.
+ */
 async function startExitNode({ lab, near, far }: Scene): Promise<void> {
   await using captured = await capture(lab)
   await using talk = await converse(near, far)

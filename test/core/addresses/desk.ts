@@ -1,4 +1,6 @@
-/** Drives an allocator by hand, with a store whose answers the test gives. */
+/**
+ * A fixture that drives the address allocator step by step. The test decides when and how each store write completes.
+ */
 
 import assert from 'node:assert/strict'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
@@ -19,7 +21,7 @@ export interface Asked {
   readonly name?: string
   readonly addresses?: readonly string[]
   readonly families?: readonly Family[] | 'served'
-  /** The inode of its network namespace. Default: a new one. */
+  /** The inode of the container's network namespace. Defaults to an unused inode. */
   readonly inode?: string
 }
 
@@ -31,7 +33,7 @@ export class Desk {
   /** Changes that the store has not confirmed. */
   pending: readonly LeaseChange[] | undefined
   ipam: Ipam
-  /** Effects for others than the store. */
+  /** All effects other than replies and lease writes. */
   readonly others: Effect[] = []
   readonly #reserve: readonly Reserve[]
   readonly #rng: () => number
@@ -82,7 +84,7 @@ export class Desk {
     this.perform()
   }
 
-  /** Returns the number of the question. */
+  /** Requests addresses for container `id`. Returns the command id, for use with `answer`. */
   ask(id: string, asked: Asked = {}): number {
     this.#ids += 1
     const request = requestOf(id, asked)
@@ -109,7 +111,7 @@ export class Desk {
     return this.#ids
   }
 
-  /** Lets the store answer. */
+  /** Completes the pending store write, or fails it with `error`. */
   write(error?: string): void {
     const changes = this.pending
     assert.ok(changes, 'the store was asked')
@@ -134,7 +136,7 @@ export class Desk {
     return this.#replies.get(question)
   }
 
-  /** Asks for an address and lets the store answer. Returns the addresses, or the code of the refusal. */
+  /** Requests an address and completes the store writes. Returns the granted addresses, or the error code. */
   get(id: string, asked: Asked = {}): string {
     const question = this.ask(id, asked)
     this.writeAll()

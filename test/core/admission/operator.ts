@@ -1,4 +1,4 @@
-/** Creates an operator for tests, and settings with which agents trust it. */
+/** Provides an operator key pair for tests, credentials signed with it, and settings that make agents trust it. */
 
 import type { Certificate } from '../../../src/core/admission/credential.ts'
 import type { AdmissionConfig } from '../../../src/core/config.ts'
@@ -53,7 +53,7 @@ export const tokenOf = (
 export const byToken = (token: Token, node: Specimen): Uint8Array =>
   certifyBy(token, node.id, node.name)
 
-/** Undefined: the node has no certificate. */
+/** Returns the settings for signed admission. Omit `certificate` for a node that has none. */
 export const signedMode = (certificate?: Uint8Array): { admission: AdmissionConfig } => ({
   admission: { mode: 'signed', read, listen: [], ...(certificate ? { certificate } : {}) },
 })

@@ -1,4 +1,4 @@
-/** Checks after each step what every agent must guarantee, whatever happens to it. */
+/** Checks the invariants that every agent must keep, after each step of every test. */
 
 import assert from 'node:assert/strict'
 import type { Effect, OwnState } from '../../../src/core/effect.ts'
@@ -10,7 +10,7 @@ import type { NodeId } from '../../../src/core/records/record.ts'
 export class Contract {
   readonly #self: NodeId
   #isInSync = false
-  /** A purge or a leave may remove routes at any time. */
+  /** True once a purge or leave was requested. Those may remove routes even before the agent is in sync. */
   #mayRemove = false
   /** The state on disk, and the state that is being written. */
   #stored: OwnState
@@ -78,7 +78,7 @@ export class Contract {
   #holds(gateway: Address, length: number): boolean {
     const body = this.#stored.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
-    // Only the gateway address of a lost subnet remains. It was stored with the claim.
+    // A host address is the leftover gateway of a lost subnet, and was stored together with the original claim.
     if (length === bitsOf(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>

@@ -1,4 +1,4 @@
-/** Runs agents together, each with a fake kernel, all with one clock that moves only when told to. */
+/** A test cluster of real agent cores. Each has a fake kernel, and all share one clock that only the test advances. */
 
 import assert from 'node:assert/strict'
 import {
@@ -48,7 +48,7 @@ import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { configOf, defaultPool, nodeOf, nodeWith, type Specimen } from '../specimens.ts'
 import { Contract } from './contract.ts'
 
-/** No scene needs this many steps without time passing, so something must be going in circles. */
+/** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
 const stepsMax = 20_000
 
 const nothing: StoredState = {
@@ -63,19 +63,19 @@ export interface HostOptions
   readonly limits?: Partial<CoreLimits>
   readonly snapshot?: StoredState
   readonly kernel?: FakeKernel
-  /** Default: the address of its node. */
+  /** The host's address. Defaults to the node's next hop. */
   readonly place?: Address
-  /** Behaves like an agent that knows no pages. */
+  /** Simulates an older agent without paged lists. */
   readonly isEarlier?: boolean
 }
 
-/** How the events of one moment reach an agent. Default: one by one, in order. */
+/** Perturbs how simultaneous events reach an agent. By default they arrive one by one, in order. */
 export interface Disorder {
-  /** Delivers events of one moment together. */
+  /** Delivers simultaneous events as one batch. */
   readonly squash?: boolean
-  /** Delivers news from other nodes twice. */
+  /** Delivers messages from other nodes twice. */
   readonly duplicate?: boolean
-  /** Delivers news from other nodes in any order. */
+  /** Delivers messages from other nodes in random order. */
   readonly shuffle?: boolean
 }
 
@@ -97,7 +97,7 @@ export class Host {
   #contract: Contract
   #inbox: Event[] = []
   #loop: EventLoop
-  /** Work that the loop does after everything already under way. */
+  /** Callbacks that the event loop has deferred with `soon`. */
   #soon: (() => void)[] = []
   #alarm: { readonly at: Millis; readonly callback: () => void } | undefined
   #kernelWork: (() => void)[] = []
@@ -112,16 +112,16 @@ export class Host {
   readonly steps: Step[] = []
   readonly replies = new Map<number, CommandResult>()
   exitCode: number | undefined
-  /** While true, the kernel does not answer. */
+  /** While true, kernel calls stay pending. */
   kernelIsSlow = false
-  /** `full`: every write fails. `hung`: no write is answered. */
+  /** The disk's condition: `full` fails every write, and `hung` blocks every write. */
   disk: 'well' | 'full' | 'hung' = 'well'
-  /** Answers that replace those of a working firewall. */
+  /** Overrides the firewall's results, by resource name. */
   firewallAnswers: Record<string, ResourceOutcome> = {}
   readonly failing = new Set<PortName>()
   disorder: Disorder = {}
   probes: FakeProbes | undefined
-  /** Events for which it returns true never reach the agent. */
+  /** A filter that drops every event for which it returns true. */
   loses: (event: Event) => boolean = () => false
   #isEarlier = false
 
@@ -141,12 +141,12 @@ export class Host {
     return this.#agent
   }
 
-  /** The address at which others reach it. */
+  /** The address at which other hosts reach this host. */
   get place(): Address {
     return this.#options.place ?? this.node.nextHop
   }
 
-  /** Ends the process without a word, until `restart`. */
+  /** Kills the agent without a graceful shutdown. It stays down until `restart`. */
   end(): void {
     for (const peer of [...this.#table.peersOf(this)]) this.#table.close(this, peer)
     this.exitCode = 1
@@ -168,7 +168,7 @@ export class Host {
     return this.push({ type: 'started' })
   }
 
-  /** Ends the process as kill -9 does, and starts it again with what was stored. The kernel keeps its routes. */
+  /** Kills the agent, like `kill -9`, and starts it again from its stored state. The kernel keeps its routes. */
   restart(changed: Partial<HostOptions> = {}): this {
     for (const peer of [...this.#table.peersOf(this)]) this.#table.close(this, peer)
     this.#inbox = []
@@ -190,7 +190,7 @@ export class Host {
     return this
   }
 
-  /** Delivers news of other nodes by gossip. */
+  /** Delivers entries to the agent as gossip from another node. */
   receive(...entries: readonly Entry[]): this {
     for (const entry of entries) this.gossip(entry, nodeOf(999).id)
     return this
@@ -206,14 +206,14 @@ export class Host {
     return this.push({ type: 'kernel-changed', changes })
   }
 
-  /** Returns the id under which the reply will be found. */
+  /** Sends a command. Returns the id under which its result will appear in `replies`. */
   command(command: Command): number {
     this.#ids += 1
     this.push({ type: 'command', id: this.#ids, command })
     return this.#ids
   }
 
-  /** Handles everything that waits at this moment. What follows from it waits for the next turn. */
+  /** Processes everything that is currently pending. Any events that result wait for the next turn. */
   turn(): void {
     if (this.exitCode !== undefined) {
       this.#inbox = []
@@ -298,7 +298,7 @@ export class Host {
     return effects
   }
 
-  /** Uses the daemon's own event loop and effect runner, with ports that answer when it is their turn. */
+  /** Builds the daemon's real event loop and effect runner, on ports whose calls complete in `turn`. */
   #makeLoop(): EventLoop {
     const clock: Clock = {
       now: () => this.#table.now,
@@ -389,7 +389,7 @@ export class Host {
         const peer = this.#table.peersOf(this).find(({ node }) => node.id === to)
         peer?.push({ type: 'sync-received', peer: this.node.id, message: decoded.value })
       },
-      // These hosts share one LAN. The simulator has NAT.
+      // No dial-backs are needed, because these hosts share one LAN. NAT is tested in the simulator.
       dialBack: () => undefined,
       probe: (peer, addresses) => {
         const isSelf = peer === this.node.id
@@ -448,7 +448,7 @@ export class Host {
     return [...rest, ...(shuffle ? this.#table.random.shuffled(all) : all)]
   }
 
-  /** A repeated message has its own id and its own verdict. */
+  /** Duplicates an event. Duplicated gossip gets a new id, because it is validated separately. */
   #again(event: Event): Event {
     if (event.type !== 'gossip-received') return event
     this.#ids += 1
@@ -533,7 +533,7 @@ export class Table {
     this.#cut.add(pairOf(a, b))
   }
 
-  /** Closes their connection. Each can still dial the other. */
+  /** Closes the connection between two hosts. They can still dial each other. */
   close(a: Host, b: Host): void {
     if (!this.#connections.delete(pairOf(a, b))) return
     a.push({ type: 'peer-disconnected', peer: b.node.id })
@@ -545,8 +545,8 @@ export class Table {
   }
 
   /**
-   * Returns the result of a dial. Hosts that were cut apart do not reach each other, and nobody listens where no host
-   * ever was.
+   * Returns the outcome of `host` dialling `peer`. A dial across a `cut` times out, and a dial to an address without a
+   * running agent is refused.
    */
   answers(host: Host, peer: NodeId): ProbeAnswer['type'] {
     if (this.peersOf(host).some(({ node }) => node.id === peer)) return 'connected'
@@ -561,7 +561,10 @@ export class Table {
     return this.#cut.has(pairOf(host, there)) ? 'silent' : 'unknown'
   }
 
-  /** Returns what a host finds when it looks for its own identity there. A host with that identity learns who dialled. */
+  /**
+   * Returns the outcome of a host probing `addresses` for a duplicate of its own identity. If there is one, it is
+   * notified too.
+   */
   twinAt(host: Host, addresses: readonly string[]): ProbeAnswer['type'] {
     const isThere = ({ place }: Host) => addresses.some((at) => at.includes(`/${place.text}/`))
     const all = this.#hosts.filter((other) => other !== host && isThere(other))
@@ -588,7 +591,7 @@ export class Table {
     )
   }
 
-  /** Runs until nothing is under way. No time passes. */
+  /** Runs all hosts until they are idle, without advancing the clock. */
   settle(): void {
     for (let turns = 0; ; turns += 1) {
       assert.ok(turns < stepsMax, 'the agents do not come to rest')

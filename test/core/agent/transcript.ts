@@ -7,7 +7,7 @@ import type { Body, NodeId } from '../../../src/core/records/record.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Step } from './harness.ts'
 
-/** Replaces ids by names, so that people can read the text. */
+/** Formats the steps, with node ids replaced by names for readability. */
 export function transcriptOf(
   steps: readonly Step[],
   names: ReadonlyMap<NodeId, string>,

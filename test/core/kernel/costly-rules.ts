@@ -1,12 +1,18 @@
-/** Finds the rules that cost an unrelated packet more than a comparison of its own bytes. */
+/** Finds nftables rules that slow down unrelated packets, by doing more than compare header bytes. */
 
 import type { TableContents } from '../../../src/core/kernel/tables/table.ts'
 
-/** The kernel evaluates these inline. `udp dport` first calls a function for the protocol. */
+/**
+ * Matches port comparisons that the kernel evaluates inline. `udp dport` is slower, because it first calls a function
+ * to check the protocol.
+ */
 const comparison = /^(th [sd]port|@th,\d+,16) \d+ /
 const exit = /^th [sd]port != \d+ return$/
 
-/** Chains of the type `nat` do not count, because they see only the first packet of a connection. */
+/**
+ * Returns the expensive rules that an unrelated packet would reach. `nat` chains are ignored, because they see only a
+ * connection's first packet.
+ */
 export const costlyRules = ({ chains }: TableContents): string[] =>
   chains
     .filter(({ base }) => base?.startsWith('type filter'))

@@ -1,4 +1,4 @@
-/** Reads the lists on a host's disk. */
+/** Reads the replicated lists that a test host has stored. */
 
 import { allLines, emptyList } from '../../../src/core/lists/pages.ts'
 import type { Host } from '../agent/harness.ts'
