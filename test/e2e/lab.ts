@@ -1,4 +1,4 @@
-/** Provides a lab that is always removed, and functions that wait, for end-to-end tests. */
+/** Helpers for end-to-end tests: a lab that is always cleaned up, and functions that query and wait for its agents. */
 
 import { execFile } from 'node:child_process'
 import { cp, symlink } from 'node:fs/promises'
@@ -13,7 +13,10 @@ import { version } from '../../src/config/version.ts'
 import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { inquire } from './inquiry.ts'
 
-/** Many questions start a process, and ten of them a second would take a good part of a core. */
+/**
+ * Polls until a condition holds, backing off to 500 ms. Many checks start a process, and ten a second would use much of
+ * a CPU core.
+ */
 export const until: typeof pollUntil = (what, ask, timeoutMs, pauses = { pauseMsMax: 500 }) =>
   pollUntil(what, ask, timeoutMs, pauses)
 
@@ -67,7 +70,7 @@ export async function ready(hosts: readonly LabHost[]): Promise<readonly LabHost
   return hosts
 }
 
-/** Undefined while the agent does not listen. */
+/** Returns the agent's status, or undefined if its API is not listening. */
 export async function statusOf(
   host: LabHost,
   asked: Partial<StatusRequest> = {},
@@ -92,7 +95,10 @@ export const leases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
 export const leasedTo = async (host: LabHost, id: string): Promise<string[]> =>
   (await leases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
-/** Returns three octets of the /22 `subnet` with no address in `taken`. Leases start at a random address. */
+/**
+ * Returns the first three octets of a /24 within the /22 `subnet` that contains no address from `taken`. No fixed block
+ * is safe, because allocation starts at a random address.
+ */
 export function unusedBlock(subnet: string, taken: string): string {
   const [first, second, third] = subnet.split('.')
   const blocks = [0, 1, 2, 3].map((offset) => `${first}.${second}.${Number(third) + offset}`)
@@ -106,7 +112,7 @@ export async function subnetOf(host: LabHost): Promise<string> {
   return first
 }
 
-/** IPv4 comes before IPv6. */
+/** Returns the subnets that the host has claimed, IPv4 first. */
 export async function ownSubnets(host: LabHost): Promise<string[]> {
   const { claims } = await inquire(host, 'Claims')
   return claims.filter(({ own }) => own).map(({ prefix }) => prefix)
@@ -136,7 +142,7 @@ export async function problems(host: LabHost): Promise<Map<string, string>> {
   return new Map(status.problems.map(({ code, message }) => [code, message]))
 }
 
-/** Returns the built program with another version number. */
+/** Makes a copy of the built program that reports version `other`, and returns its path. */
 export async function programOfVersion(lab: Lab, other: string): Promise<string> {
   const place = join(lab.directory, `version-${other}`)
   const files = ['dist', 'node_modules'].map((name) => join(import.meta.dirname, '../..', name))

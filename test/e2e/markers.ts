@@ -1,4 +1,4 @@
-/** Sends a recognizable text between containers, and looks for it on the network. */
+/** Sends a marker string between containers and watches for it on the wire, to detect plaintext. */
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -11,7 +11,7 @@ import type { Side } from './pair.ts'
 export const marker = 'a-secret-of-the-containers'
 
 export interface Capture extends AsyncDisposable {
-  /** How many packets with the marker have passed. */
+  /** How often the marker has appeared in captured packets. */
   readonly sightings: number
 }
 
@@ -50,11 +50,14 @@ export async function capture({ hosts }: Lab): Promise<Capture> {
 }
 
 export interface Conversation extends AsyncDisposable {
-  /** Resolves once both connections have carried new data there and back. */
+  /** Resolves once both TCP connections have echoed new data. */
   goesOn(): Promise<void>
 }
 
-/** Sends the marker in both families: over one TCP connection each, and in datagrams, which do not wait for answers. */
+/**
+ * Sends the marker continuously over IPv4 and IPv6. It uses a TCP connection per family, and also UDP, which keeps
+ * sending without replies.
+ */
 export async function converse(from: Side, to: Side): Promise<Conversation> {
   const run = ({ container }: Side, script: string, read?: (words: readonly string[]) => void) =>
     LineProgram.startIn(

@@ -1,4 +1,7 @@
-/** Takes modules from a kernel, and gives them back one by one. stock-kernel.test.ts runs this in an emulated machine. */
+/**
+ * Hides kernel modules and restores them step by step, to test how starling reports them missing. stock-kernel.test.ts
+ * runs this file in an emulated machine.
+ */
 
 import assert from 'node:assert/strict'
 import { readFile, rename, writeFile } from 'node:fs/promises'
@@ -24,7 +27,10 @@ async function move(modules: readonly string[], from: string, to: string): Promi
 }
 const giveBack = (...modules: readonly string[]) => move(modules, '.away', '')
 
-/** The lab's switch would load the module `bridge`, so each host has a cable to the router. */
+/**
+ * Adds a host with its own veth link to the router. The lab's switch cannot be used, because it would load the `bridge`
+ * module.
+ */
 async function addHost(number: number): Promise<LabHost> {
   const name = `h${number}`
   const address = `10.${number}.0.2`

@@ -1,4 +1,4 @@
-/** Provides two hosts with a container each, in both families, and real connections between namespaces. */
+/** Provides two dual-stack hosts with one container each, and helpers that make real connections between namespaces. */
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,13 +13,16 @@ import { ownSubnets, ready, statusOf, until } from './lab.ts'
 export interface Side {
   readonly host: LabHost
   readonly container: Container
-  /** An address of the host's subnet: 1 is the gateway, 9 the container. */
+  /** Returns address number `last` of the host's subnet. 1 is the gateway and 9 the container. */
   at(family: 4 | 6, last: number): string
 }
 
 export const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
 
-/** The first host is on LAN 1, the second on `lan`. With `underlay` 6 they have no IPv4 addresses. */
+/**
+ * Starts two hosts, on LAN 1 and on `lan`, and waits until their containers can reach each other. With `underlay: 6`
+ * the hosts have no IPv4 addresses.
+ */
 export async function startPair(
   lab: Lab,
   { lan = 2, underlay = 4, options = [] as readonly string[] } = {},
@@ -69,7 +72,7 @@ const node = ({ namespace }: Place, script: string) => [
 const run = async (place: Place, script: string): Promise<string> =>
   (await promisify(execFile)('ip', node(place, script), { timeout: 30_000 })).stdout.trim()
 
-/** Listens at a TCP and UDP port, and collects the sources that arrive. */
+/** Listens on a TCP and UDP port, and records the source address of each connection and datagram. */
 export async function listen(
   place: Place,
   port = 9000,
@@ -85,7 +88,7 @@ export async function listen(
   return { sources, [Symbol.dispose]: () => void child.kill() }
 }
 
-/** Rejects unless all connections succeed. */
+/** Opens `count` TCP connections in turn. Rejects unless all succeed. */
 export const connect = (place: Place, to: string, { count = 1, from = '' } = {}) =>
   run(
     place,

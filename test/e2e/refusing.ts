@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { until } from './lab.ts'
 
-/** They fail for lack of memory, until the returned function is called. */
+/** Uses strace to make the agent's `sendmsg` calls fail with ENOMEM, until the returned function is called. */
 export async function refusing(host: LabHost): Promise<() => Promise<void>> {
   const pid = host.agentPid
   const words = [

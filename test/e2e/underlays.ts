@@ -1,37 +1,53 @@
-/** The networks that users have, as shell commands for two hosts and the switch or router between them. */
+/**
+ * Realistic underlay networks, each defined by shell commands for two hosts and for the switch or router between them.
+ */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import type { Side } from './pair.ts'
 
 export interface Scripts {
-  /** Runs on the switch, which is also the router: ports p-h1 and p-h2, LANs br1 and br2. */
+  /** A script for the switch, which is also the router. Its ports are p-h1 and p-h2, and its LANs br1 and br2. */
   readonly network?: string
-  /** Runs on both hosts. $N is its number, 1 or 2, and $O that of the other. Host N on LAN L has 10.L.0.7N. */
+  /**
+   * A script for both hosts. $N is the host's number, 1 or 2, and $O the other host's. Host N on LAN L has the address
+   * 10.L.0.7N.
+   */
   readonly hosts?: string
 }
 
 export interface Underlay extends Scripts {
   readonly name: string
-  /** The LAN of the second host; the first is on LAN 1. Or a function that adds the hosts, of which the last two are judged. */
+  /**
+   * The second host's LAN; the first host is on LAN 1. Alternatively a function that adds the hosts, in which case the
+   * last two are tested.
+   */
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
   readonly options?: readonly string[]
-  /** Replaces the seed of the first host, and adds to its options. */
+  /** Extra options for the first host, used in place of its `--seed`. */
   readonly firstOptions?: readonly string[]
-  /** Happens once packets pass. Resolves with the far side, if that is a new one. */
+  /**
+   * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with the new side.
+   */
   readonly event?: (scene: Scene) => Promise<Side> | Promise<void>
-  /** Must match `status`. Its first group holds flags to restart with, or a command. Absent if it must be OK. */
+  /**
+   * The advice expected from `starling status`. The first capture group is a command to run or flags to restart with.
+   * If omitted, the status must be OK.
+   */
   readonly advice?: RegExp
-  /** The indexes of the hosts that give it. Default: all. */
+  /** The indexes of the hosts that must give the advice. Default: all. */
   readonly advisers?: readonly number[]
-  /** Follows advice about the network. */
+  /** Scripts that fix the network as the advice recommends. */
   readonly mend?: Scripts
-  /** The first judged host's IPv4 routes in the end. */
+  /** A pattern that the near host's IPv4 routes must finally match. */
   readonly route: RegExp
-  /** The relay between the judged hosts in the end. */
+  /** The name of the host that must finally relay between the two tested hosts. */
   readonly relay?: string
-  /** Calls the far host's own address, or a service address that leads to the far container, too. */
+  /**
+   * Also tests a connection to the far host's own address, or to a service address that is forwarded to the far
+   * container.
+   */
   readonly calls?: 'host' | 'service'
 }
 

@@ -1,10 +1,12 @@
-/** Runs starling with another nft than this machine's. */
+/** Runs starling with a different `nft` binary from the one installed on this machine. */
 
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { executable } from '../../simulations/lab/host.ts'
 
-/** Returns a program that takes starling's place. `nft`: the command that runs the other nft. */
+/**
+ * Writes a wrapper script that runs starling with the given `nft` command on its PATH, and returns the script's path.
+ */
 export async function starlingWith(nft: readonly string[], directory: string): Promise<string> {
   const programs = join(directory, 'bin')
   await mkdir(programs, { recursive: true })

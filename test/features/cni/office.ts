@@ -1,4 +1,6 @@
-/** Runs the CNI listener with the real allocator, on a disk that answers only when a test says so. */
+/**
+ * A fixture that runs the CNI listener with the real allocator, on a fake disk whose writes the test can delay or fail.
+ */
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -36,11 +38,11 @@ export class Office {
   readonly reports: string[] = []
   /** The commands, in the order of their arrival. */
   readonly commands: Command[] = []
-  /** While true, the disk does not answer. */
+  /** While true, disk writes stay pending. */
   isHeld = false
-  /** From the next start on, the stored leases cannot be read for this reason. Empty: they can be read. */
+  /** If not empty, loading the stored leases fails with this reason from the next start on. */
   damage = ''
-  /** The error that the disk answers with. Empty: the write succeeds. */
+  /** If not empty, disk writes fail with this error. */
   diskError = ''
   #context = this.#open()
   #ipam = this.#make()
@@ -88,7 +90,7 @@ export class Office {
     })
   }
 
-  /** Ends the process at once. What the disk has not written is lost. */
+  /** Simulates a crash of the agent. Pending disk writes are lost. */
   async crash(): Promise<void> {
     await this.close()
     this.#pending = undefined
@@ -110,13 +112,13 @@ export class Office {
     rmSync(this.directory, { recursive: true, force: true })
   }
 
-  /** Lets the disk answer again. */
+  /** Lets pending disk writes complete. */
   let(): void {
     this.isHeld = false
     this.#perform()
   }
 
-  /** Lets two seconds pass without an answer from the disk. */
+  /** Advances the allocator's clock, so that requests waiting for the disk time out. */
   expire(): void {
     this.#context.now = performance.now() + 10_000
     this.#context.runDue()
@@ -149,7 +151,7 @@ export class Office {
     return caller
   }
 
-  /** Sends a call as the plugin does, reads the answer, and confirms it. */
+  /** Sends a call as the plugin does, reads the response, and acknowledges it. */
   async ask(
     command: string,
     config?: object | string,
@@ -242,7 +244,7 @@ export class Caller {
     return new Promise((resolve) => this.#socket.write(bytes, () => resolve()))
   }
 
-  /** Undefined: the agent closed the connection without an answer. */
+  /** Resolves with the agent's response, or undefined if the agent closed the connection without one. */
   answer(): Promise<Received | undefined> {
     return this.#answer.promise
   }
@@ -251,7 +253,7 @@ export class Caller {
     this.#socket.end('k')
   }
 
-  /** Ends like a killed plugin. */
+  /** Drops the connection, as if the plugin had been killed. */
   async die(): Promise<void> {
     this.#socket.destroy()
     await this.gone
@@ -260,6 +262,9 @@ export class Caller {
 
 const wallOffsetMs = Date.now() - performance.now()
 
-/** Checks after each turn of the event loop, so that no step of the listener is missed. */
+/**
+ * Waits until a condition holds. It checks after each turn of the event loop, so that no step of the listener is
+ * missed.
+ */
 export const until = (what: string, holds: () => boolean): Promise<true> =>
   pollUntil(what, holds, 10_000, { pauseMs: 0 })

@@ -10,10 +10,10 @@ export class Lan {
   readonly #sockets = new Map<Listener, string>()
   /** All packets, oldest first. */
   readonly packets: { readonly from: string; readonly bytes: Uint8Array }[] = []
-  /** If set, no socket can be opened, for this reason. */
+  /** If not empty, opening a socket fails with this reason. */
   refuses = ''
 
-  /** Opens the socket of the host with this address. */
+  /** Returns an `openSocket` function for the host with this address. */
   at = (address: string): typeof openSocket => {
     return (_place, listener) => {
       if (this.refuses !== '') queueMicrotask(() => listener.failed(this.refuses))

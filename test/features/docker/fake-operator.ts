@@ -1,4 +1,6 @@
-/** An operator with one subnet per family, which grants its addresses in ascending order. */
+/**
+ * A fake agent for tests of the Docker driver. It has one subnet per family and grants addresses in ascending order.
+ */
 
 import {
   type Attachment,
@@ -19,7 +21,7 @@ export class FakeOperator implements Operator {
   readonly commands: Command[] = []
   readonly leases = new Map<string, Lease>()
   subnets: readonly Prefix[]
-  /** If set, every command gets this answer. */
+  /** If set, the result of every command. */
   refusal: CommandResult | undefined
 
   constructor(...subnets: readonly Prefix[]) {

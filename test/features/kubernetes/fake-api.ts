@@ -1,4 +1,4 @@
-/** Plays Kubernetes' API server for one kind, over HTTPS on loopback. */
+/** A fake Kubernetes API server for one resource kind, served over HTTPS on loopback. */
 
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -46,11 +46,11 @@ export class FakeApi {
   /** The directory of the service account. */
   account!: string
   etcd: State = { version: 10, items: [] }
-  /** Set it to make the cache lag. */
+  /** If set, lists that may be served from the watch cache return this stale state. */
   cache: State | undefined
-  /** Watches from an older version are refused. */
+  /** The oldest resource version that can still be watched. Older watches fail with 410. */
   oldest = 0
-  /** These replace the usual answers. */
+  /** Overrides for the normal responses, by verb. */
   readonly answers: { [Key in Verb]?: Answer | undefined } = {}
   connections = 0
   packedLists = 0
@@ -141,7 +141,7 @@ export class FakeApi {
     else this.#list(query, headers['accept-encoding'] === 'gzip', response)
   }
 
-  /** Like the real server, it accepts a version from the future. */
+  /** Serves a watch. Like the real server, it accepts a resource version from the future. */
   #watch(from: number, response: ServerResponse): void {
     if (from < this.oldest) {
       errorEvent(expired)(response)

@@ -1,4 +1,7 @@
-/** Provides the parts of names, isolation and services for simulated hosts, and containers that use all three. */
+/**
+ * Provides the core modules of the names, isolation and services features for simulated hosts, and containers that use
+ * all three.
+ */
 
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
 import { jobNaming } from '../../../src/core/addresses/naming.ts'
@@ -10,7 +13,10 @@ import { createPart as createProjects } from '../../../src/features/policy/core/
 import { partWith } from '../../../src/features/services/core/services.ts'
 import { linksRead } from '../policy/links.ts'
 
-/** No adapter reads the bridge's ports. */
+/**
+ * Creates the isolation module and fakes the event that lists the bridge's ports, because simulated hosts have no
+ * adapter for it.
+ */
 const withLinks: CreatePart = (context, base) => {
   const part = createProjects(context, base)
   context.timer('links', () => part.handle(linksRead())).dueIn(1)
@@ -21,7 +27,7 @@ export const parts = [withLinks, partWith({ mac: '', absent: [], isolates: true 
 
 export const tables = features.flatMap((feature) => feature.tables ?? [])
 
-/** The group `backend` of a Nomad job, with a service address. */
+/** Describes a container in the `backend` group of a Nomad job, with a service address. */
 export function backendOf(
   job: string,
   more: Workload = {},

@@ -1,4 +1,4 @@
-/** Puts a responder in front of a whole core. */
+/** A fixture that runs the DNS responder on top of a real agent core. */
 
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
@@ -99,7 +99,7 @@ export function serve(list: string, docker = noContainers, more: readonly Create
     client,
     clock,
     state,
-    /** The responder behaves as after a start. */
+    /** Puts the responder in the state just after startup, when the agent is not yet in sync. */
     startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
     table,
     host,

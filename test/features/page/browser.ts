@@ -1,4 +1,4 @@
-/** Drives Debian's Chromium with playwright, and records what a page must not do. */
+/** Drives Debian's Chromium with Playwright, and records page errors and accessibility violations. */
 
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join } from 'node:path'
@@ -25,7 +25,7 @@ function programNamed(name: string): string {
   return join(found, name)
 }
 
-/** Collects console errors (including policy violations), exceptions, and requests to other places than `origin`. */
+/** Collects console errors (including CSP violations), exceptions, and requests to any origin other than `origin`. */
 export function faultsOf(page: Page, origin: string): readonly string[] {
   const faults: string[] = []
   page.on('console', (message) => {
@@ -38,7 +38,7 @@ export function faultsOf(page: Page, origin: string): readonly string[] {
   return faults
 }
 
-/** The page must have `axe.source` as an init script. */
+/** Runs axe and returns the accessibility violations. The page must have `axe.source` as an init script. */
 export async function violations(page: Page): Promise<string[]> {
   return (await page.evaluate(
     `axe.run().then(({ violations }) => violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => id + ': ' + html)))`,

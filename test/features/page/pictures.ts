@@ -1,6 +1,6 @@
 /**
- * `node test/features/page/pictures.ts` renews the pictures in docs/guides/monitoring.md. With a directory as its argument, it
- * writes other pictures there: a phone, and pools with 4, 1,024 and 4,096 subnets in use.
+ * `node test/features/page/pictures.ts` regenerates the screenshots in docs/guides/monitoring.md. Given a directory, it
+ * writes extra screenshots there instead: other screen sizes, and very small and very large clusters.
  */
 
 import { join } from 'node:path'
@@ -55,7 +55,7 @@ function downNote(index: number, state: 'host-down' | 'agent-down') {
   return { code: 'node-down', node: idOf(index), name: `node-${index}`, state, by } as const
 }
 
-/** Adds an alien route in the way of ours, and the problems that follow. */
+/** Adds a missing route, two nodes that are down and some container names to a view. */
 function troubled(view: AgentView): AgentView {
   const routes = view.routes.map(
     (route, index): RouteView =>

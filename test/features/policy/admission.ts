@@ -1,4 +1,7 @@
-/** `npm run admission -- NODES` simulates how long hosts take to admit a new container, while each starts one a minute. */
+/**
+ * `npm run admission -- NODES` simulates how long it takes until the isolation rules on all hosts allow a new
+ * container, while each host starts one container a minute.
+ */
 
 import { spreadTimes } from '../../../simulations/sim/spread.ts'
 import { median } from '../../../simulations/statistics.ts'
@@ -8,7 +11,7 @@ import { linksRead } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
-/** Simulated hosts have no links to read. */
+/** Creates the isolation module and fakes the event that lists the links, because simulated hosts have none to read. */
 const withLinks: CreatePart = (context, base) => {
   const part = createPart(context, base)
   part.handle(linksRead())

@@ -1,4 +1,7 @@
-/** `npm run cyclonus -- FILE [--no-packets]` checks the compiler and the kernel against expected results. */
+/**
+ * `npm run cyclonus -- FILE [--no-packets]` checks the NetworkPolicy compiler, and the resulting kernel rules, against
+ * expected results.
+ */
 
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
@@ -7,14 +10,17 @@ import { withLab } from '../../e2e/lab.ts'
 import { CompilingNode, type Labels, type Probe, type Scene } from './scene.ts'
 import { type Place, Stage } from './stage.ts'
 
-/** One line of FILE, in JSON, as the tool Cyclonus can give it. Pods' names are NAMESPACE/NAME. */
+/** One JSON line of FILE: a test step from the Cyclonus tool. Pod names have the form NAMESPACE/NAME. */
 interface Line extends Pick<Scene, 'namespaces'> {
   readonly policies: Scene['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
-  /** Such as `{"TCP/80": "http"}`, for all Pods. */
+  /** The named ports of all Pods, such as `{"TCP/80": "http"}`. */
   readonly portNames: Readonly<Record<string, string>>
-  /** For each such port, one text per calling Pod with a character per server: `.` passes, `X` does not. */
+  /**
+   * The expected connectivity for each port: one string per client Pod, with one character per server Pod. `.` is
+   * allowed and `X` is blocked.
+   */
   readonly expected: Readonly<Record<string, readonly string[]>>
 }
 

@@ -1,4 +1,4 @@
-/** Compiles the CNI plugin from its source, and runs it by hand. */
+/** Compiles the CNI plugin from source and runs it directly, without a container runtime. */
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -36,7 +36,7 @@ export class Plugin {
     return join(this.directory, `linux-${process.arch}`, 'starling-ipam')
   }
 
-  /** The plugin gets only `env` and the socket. */
+  /** Starts the plugin with no environment other than `env` and the socket path. */
   start(env: Readonly<Record<string, string>>, program = this.program): ChildProcess {
     return spawn(program, [], {
       env: { STARLING_CNI_SOCKET: this.socket, ...env },
@@ -62,7 +62,7 @@ export class Plugin {
 export async function ended(child: ChildProcess): Promise<Ended> {
   const began = performance.now()
   assert.ok(child.stdin && child.stdout && child.stderr)
-  // A plugin may end before it has read all its input.
+  // Ignore write errors, because the plugin may exit before reading all its input.
   child.stdin.on('error', () => {})
   const closed = once(child, 'close')
   const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr)])

@@ -1,4 +1,4 @@
-/** Runs Nomad on a machine, without anything that would look for a cloud or the internet. */
+/** Runs Nomad on a test machine, with cloud detection and internet access turned off. */
 
 import { once } from 'node:events'
 import { globSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { blockOf } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
 import type { Machine } from '../../../runtimes/machine.ts'
 
-/** Makes the machine a client as the guide says, and also the server if that is its address. */
+/** Configures the machine as a Nomad client, following the guide. If its address is `server`, it is the server too. */
 export async function configureNomad(machine: Machine, server: string): Promise<void> {
   const { address } = machine.host
   const lab = `data_dir = "/var/lib/nomad"
@@ -43,7 +43,8 @@ client {
 }
 `
   await machine.write('/etc/nomad.d/lab.hcl', lab)
-  // Nomad does not merge two blocks of one plugin, and there is no registry to pull images from.
+  // Patch the guide's plugin block to use local images, because the lab has no registry. A second block would not work,
+  // because Nomad does not merge them.
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',
@@ -55,11 +56,11 @@ export const startNomad = (machine: Machine): Promise<void> =>
   machine.start('nomad', 'nomad agent -config /etc/nomad.d')
 
 /**
- * Nomad creates control groups outside the machine's, so test files take turns with it and then remove them. Those that
- * are there already belong to a real Nomad.
+ * Takes a lock so that only one test file runs Nomad at a time, because Nomad creates cgroups outside the test
+ * machine's. Removes those cgroups afterwards, unless they already existed and so belong to a real Nomad.
  */
 export async function takeTurnWithNomad(): Promise<void> {
-  // The kernel frees the name when this process ends.
+  // The lock is an abstract socket, which the kernel releases when this process exits.
   const lock = createServer().unref()
   const isTaken = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)
   await until('no other test runs Nomad', isTaken, 600_000)

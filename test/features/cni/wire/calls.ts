@@ -10,7 +10,7 @@ import { addressOf, prefixOf } from '../../../core/specimens.ts'
 export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'
 
 export interface Given {
-  /** Undefined: the variable is not set. */
+  /** An override for an environment variable. Undefined unsets the variable. */
   readonly [variable: string]: string | undefined
 }
 
@@ -22,7 +22,7 @@ export const conf = (fields: object = {}): object => ({
   ...fields,
 })
 
-/** In the plugin's format, without the length. */
+/** Encodes a call in the plugin's wire format, without the length prefix. */
 export function bodyOf(
   command: string,
   config: object | string = conf(),

@@ -1,4 +1,4 @@
-/** Judges a Kubernetes cluster by its agents' answers, and by packets to a web server on each node. */
+/** Verifies a Kubernetes cluster by querying its agents and by connecting to a web server on each node. */
 
 import assert from 'node:assert/strict'
 import { until } from '../../../../simulations/lab/poll.ts'
@@ -12,7 +12,10 @@ const hostPort = 8080
 const podOf = ({ machine }: Worker): string => `web-${machine.host.name}`
 const nodePortOf = ({ machine }: Worker): number => 30_000 + Number(machine.host.name.slice(1))
 
-/** Waits for a status that fits. It asks on the node, so it needs no API server. */
+/**
+ * Waits until a node's status satisfies `fits`. It runs `starling status` on the node, so it works without the API
+ * server.
+ */
 export async function statusWhen(
   { name, machine }: Worker,
   fits: (status: StatusResponse) => boolean,
@@ -39,7 +42,7 @@ export async function allWell({ workers }: KubernetesCluster): Promise<StatusRes
   return all
 }
 
-/** Gives each node a Pod with a hostPort and a Service of its own. The scheduler must accept the node. */
+/** Deploys a web server Pod on each node, with a hostPort and its own Service. The nodes must be schedulable. */
 export async function deployWeb(cluster: KubernetesCluster): Promise<void> {
   const items = cluster.workers.flatMap((worker) => {
     const labels = { app: podOf(worker) }
@@ -97,7 +100,10 @@ interface Target {
   readonly worker: Worker
 }
 
-/** Fetches a name and a megabyte from each target, once, from each Pod, each node and outside. Returns the count. */
+/**
+ * Asserts that every Pod, every node and an outside client can fetch the server's name and 1 MiB from each target,
+ * without retries. Returns the number of checks.
+ */
 export async function assertAllReachable(cluster: KubernetesCluster): Promise<number> {
   const targets = await targetsOf(cluster)
   const faults: string[] = []
@@ -150,7 +156,7 @@ async function targetsOf(cluster: KubernetesCluster): Promise<Target[]> {
   return targets
 }
 
-/** The first node's Pod pings all others 50 times a second, from before `act` until after it. */
+/** Asserts that no packet is lost during `act`, while the first node's Pod pings all others 50 times a second. */
 export async function assertNoLoss(
   cluster: KubernetesCluster,
   act: () => Promise<unknown>,

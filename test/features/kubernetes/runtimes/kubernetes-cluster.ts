@@ -1,4 +1,6 @@
-/** Runs a real Kubernetes cluster without a Pod network, on two LANs around a router with no way out. */
+/**
+ * Runs a real Kubernetes cluster with no Pod network installed, on two LANs joined by a router without internet access.
+ */
 
 import type { Node, Pod } from 'kubernetes-types/core/v1.js'
 import { Lab } from '../../../../simulations/lab/topology.ts'
@@ -7,7 +9,7 @@ import { eventually, Machine } from '../../../runtimes/machine.ts'
 
 export interface ClusterOptions {
   readonly proxyMode: 'iptables' | 'nftables'
-  /** Cut into node CIDRs, and named in kubeadm's ConfigMap. */
+  /** The Pod range, which is divided into node CIDRs and recorded in kubeadm's ConfigMap. */
   readonly podSubnet?: string
 }
 
@@ -19,7 +21,7 @@ export interface Worker {
 
 const pki = '/etc/kubernetes/pki'
 const kubeconfig = '/srv/.kube/config'
-/** kubelet would set these for the real machine, so it gets copies. */
+/** Sysctls that are not namespaced. Copies are mounted over them, so that kubelet cannot change the real machine. */
 const globalSysctls =
   'vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}}'
 
@@ -27,7 +29,7 @@ export class KubernetesCluster {
   readonly lab: Lab
   /** The nodes that are switched on. */
   readonly workers: Worker[] = []
-  /** Runs the control plane and kubectl. It is no node, so it also plays a client outside. */
+  /** The machine that runs the control plane and kubectl. It is not a node, so it also serves as an external client. */
   control!: Machine
   readonly #options: ClusterOptions
   #images = ''
@@ -37,7 +39,7 @@ export class KubernetesCluster {
     this.#options = options
   }
 
-  /** `builds`: checkouts of starling, by the tag of their image. */
+  /** Starts the lab and the control plane. `builds` maps image tags to the starling checkouts to build them from. */
   async up(builds: Readonly<Record<string, string>>): Promise<void> {
     const { lab } = this
     await lab.up()
@@ -55,7 +57,7 @@ export class KubernetesCluster {
     await this.lab.down()
   }
 
-  /** `prepare`: commands for the node before anything runs on it. */
+  /** Adds a worker node. `prepare` holds shell commands to run on it before its services start. */
   async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<Worker> {
     const host = await this.lab.addHost(name.slice(0, 2))
     const address = await this.lab.move(host, lan)
@@ -71,7 +73,7 @@ export class KubernetesCluster {
     return worker
   }
 
-  /** kubelet then starts the Pods without waiting for the agent. */
+  /** Reboots a node. kubelet then restarts the Pods without waiting for the agent. */
   async reboot(worker: Worker): Promise<void> {
     await worker.machine.reboot()
     await this.#boot(worker)
@@ -94,7 +96,7 @@ export class KubernetesCluster {
     const kubelet = [
       `--node-ip=${address} --cgroup-root=${machine.controlGroup} --volume-plugin-dir=/var/lib/volumes`,
       '--fail-swap-on=false --eviction-hard= --image-gc-high-threshold=100 --node-status-update-frequency=2s',
-      // The default of this label is the name, which may be too long for it.
+      // Set the label explicitly. It defaults to the node name, which may be too long for a label.
       `--node-labels=kubernetes.io/hostname=${machine.host.name}`,
     ]
     await machine.start('kubelet', `kubelet ${both} ${kubelet.join(' ')}`)
@@ -133,7 +135,10 @@ export class KubernetesCluster {
     await eventually(this.control, 'kubectl get --raw /readyz')
   }
 
-  /** kubeadm itself makes the certificates and its ConfigMap. Its other phases would need a registry. */
+  /**
+   * Starts the control plane. kubeadm creates only the certificates, kubeconfig and ConfigMap, because its other phases
+   * need a registry.
+   */
   async #startControlPlane(address: string): Promise<void> {
     const { control } = this
     const { podSubnet } = this.#options

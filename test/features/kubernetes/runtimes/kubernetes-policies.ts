@@ -1,4 +1,4 @@
-/** Checks NetworkPolicies with packets, on a cluster that has the Pods of `deployWeb`. */
+/** Checks NetworkPolicies with real traffic, on a cluster where `deployWeb` has run. */
 
 import assert from 'node:assert/strict'
 import { webImage } from '../../../runtimes/images.ts'
@@ -28,7 +28,10 @@ export async function apply(cluster: KubernetesCluster, items: readonly object[]
   await cluster.kubectl('apply -f policy.json')
 }
 
-/** `server` has the Pod that the policy selects. `remote` is behind the router. */
+/**
+ * Asserts that policies are enforced. `server` runs the Pod that the policy selects, and `remote` is a node behind the
+ * router.
+ */
 export async function assertPoliciesHold(
   cluster: KubernetesCluster,
   { server, remote }: Record<'server' | 'remote', Worker>,
@@ -83,7 +86,7 @@ export async function assertPoliciesHold(
     }),
   ])
   await eventually(server.machine, 'starling policy', /NetworkPolicy default\/server/)
-  // Each Pod's first act is a call that must fail, or one that must pass without a second try.
+  // Each Pod makes its requests immediately on starting. They must be blocked or succeed at the first attempt.
   const friendly = [get(open, 1), ...targets.map((target) => get(target, 30))]
   const strange = [...targets.map((target) => get(target, 1)), get(open, 30)]
   const expected = new Map([

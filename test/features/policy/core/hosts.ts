@@ -1,4 +1,4 @@
-/** Runs whole agents that isolate projects, and starts containers on them. */
+/** Runs agent cores with project isolation enabled, and starts containers on them. */
 
 import assert from 'node:assert/strict'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
@@ -49,7 +49,10 @@ export function job(id: string, { namespace = 'default', group = 'web' } = {}): 
   return { workload, naming: jobNaming(workload) }
 }
 
-/** `name`: GROUP.JOB, or a name without a project. Returns the address. */
+/**
+ * Starts a container and returns its address. `name` is GROUP.JOB for a Nomad job, or a plain name for a container
+ * without a project.
+ */
 export function run(
   [table, host]: [Table, Host],
   name: string,
@@ -68,7 +71,7 @@ export function run(
 export const stop = (host: Host, name: string): number =>
   host.command({ type: 'release', attachment: requestOf(name, {}).attachment, address: undefined })
 
-/** `name`: also an address. */
+/** Returns the rules written for a container, looked up by name or by address. */
 export const written = (host: Host, name: string): LocalContainer | undefined =>
   host.agent
     .view()
