@@ -9,7 +9,7 @@ import { kill } from '../simulations/lab/remains.ts'
 
 export interface FileResult {
   readonly file: string
-  /** Undefined if the file passed. */
+  /** Why the file failed, or undefined if it passed. */
   readonly failure: string | undefined
   /** Node's report without its totals. */
   readonly report: string
@@ -23,8 +23,9 @@ const graceMs = 5_000
 const totals = /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
 
 /**
- * `flags` go to Node. Its own limits would not do: `--test-timeout` misses a file that leaves a socket open, and with
- * `--test-force-exit` a file that ends before its report was read counts as passed.
+ * Runs a test file, passing `flags` to Node, and kills it after `limitMs`. Node's own limits are not enough:
+ * `--test-timeout` misses a file that leaves a socket open, and with `--test-force-exit` a file that exits before its
+ * report is read counts as passed.
  */
 export async function runFile(
   file: string,
@@ -32,10 +33,10 @@ export async function runFile(
   flags: readonly string[] = [],
 ): Promise<FileResult> {
   const runner = spawn(process.execPath, ['--test', '--test-reporter=spec', ...flags, file], {
-    // In its own process group, so that the processes of a hanging test end with it.
+    // Use a separate process group, so that a hanging test's child processes can be killed with it.
     detached: true,
     stdio: ['ignore', 'pipe', 'inherit'],
-    // With this variable, Node's runner takes itself for a test and runs nothing.
+    // Unset NODE_TEST_CONTEXT. Otherwise Node's runner assumes that it is inside a test and runs nothing.
     env: { ...process.env, NODE_TEST_CONTEXT: undefined },
   })
   const exited = once(runner, 'exit')

@@ -1,12 +1,15 @@
-/** Runs test files side by side: two always, and a third while they leave the cores idle. */
+/** Runs test files in parallel: always two at a time, and a third while the CPU has spare capacity. */
 
 import { cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const lanesMin = 2
-/** Files that wait can all become busy at once, and more than three would then starve agents that must answer in time. */
+/**
+ * The most files to run at once. Idle tests can all become busy together, and more than three would then starve agents
+ * that have deadlines.
+ */
 const lanesMax = 3
-/** A slow or busy machine has less to spare, and so keeps to two lanes. */
+/** How many cores must be idle before a third file starts. A slow or busy machine therefore stays at two. */
 const spareCoresMin = 0.6
 const windowMs = 2_000
 
@@ -15,11 +18,13 @@ export type IdleCores = () => Promise<number>
 
 export interface Job {
   readonly run: () => Promise<void>
-  /** It never runs beside two others, because it measures speed or starts many agents at once. */
+  /**
+   * True if at most one other job may run alongside this job, because it measures speed or starts many agents at once.
+   */
   readonly needsCore: boolean
 }
 
-/** Starts the jobs in their order. Rejects as soon as one does. */
+/** Runs the jobs concurrently, starting them in order. Rejects as soon as any job rejects. */
 export async function runInLanes(
   jobs: readonly Job[],
   idleCores: IdleCores = measureIdleCores,

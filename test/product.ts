@@ -1,4 +1,4 @@
-/** The lists of the whole program, as its layers derive them from the features. */
+/** The complete settings schema, message catalogue and list of nftables tables, with all features included. */
 
 import { ownTablesOf } from '../src/adapters/firewall/own-tables.ts'
 import { schemaOf } from '../src/config/schema.ts'

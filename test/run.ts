@@ -21,7 +21,7 @@ import {
 } from './tiers.ts'
 import { uncausedProblems } from './uncaused.ts'
 
-/** For each file. Several times what the slowest one takes on two cores. */
+/** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
   quick: 5 * 60_000,
   long: 5 * 60_000,
@@ -53,7 +53,7 @@ async function main(args: readonly string[]): Promise<number> {
   if (hindrances.length > 0) return 1
 
   keepTemporaryFilesInMemory()
-  // Hundreds of processes read the same sources.
+  // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(project, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
   const seen = collectCodes()

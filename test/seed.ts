@@ -1,4 +1,6 @@
-/** The seed of all tests that draw their inputs. It is fixed unless `SEED` sets another, and a failure prints it. */
+/**
+ * The random seed for all tests with generated inputs. It is fixed unless `SEED` overrides it, and failures print it.
+ */
 
 // biome-ignore lint/style/noRestrictedImports: this is the one place
 import fc from 'fast-check'

@@ -1,4 +1,4 @@
-/** Measures work without a clock, by how often V8 enters the functions and blocks of src/. */
+/** Measures work deterministically, by counting how often V8 enters the functions and blocks in src/. */
 
 import { Session } from 'node:inspector'
 
@@ -13,7 +13,10 @@ export function stepsOf(work: () => void): number {
   return takeSteps()
 }
 
-/** A session in the same thread answers at once. Reading the counts resets them. */
+/**
+ * Reads and resets the execution counts. The callback runs synchronously, because the inspector session is on the same
+ * thread.
+ */
 function takeSteps(): number {
   let steps = 0
   session.post('Profiler.takePreciseCoverage', (_, { result }) => {

@@ -20,7 +20,10 @@ export const longTests: readonly string[] = [
   'test/fuzz/*.test.ts',
 ]
 
-/** The system tier, by what its files need. Files in neither list, nor in a folder `runtimes` or `release`, are quick. */
+/**
+ * The system tier's files, grouped by what they need. A file is in the quick tier unless it is listed here or in
+ * `longTests`, or is in a `runtimes` or `release` folder.
+ */
 export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   [
     'real hosts (root, Docker, containerd, Chromium)',
@@ -67,10 +70,10 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
   ],
 ])
 
-/** These start first, in this order, so that no tier ends with one long file beside an idle core. */
+/** The slowest files. They start first, in this order, so that a run does not end with one long file and idle cores. */
 export const slowestTests: readonly string[] = [
   'test/**/underlays.test.ts',
-  // Early, because the other test of Nomad must wait for its end.
+  // Start this early, because the other Nomad test must wait for it to finish.
   'test/**/runtimes/projects.test.ts',
   'test/**/kubernetes-*.test.ts',
   'test/**/runtimes/{kubernetes,bystanders,changes,transit}.test.ts',
@@ -83,7 +86,7 @@ export const slowestTests: readonly string[] = [
   'test/features/kubernetes/api-server.test.ts',
 ]
 
-/** These bound a rate or a delay, or start many agents at once. They share the machine with only one other file. */
+/** Files that assert a rate or a delay, or start many agents at once. At most one other file runs alongside them. */
 export const demandingTests: readonly string[] = [
   'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
   'test/bench.test.ts',
@@ -95,7 +98,7 @@ export const needsCore = (file: string): boolean =>
 
 export function longestFirst(files: Iterable<string>): string[] {
   const all = [...files]
-  // Demanding files follow one another, so that they hold back the third lane for a short time.
+  // Run the demanding files back to back, to shorten the time in which only two files can run.
   const first = [...slowestTests, ...demandingTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )
@@ -120,7 +123,10 @@ export function testsIn(path: string): string[] {
   return files.map((file) => relative(project, file)).sort()
 }
 
-/** Returns the path's tests of this tier. If it has none, the user means those of another tier. */
+/**
+ * Returns the tests under `path` that belong to `tier`. If there are none, returns all of them, since the user must
+ * mean another tier.
+ */
 export function select(path: string, tier: Tier): string[] {
   const all = testsIn(path)
   const own = all.filter((file) => tierOf(file) === tier)

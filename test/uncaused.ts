@@ -1,9 +1,12 @@
-/** Finds the problems that no test of the system tier has caused on a real agent. */
+/** Finds the problem codes that no system test has triggered on a real agent. */
 
 import { isProblem } from '../src/messages/catalogue.ts'
 import { messages } from './product.ts'
 
-/** The test that causes each of these runs no agent of the lab, or belongs to a later tier. */
+/**
+ * Problem codes that are exempt, each with the test that covers it. Those tests run no lab agent or belong to a later
+ * tier.
+ */
 const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['bridge-netfilter-off', 'Kubernetes'],
   ['kubernetes-failed', 'Kubernetes'],

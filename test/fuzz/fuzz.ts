@@ -1,4 +1,4 @@
-/** Feeds decoders with inputs that are nearly right. FUZZ sets the number of inputs, and SEED repeats a failed run. */
+/** Fuzzes decoders with almost valid inputs. FUZZ sets the number of inputs, and SEED reproduces a failed run. */
 
 import { test } from 'node:test'
 import { seed as firstSeed } from '../seed.ts'
@@ -20,7 +20,7 @@ export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>
   }
 }
 
-/** Returns undefined if it throws one of these. */
+/** Calls `decode`. Returns undefined if it throws one of the `allowed` error types, and rethrows any other error. */
 export function allowing<T>(
   allowed: readonly (abstract new (...words: never[]) => Error)[],
   decode: () => T,

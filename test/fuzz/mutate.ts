@@ -1,6 +1,6 @@
 /**
- * Changes well-formed values and bytes with a seeded generator. Most inputs stay nearly right, which finds the most
- * faults.
+ * Mutates valid values and bytes with a seeded generator. Most results stay almost valid, because such inputs find the
+ * most bugs.
  */
 
 export class Chance {

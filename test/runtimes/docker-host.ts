@@ -15,7 +15,10 @@ import { Shell } from './machine.ts'
 
 const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iproute2', 'hostname']
 
-/** Stands in for the public images. Each says who it is on its port, and has the lookups of glibc and musl. */
+/**
+ * Builds a root filesystem archive that substitutes for the public images. Its containers identify themselves over
+ * HTTP, and can resolve names with both glibc and musl.
+ */
 export async function saveStandIn(directory: string): Promise<string> {
   const root = join(directory, 'stand-in')
   await copyPrograms(root, ['bash', 'getent', 'nginx', 'dnsmasq', 'busybox'])
@@ -38,7 +41,10 @@ export class DockerHost extends Shell {
     this.#debian = debian
   }
 
-  /** `files` go to /root, where commands run. `more`: further packages. */
+  /**
+   * Prepares the system without booting it. `files` are copied to /root, where commands run, and `more` lists extra
+   * packages.
+   */
   static async on(
     host: LabHost,
     release: 12 | 13,
@@ -57,9 +63,9 @@ export class DockerHost extends Shell {
     await cp(join(runtimesDirectory, 'bin/docker-compose'), compose, { dereference: true })
     await machine.write('/etc/hostname', `${host.name}\n`)
     await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
-    // Without an id, each boot is the first one, which enables all services.
+    // Without a machine id, systemd would treat every boot as the first and enable all services.
     await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
-    // The scripts of this machine's packages have not run.
+    // Do the work of the packages' install scripts, which do not run when packages are copied from this machine.
     const configure = `echo docker:x:997: >> /etc/group
       for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi /usr/sbin/$name; done`
     const script = `${release === 12 ? configure : ''}
@@ -69,7 +75,7 @@ export class DockerHost extends Shell {
     return machine
   }
 
-  /** The kernel forgets bridges, rules and routes, as it does in a power cut. */
+  /** Boots or reboots the host. Bridges, firewall rules and routes are cleared first, as after a power cut. */
   async boot(): Promise<void> {
     await this.#booted?.powerOff()
     await shell(
@@ -86,7 +92,7 @@ export class DockerHost extends Shell {
     return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
   }
 
-  /** Returns where this machine sees one of the host's files. */
+  /** Returns the real path of a file in the host's root directory. */
   pathOf(file: string): string {
     return join(this.#debian.root, file)
   }

@@ -5,8 +5,8 @@ import { until } from '../e2e/lab.ts'
 import type { Machine } from './machine.ts'
 
 /**
- * Starts the daemon `dockerd` with its default networking, and loads an archive of `saveImages`. `docker compose` is
- * the pinned version, and `docker-compose` Debian's.
+ * Starts `dockerd` with its default networking, and loads `images`, an archive from `saveImages`. `docker compose` runs
+ * the pinned version, and `docker-compose` runs Debian's.
  */
 export async function startDockerd(machine: Machine, images?: string): Promise<void> {
   await machine.sh(`mkdir -p .docker/cli-plugins

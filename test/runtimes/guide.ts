@@ -5,7 +5,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { project } from '../tiers.ts'
 
-/** Returns a section's code block. `placeholders`: what the reader writes for words such as NODE. */
+/**
+ * Returns code block number `index` under a heading. `placeholders` maps words such as NODE to the values to
+ * substitute.
+ */
 export function blockOf(
   page: string,
   title: string,

@@ -10,11 +10,16 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
 
 export const starlingImage = `starling:${version}`
-/** busybox. On port 80, /cgi-bin/who gives its host name and the caller's address, and /big a megabyte. */
+/**
+ * A busybox web server on port 80. /cgi-bin/who returns its host name and the client's address, and /big returns 1 MiB.
+ */
 export const webImage = 'web:1'
 export const pauseImage = 'pause:1'
 
-/** Returns an archive with the web and pause images, and starling's from each checkout in `builds`, by tag. */
+/**
+ * Saves the web and pause images to an archive and returns its path. Also includes a starling image for each entry of
+ * `builds`, which maps tags to checkouts.
+ */
 export async function saveImages(
   lab: Lab,
   builds: Readonly<Record<string, string>> = {},

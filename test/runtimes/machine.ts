@@ -1,4 +1,7 @@
-/** Gives a host of the lab its own name, processes and system directories, so that guides run on it as written. */
+/**
+ * Gives a lab host its own host name, PID namespace and system directories, so that the guides' commands run on it
+ * unchanged.
+ */
 
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -37,7 +40,7 @@ export abstract class Shell {
 }
 
 export class Machine extends Shell {
-  /** The parent of its containers' control groups. */
+  /** The parent cgroup of this machine's containers. */
   readonly controlGroup: string
   #init: LineProgram | undefined
 
@@ -46,7 +49,7 @@ export class Machine extends Shell {
     this.controlGroup = `/${host.namespace}`
   }
 
-  /** Commands run in /srv, which has a copy of deploy/. starling is not installed. */
+  /** Creates and boots a machine, without installing starling. Commands run in /srv, which has a copy of deploy/. */
   static async on(host: LabHost): Promise<Machine> {
     const machine = new Machine(host)
     for (const each of [...kept, 'usr/local/bin'])
@@ -68,12 +71,12 @@ export class Machine extends Shell {
       `hostname ${this.host.name}`,
       ...kept.map((each) => `mount --bind '${this.fileOf(each)}' /${each}`),
       'mount -t tmpfs -o mode=755 tmpfs /run',
-      // /sys lists the interfaces of whoever mounted it.
+      // Remount /sys, because it shows the interfaces of the network namespace that mounted it.
       'mkdir /run/cgroup; mount --rbind /sys/fs/cgroup /run/cgroup; mount -t sysfs sysfs /sys',
       'mount --move /run/cgroup /sys/fs/cgroup',
       'mount --make-rshared /',
       'echo ready',
-      // The shell stays process 1 to reap orphans, and ends with the test, even if that is killed.
+      // The shell remains PID 1 to reap orphans. It exits when stdin closes, even if the test is killed.
       'cat; exit',
     ]
     this.#init = await LineProgram.start([
@@ -83,7 +86,7 @@ export class Machine extends Shell {
     ])
   }
 
-  /** Ends all of its processes and mounts at once. Its network namespace stays. */
+  /** Kills all of the machine's processes, which also removes its mounts. The network namespace remains. */
   async powerOff(): Promise<void> {
     if (!this.#init) return
     this.#init.child.stdin?.end()
@@ -92,7 +95,10 @@ export class Machine extends Shell {
     await removeControlGroups(this.host.namespace)
   }
 
-  /** Cuts the power and boots. The kernel forgets bridges, rules and routes, and applies the files in /etc. */
+  /**
+   * Simulates a power cut and reboot. Clears bridges, firewall rules and routes, then applies /etc/sysctl.d and
+   * /etc/tmpfiles.d.
+   */
   async reboot(): Promise<void> {
     await this.powerOff()
     await this.boot()
@@ -108,7 +114,10 @@ export class Machine extends Shell {
     return this.write('/usr/local/bin/starling', script, 0o755)
   }
 
-  /** The environment is nearly empty, so that no proxy of the real machine applies. */
+  /**
+   * Runs a script and resolves even if it fails. The environment is minimal, so that the real machine's proxy settings
+   * do not apply.
+   */
   attempt(script: string): Promise<Outcome> {
     return execute([
       ...['nsenter', '--target', `${this.#pid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
@@ -117,7 +126,7 @@ export class Machine extends Shell {
     ])
   }
 
-  /** Starts a daemon, which `stop` and `log` know by `name`. */
+  /** Starts a daemon. `name` identifies it for `stop` and `log`. */
   async start(name: string, command: string): Promise<void> {
     await this.sh(`setsid ${command} &>> /var/log/${name}.log & echo $! > /run/lab-${name}.pid`)
   }
@@ -137,7 +146,7 @@ export class Machine extends Shell {
     await writeFile(this.fileOf(file), text, { mode })
   }
 
-  /** Where a file of its lasting directories is on the real machine. */
+  /** Returns the real path of a file in one of the machine's persistent directories. */
   fileOf(file: string): string {
     return join(this.host.directory, 'disk', file)
   }
@@ -150,7 +159,7 @@ export class Machine extends Shell {
   }
 }
 
-/** Repeats a script until it succeeds with matching output, and returns that. */
+/** Repeats a script until it succeeds with output that matches `wanted`, and returns the output. */
 export function eventually(machine: Shell, script: string, wanted = /^/): Promise<string> {
   let last = ''
   const check = async (): Promise<string | false> => {

@@ -1,15 +1,16 @@
-/** Checks that a container reaches another by name, and how soon after that one has started. */
+/** Checks that a container can be reached by name soon after it starts. */
 
 import assert from 'node:assert/strict'
 import type { Machine } from './machine.ts'
 
-/** Prints the host name of the web image that answers to `name`. */
+/** Returns a shell command that prints the host name of the web server at `name`. */
 export const whoIs = (name: string): string =>
   `busybox wget -qO- http://${name}/cgi-bin/who | cut -d " " -f 1`
 
 /**
- * `start` starts the container `db` and resolves with its host name. All the while, the container that `exec` enters on
- * `machine` calls it. Returns the ms from the start to its first answer.
+ * Asserts that the container `db` is reachable by name within 2 s of starting, and returns the delay in ms. `start`
+ * starts `db` and resolves with its host name. `exec` is the command prefix for the client container on `machine`,
+ * which polls throughout.
  */
 export async function assertFoundSoon(
   machine: Machine,

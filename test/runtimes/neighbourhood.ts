@@ -4,7 +4,10 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { shell } from '../e2e/lab.ts'
 
-/** Addresses of one machine behind the host's second interface. Only `plant` is in a network that tests announce. */
+/**
+ * The addresses of one machine behind the host's second interface. Only `plant` is in a network that the tests
+ * announce.
+ */
 export const behind = { office: '192.168.7.9', office6: 'fd00:7::9', plant: '192.168.8.9' } as const
 export const plantNetwork = '192.168.8.0/24'
 

@@ -8,10 +8,10 @@ import { eventually, Machine } from './machine.ts'
 
 export type Pair = readonly [Machine, Machine]
 
-/** The guides name these seeds. */
+/** The seed addresses that appear in the guides. */
 export const exampleSeeds = '10.0.1.70,10.0.1.71'
 
-/** `builds` and `images`: as for `saveImages`. */
+/** Runs `use` with two machines and an image archive, which `saveImages` creates from `builds`. */
 export const withPair = (
   name: string,
   builds: Readonly<Record<string, string>>,
@@ -24,7 +24,7 @@ export const withPair = (
       await Machine.on(await lab.addHost()),
     ]
     try {
-      // Hosts boot like this, and dockerd then drops what they forward.
+      // Start with forwarding off, as a real host does. That makes dockerd set the FORWARD policy to DROP.
       await onBoth(pair, (each) => each.sh('sysctl -w net.ipv4.ip_forward=0'))
       await use(pair, images)
     } finally {
@@ -58,7 +58,7 @@ export async function sourceSeen(
 export const addressIn = (machine: Machine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
-/** These hosts have no systemd, so the reader starts the printed command. */
+/** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
 export async function startPrinted(machine: Machine, line: string): Promise<string> {
   const printed = await machine.sh(line)
   await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))

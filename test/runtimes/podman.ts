@@ -3,7 +3,7 @@
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import type { Machine } from './machine.ts'
 
-/** Also loads an archive of `saveImages`. */
+/** Writes podman's configuration, and loads `images`, an archive from `saveImages`. */
 export async function configurePodman(machine: Machine, images?: string): Promise<void> {
   const files = {
     'containers.conf': `[containers]
@@ -20,7 +20,8 @@ helper_binaries_dir = ["${runtimesDirectory}/lib/podman", "${runtimesDirectory}/
   }
   for (const [name, text] of Object.entries(files))
     await machine.write(`/etc/containers/${name}`, text)
-  // Only a flag can put containers into the machine's control group, which is removed with it.
+  // Wrap podman to add --cgroup-parent, which has no equivalent setting. Containers must be in the machine's cgroup so
+  // that they are cleaned up with it.
   const wrapper = `#!/bin/sh
 case $1 in run | create) verb=$1; shift; set -- $verb --cgroup-parent ${machine.controlGroup} "$@" ;; esac
 export CONTAINERS_CONF=/etc/containers/containers.conf PODMAN_IGNORE_CGROUPSV1_WARNING=1

@@ -1,4 +1,7 @@
-/** Runs the lines of docs/guides/proxies.md with the real programs, in front of the store's `api` on two hosts. */
+/**
+ * Tests the configurations in docs/guides/proxies.md with the real programs, against the example store's `api` service
+ * on two hosts.
+ */
 
 import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,7 +17,7 @@ const ofDocker = (index: number) => blockOf('docs/guides/docker.md', 'Change you
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 
 const programs = {
-  // Without kept connections, requests spread even if they come one by one.
+  // Keep-alive is turned off, so that even sequential requests are spread over the backends.
   traefik: {
     settings: '',
     words:

@@ -1,4 +1,6 @@
-/** The program of services.ts. It asks for a URL every 10 ms, each time on a new connection. */
+/**
+ * The program that services.ts runs inside a namespace. It requests a URL every 10 ms, each time on a new connection.
+ */
 
 import { get } from 'node:http'
 import { text } from 'node:stream/consumers'

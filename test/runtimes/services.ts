@@ -18,7 +18,7 @@ interface Answer {
   /** When the request began. */
   readonly atMs: number
   readonly endedAtMs: number
-  /** Such as `200 NAME answers CALLER`. */
+  /** The status and first line of the response, such as `200 NAME answers CALLER`. */
   readonly text: string
 }
 
@@ -32,7 +32,7 @@ async function startRequests({ namespace }: LabHost, url: string) {
   )
   return {
     answers,
-    /** Resolves when a request from now on has been answered like this. */
+    /** Waits until a request sent after this call gets a result that begins with `start`. */
     answered(start: string) {
       const from = Date.now()
       return until(
@@ -135,7 +135,7 @@ export async function followServices(
         requests.answers.some(({ atMs }) => atMs > cutAt + 6_000),
       )
       await requests[Symbol.asyncDispose]()
-      // The first retry of a SYN comes after a second.
+      // A request that took about a second lost its first SYN, because that is when TCP retransmits.
       const delayed = requests.answers.filter(
         ({ atMs, endedAtMs, text }) => endedAtMs > atMs + 900 || !text.startsWith('200 '),
       )

@@ -14,9 +14,9 @@ export interface Ended {
 }
 
 const project = join(import.meta.dirname, '../..')
-/** These programs exist besides those that a test installs. */
+/** The only programs available, apart from those that a test installs. */
 const shell = ['sh', 'chmod', 'sleep']
-/** These folders are empty there. All of them exist on a machine after `npm run setup`. */
+/** The directories that are hidden behind empty ones. All exist on a machine after `npm run setup`. */
 const folders = [
   ...['/usr/include', '/usr/aarch64-linux-gnu/include', '/usr/lib/cni'],
   ...['grpc', 'google/protobuf'].map((name) => `/usr/lib/python3/dist-packages/${name}`),
@@ -57,7 +57,7 @@ export class BareMachine {
     return readFileSync(this.#file('/usr/bin/apt-log'), 'utf8').split('\n').filter(Boolean)
   }
 
-  /** Runs a file of the project there. `options` go to Node, `args` to the file. */
+  /** Runs a project file in the namespace. `options` go to Node, and `args` to the file. */
   start(file: string, options: readonly string[] = [], args: readonly string[] = []): ChildProcess {
     const mounts = folders
       .map((folder) => `mount --bind ${this.#file(folder)} ${folder}`)

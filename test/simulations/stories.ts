@@ -1,4 +1,4 @@
-/** Plays a story of simulated hosts that encrypt as a test. */
+/** Defines tests that run a scenario on a simulated cluster with encryption. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,9 @@ import { gatewayOf } from '../../src/core/ip/pool.ts'
 
 interface Layout {
   readonly nodes: number
-  /** Hosts from this index on are spread over three sites in turn. Without it, all stand in one office. */
+  /**
+   * The number of hosts without NAT; the rest are spread over three sites. If omitted, all hosts are behind one router.
+   */
   readonly open?: number
 }
 

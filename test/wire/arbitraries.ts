@@ -39,7 +39,7 @@ const nextHops: fc.Arbitrary<Address[]> = fc
 
 const certificate = fc.uint8Array({ maxLength: 200 })
 
-/** With or without a certificate. */
+/** Adds a certificate to some of the generated bodies. */
 const certified = <B extends object>(body: fc.Arbitrary<B>): fc.Arbitrary<B> =>
   fc
     .tuple(body, fc.option(certificate, { nil: undefined }))

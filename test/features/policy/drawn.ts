@@ -1,4 +1,7 @@
-/** Draws the histories of small clusters. Few labels, ports and prefixes make rules match often. */
+/**
+ * Generates random sequences of small Kubernetes cluster states. It uses only a few labels, ports and prefixes, so that
+ * rules match often.
+ */
 
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
@@ -99,10 +102,13 @@ const scene: fc.Arbitrary<Scene> = fc
     ),
   }))
 
-/** A number stands for the Pods of that node. */
+/** The parts of the state that one step can replace. A number means the Pods on that node. */
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
-/** Each scene changes only a part of the one before, so that nothing is compiled afresh by chance. */
+/**
+ * Generates a sequence of states, each differing from the previous one in a single part. This keeps an unrelated change
+ * from triggering a recompilation that would hide a missed update.
+ */
 export const history = (length: number): fc.Arbitrary<Scene[]> =>
   fc
     .array(fc.tuple(scene, fc.constantFrom(...parts)), {
@@ -122,7 +128,7 @@ export const history = (length: number): fc.Arbitrary<Scene[]> =>
       })
     })
 
-/** Between all Pods, and with the `others`' addresses. */
+/** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
 export function probesOf({ pods }: Scene, others: readonly string[] = []): Probe[] {
   const all = [...pods.flatMap(({ addresses }) => addresses), ...others]
   return all.flatMap((from) =>

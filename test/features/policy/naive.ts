@@ -1,4 +1,7 @@
-/** Judges a connection straight from the definition of NetworkPolicy. It shares no code with the compiler. */
+/**
+ * A reference evaluator that decides whether a connection is allowed, directly from the NetworkPolicy specification. It
+ * shares no code with the compiler.
+ */
 
 import { BlockList } from 'node:net'
 import type { LabelSelector } from 'kubernetes-types/meta/v1.d.ts'

@@ -1,4 +1,4 @@
-/** A state of a Kubernetes cluster, and what the compiler makes of it on each of two nodes. */
+/** Describes a Kubernetes cluster state for tests, and runs the policy compiler on it for each of two nodes. */
 
 import type * as core from 'kubernetes-types/core/v1.d.ts'
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
@@ -29,7 +29,7 @@ export interface Scene {
 }
 
 export interface ScenePod {
-  /** NAMESPACE/NAME. */
+  /** The Pod's name, as NAMESPACE/NAME. */
   readonly name: string
   readonly labels: Labels
   readonly addresses: readonly string[]
@@ -46,7 +46,10 @@ export interface Probe {
 
 const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
 
-/** Gets only the differences from scene to scene, as from the API server. */
+/**
+ * Runs the policy compiler for one node. It passes on only the differences between successive states, as the API server
+ * would.
+ */
 export class CompilingNode {
   readonly source = new Pods()
   containers: readonly (Isolation & { readonly pod: ScenePod })[] = []

@@ -4,12 +4,12 @@ import type { NetworkPolicyPeer, NetworkPolicyPort } from 'kubernetes-types/netw
 
 export const numbers = (count: number): number[] => Array.from({ length: count }, (_, at) => at)
 
-/** The first is 11.0.0.0/25. None touches another. */
+/** Returns `count` non-adjacent ipBlock peers, starting at 11.0.0.0/25. */
 export const networks = (count: number, from = 0): NetworkPolicyPeer[] =>
   numbers(count).map((at) => ({
     ipBlock: { cidr: `11.${(from + at) >> 8}.${(from + at) & 255}.0/25` },
   }))
 
-/** The first is 80. */
+/** Returns `count` non-adjacent ports, starting at 80. */
 export const ports = (count: number): NetworkPolicyPort[] =>
   numbers(count).map((at) => ({ port: 80 + 2 * at }))

@@ -1,6 +1,6 @@
 /**
- * Plays scenes on two hosts of a lab, with the agent's compiler and table writer. A Pod may have any address, so each
- * has its own route, and reaches those of its host over the bridge.
+ * Applies Kubernetes cluster states to two lab hosts, with the agent's real policy compiler and nftables writer. Pods
+ * may have arbitrary addresses, so each gets a host route. Pods on the same host communicate over its bridge.
  */
 
 import { Caller } from '../../../simulations/lab/caller.ts'
@@ -25,10 +25,10 @@ interface StageHost {
 const gateways = ['169.254.1.1', 'fd00:2::1']
 
 export class Stage {
-  /** The scripts that have emptied or replaced a whole table. */
+  /** The number of nft scripts that flushed or replaced a whole table. */
   wholeWrites = 0
   readonly #hosts: StageHost[] = []
-  /** By address. */
+  /** The Pods, by IP address. */
   readonly #pods = new Map<string, { caller: Caller; port: { name: string; mac: string } }>()
 
   static async build(lab: Lab, places: readonly Place[]): Promise<Stage> {
@@ -47,7 +47,10 @@ export class Stage {
     await Promise.all(writes)
   }
 
-  /** Returns the probes whose packets do something else than expected. These kernels have no sockets for SCTP. */
+  /**
+   * Sends the probes and returns those with an unexpected result. SCTP is skipped, because the test kernels have no
+   * SCTP sockets.
+   */
   async wrong(probes: readonly (Probe & { readonly isExpected: boolean })[]): Promise<Probe[]> {
     const sendable = probes.flatMap(({ protocol, ...rest }) =>
       protocol === 'sctp' ? [] : { protocol, ...rest },

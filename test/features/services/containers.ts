@@ -1,4 +1,4 @@
-/** Starts the containers of services by CNI, on hosts of a lab. */
+/** Starts service containers through CNI on lab hosts. */
 
 import assert from 'node:assert/strict'
 import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
@@ -10,7 +10,7 @@ import { Peer } from './peer.ts'
 export interface Started {
   readonly peer: Peer
   readonly namespace: string
-  /** IPv4 comes first. */
+  /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
   stop(): Promise<unknown>
 }
@@ -20,7 +20,10 @@ export const auto = 'starling.address=auto'
 const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
 let count = 0
 
-/** `service`: GROUP.JOB of Nomad, or with `isPlain` the name of a container without a project. `labels`: separated by semicolons. It answers with `name`. */
+/**
+ * Starts a container that responds with `name`. `service` is a Nomad GROUP.JOB or, with `isPlain`, a container name
+ * without a project. `labels` are separated by semicolons.
+ */
 export async function start(
   host: LabHost,
   {
@@ -46,7 +49,7 @@ export async function start(
   const peer = await Peer.start(namespace, name, checkedAt)
   const result = await cni.add(attachment)
   const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
-  // Without its interface first, it cannot close its connections.
+  // `stop` removes the interface first, so that the container cannot close its connections cleanly.
   return {
     peer,
     namespace,
@@ -62,7 +65,10 @@ export function runtimeOn(host: LabHost): Promise<CniRuntime> {
   return runtime
 }
 
-/** Resolves with the service's addresses once each host's kernel spreads them over so many containers. */
+/**
+ * Waits until every host's nftables rules balance the service over `containers` backends. Resolves with the service's
+ * addresses.
+ */
 export async function spread(
   hosts: readonly LabHost[],
   service: string,
@@ -93,7 +99,7 @@ export async function spread(
   return addresses
 }
 
-/** Waits for an answer that nothing else announces. */
+/** Polls `ask` until it returns `expected`. Use it when there is no event to wait for. */
 export async function becomes(ask: () => Promise<string>, expected: string): Promise<void> {
   let last = ''
   await until(

@@ -1,4 +1,7 @@
-/** The program of peer.ts. It answers "NAME<CALLER" on its ports, and makes the calls of each input line. */
+/**
+ * The program that peer.ts runs inside a namespace. It responds with "NAME<CALLER" on its ports, and makes the requests
+ * that it reads from stdin.
+ */
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

@@ -1,16 +1,18 @@
-/** Calls and answers in a network namespace, and shows who has answered whom. */
+/**
+ * A test client and server in a network namespace. Each response names the server and the source address that it saw.
+ */
 
 import { LineProgram } from '../../../simulations/lab/line-program.ts'
 
 export interface Call {
   readonly to: string
-  /** It serves TCP on 80, 81 and 8080, and UDP on 80. */
+  /** The destination port, 80 by default. Peers serve TCP on 80, 81 and 8080, and UDP on 80. */
   readonly port?: number
   readonly isUdp?: boolean
   readonly count?: number
-  /** Uses the socket of the last call with this name. */
+  /** Keeps the socket open under this name, and reuses it in later calls with the same name. */
   readonly kept?: string
-  /** The size of the answer. */
+  /** The size to which the server pads its response. */
   readonly bytes?: number
   readonly withinMs?: number
 }
@@ -27,7 +29,7 @@ export class Peer {
   readonly #waiting = new Map<number, (answers: string) => void>()
   #program: LineProgram | undefined
 
-  /** `checkedAt`: where it listens on port 8080. */
+  /** Starts a peer. `checkedAt` is the address on which its health check port, 8080, listens. */
   static async start(namespace: string, name: string, checkedAt = '::'): Promise<Peer> {
     const peer = new Peer()
     peer.#program = await LineProgram.startIn(
@@ -38,12 +40,15 @@ export class Peer {
     return peer
   }
 
-  /** Returns the different answers, sorted: `NAME<CALLER`, `silent`, or an error such as ECONNREFUSED. */
+  /**
+   * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER`, `silent`, or an error such as
+   * ECONNREFUSED.
+   */
   call(to: string, more: Omit<Call, 'to'> = {}): Promise<string> {
     return this.#order({ call: { to, ...more } })
   }
 
-  /** The same without the callers. */
+  /** Like `call`, but omits the source addresses from the result. */
   async reaches(to: string, more: Omit<Call, 'to'> = {}): Promise<string> {
     return (await this.call(to, more)).replace(/<\S*/g, '')
   }

@@ -1,7 +1,7 @@
 /**
- * Checks that the chaos runs find faults: `node test/simulations/chaos/bite.ts [NAME...]` breaks starling in one way
- * after another, and sabotages one run behind its schedule's back. Each run must fail and name the fault. This takes
- * some minutes, so it is not part of `npm test`.
+ * Mutation tests for the chaos runs. `node test/simulations/chaos/bite.ts [NAME...]` introduces one bug into starling
+ * at a time, or causes damage that the schedule does not list. Each run must fail with the expected checker. This takes
+ * several minutes, so it is not part of `npm test`.
  */
 
 import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
@@ -27,7 +27,7 @@ interface Change {
 }
 
 interface Break {
-  /** This checker must find it. */
+  /** The checker that must detect the bug. */
   readonly checker: Checker
   readonly fault: FaultName
   readonly changes?: readonly Change[]

@@ -1,11 +1,11 @@
-/** Creates the lines of a run with one fault, for tests of the judges. */
+/** Builds the log of a chaos run with one fault, for tests of the checkers. */
 
 import type { Line } from '../../../simulations/chaos/judge/record.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 
 /**
- * The fault hits these of four hosts at second 10, lasts `forMs`, and takes effect a second later. `witnessed` is its
- * witness's count.
+ * Returns the log of a run with four hosts. The fault starts on `hosts` at 10 s, takes effect at 11 s and lasts
+ * `forMs`. `witnessed` is how often its effect was observed.
  */
 export function oneFault(
   name: FaultName,

@@ -1,4 +1,4 @@
-/** The ways in which editors save the same text. */
+/** The encodings and line endings with which editors may save a text file. */
 
 const utf16be = (text: string): Buffer => Buffer.from(text, 'utf16le').swap16()
 

@@ -1,4 +1,4 @@
-/** Starts containers by CNI on hosts of a lab, and calls from one to another. */
+/** Starts containers through CNI on lab hosts, and tests connections between them. */
 
 import assert from 'node:assert/strict'
 import { type Call, Caller } from '../../../../simulations/lab/caller.ts'
@@ -10,7 +10,7 @@ import { until } from '../../../e2e/lab.ts'
 export interface Started {
   readonly caller: Caller
   readonly namespace: string
-  /** IPv4 comes first. */
+  /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
   stop(): Promise<unknown>
 }
@@ -26,7 +26,10 @@ export class Runtime {
     this.#cni = new CniRuntime(host)
   }
 
-  /** Without the global sysctls, only the bridge's own flags can make it filter. */
+  /**
+   * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that filtering depends on the bridge's
+   * own flags.
+   */
   static async on(host: LabHost): Promise<Runtime> {
     await runIn(
       host.namespace,
@@ -39,7 +42,9 @@ export class Runtime {
     return runtime
   }
 
-  /** `name`: GROUP.JOB for a container of Nomad, or a plain name for one without a project. */
+  /**
+   * Starts a container. `name` is GROUP.JOB for a Nomad container, or a plain name for a container without a project.
+   */
   run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<Started> {
     const [group, job] = name.split('.')
     const naming = job
@@ -48,7 +53,7 @@ export class Runtime {
     return this.attach([naming, args].filter(Boolean).join(';'), more)
   }
 
-  /** Rejects if the first ADD fails. */
+  /** Starts a container with these CNI arguments. Rejects if the ADD fails, without retrying. */
   async attach(args: string, more: Partial<CniAttachment> = {}): Promise<Started> {
     count += 1
     const id = `c${count}`
@@ -74,7 +79,10 @@ export class Runtime {
   }
 }
 
-/** `passing`: such as `80/tcp 5432/udp`, `all` or `none`. Tries both ports and protocols in each family. */
+/**
+ * Tries both ports and protocols in each address family, and asserts that exactly those in `passing` get through.
+ * `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
+ */
 export async function assertPasses(
   from: Pick<Started, 'caller'>,
   to: Pick<Started, 'addresses'>,
@@ -107,7 +115,7 @@ export async function isAnswered(
   return answer === true
 }
 
-/** For a change that the test has no other sign of. */
+/** Retries `check` until it stops throwing. Use it when there is no event to wait for. */
 export const eventually = (check: () => Promise<unknown>): Promise<unknown> => {
   let last: unknown
   const holds = () =>

@@ -1,4 +1,4 @@
-/** Runs whole agents with service addresses, and starts containers on them. */
+/** Runs agent cores with service addresses enabled, and starts containers on them. */
 
 import { containerNaming } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
@@ -25,7 +25,7 @@ export function cluster(count: number, more: HostOptions = {}): [Table, Host, Ho
   return [table, ...hosts] as [Table, Host, Host, Host]
 }
 
-/** `name`: SERVICE.PROJECT. */
+/** Describes a container with a service address. `name` has the form SERVICE.PROJECT. */
 export function workloadFor(name: string, labels: Record<string, string> = {}): Workload {
   const [service = '', project = ''] = name.split('.')
   const all = Object.entries({ address: 'auto', ...labels })
@@ -83,7 +83,7 @@ export function runWorkload(table: Table, host: Host, workload: Workload): Start
 export const addressIn = (host: Host, name: string): string | undefined =>
   host.agent.view().services?.addressesOf(name)[0]?.text
 
-/** Returns where the host's last rules lead the address, or undefined if they do not know it. */
+/** Returns the DNAT targets for the address in the host's latest rules, or undefined if the rules do not contain it. */
 export function targetsIn(host: Host, address: string | undefined): string[] | undefined {
   const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
   const { sets, chains } = joined(contents)
@@ -104,7 +104,7 @@ export function targetsIn(host: Host, address: string | undefined): string[] | u
 export const problemsOf = (host: Host): Problem[] =>
   host.agent.view().problems.filter(({ code }) => /^(service|lan)/.test(code))
 
-/** Returns names of services that all want the same address at first, in a block of up to 65,536. */
+/** Returns service names that all hash to the same preferred address, in any block of up to 65,536 addresses. */
 export function colliding(count: number, project = 'shop'): string[] {
   const hashOf = (at: number) => mixedHash(`0 s${at}/${project}`) % 65_536
   const found = [0]
