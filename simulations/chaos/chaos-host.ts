@@ -1,4 +1,4 @@
-/** One host of a chaos run: a namespace on the shared network with an agent and containers behind it. */
+/** One host in a chaos run: a network namespace on the shared LAN, with an agent and two test containers. */
 
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { AgentHost } from '../lab/agent-host.ts'
@@ -19,7 +19,7 @@ const waitMs = 20_000
 export interface ChaosHostOptions {
   readonly number: number
   readonly docker: Docker
-  /** Name of the Compose project. The names of namespaces start with it. */
+  /** The Compose project's name, which is also the prefix of the namespaces' names. */
   readonly project: string
   /** The agent's /run/starling. */
   readonly directory: string
@@ -30,11 +30,11 @@ export interface ChaosHostOptions {
 export class ChaosHost extends AgentHost {
   readonly number: number
   readonly state: string
-  /** Exchanges echoes with the containers of all other hosts. */
+  /** The container that exchanges echoes with the containers of all other hosts. */
   readonly guest: Guest
-  /** Sends packets that must be answered by an error. */
+  /** The container that sends packets which should be answered with an ICMP error. */
   readonly prober: Guest
-  /** Hardware address of its interface. Docker derives it from the IP address, so it survives a restart. */
+  /** The MAC address of the host's interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
   protected override readonly callMs = 5_000
   readonly #docker: Docker
@@ -53,7 +53,7 @@ export class ChaosHost extends AgentHost {
     this.prober = new Guest(`${project}-wp${number}`, this.#runtime)
   }
 
-  /** Names of its containers. */
+  /** The name of the Docker container that runs the agent. */
   get agent(): string {
     return `${this.#project}_${agentService(this.number)}_1`
   }
@@ -78,13 +78,13 @@ export class ChaosHost extends AgentHost {
     return measure(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
   }
 
-  /** Returns the owned routes to other hosts. */
+  /** Returns starling's routes to other hosts, without the route for the whole pool. */
   override async routes(): Promise<ShownRoute[]> {
     const owned = await super.routes()
     return owned.filter(({ dst }) => dst !== pool)
   }
 
-  /** Resolves once the agent has converged or has had enough time to. Rejects if none answers. */
+  /** Resolves with the agent's status once it has converged, or after `waitMs`. Rejects if the agent never responds. */
   converged(): Promise<StatusResponse> {
     const request = { wait: true, timeoutMs: waitMs }
     const ask = () => this.ask('Status', request, waitMs + this.callMs).catch(() => undefined)
@@ -93,7 +93,10 @@ export class ChaosHost extends AgentHost {
 
   // Actions
 
-  /** Gives the network namespace its name. Needed after each start of the holder. */
+  /**
+   * Registers the host's network namespace with `ip netns`. Call it after each start of the container that holds the
+   * namespace.
+   */
   async attach(): Promise<void> {
     await ip(
       `netns attach ${this.namespace} ${await this.#docker.inspect(this.holder, '{{.State.Pid}}')}`,
@@ -106,7 +109,7 @@ export class ChaosHost extends AgentHost {
     await ip(`netns del ${this.namespace}`)
   }
 
-  /** Gives the containers addresses of the host's subnet through CNI. */
+  /** Attaches both test containers to the host's subnet through CNI. */
   async hang(): Promise<void> {
     if (this.#runtime.conflist.plugins.length === 0) await this.#runtime.install()
     await this.guest.hang()

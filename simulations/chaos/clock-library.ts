@@ -1,8 +1,11 @@
-/** Finds the library that changes the clock of a single process, because containers have no clocks of their own. */
+/**
+ * Locates libfaketime, which changes the clock of a single process. It is needed because containers share the machine's
+ * wall clock.
+ */
 
 import { globSync } from 'node:fs'
 
-/** Throws if the library is not installed. */
+/** Returns the library's path. Throws if it is not installed. */
 export function clockLibrary(): string {
   const [found] = globSync('/usr/lib/*/faketime/libfaketime.so.1')
   if (found === undefined) throw new Error('no libfaketime: npm run setup')

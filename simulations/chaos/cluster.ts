@@ -1,4 +1,7 @@
-/** The hosts of a Compose project. By default those of the repository's docker-compose.yml, a single scaled service. */
+/**
+ * Controls a cluster that runs as a Compose project. The default is the repository's docker-compose.yml, which has a
+ * single scaled service.
+ */
 
 import type { Docker } from '../lab/docker.ts'
 import { Host } from './host.ts'
@@ -30,7 +33,7 @@ export class Cluster {
     await this.compose('up', '--detach', '--no-build', '--scale', `host=${count}`)
   }
 
-  /** Removes ended hosts and their state. */
+  /** Removes stopped hosts and their state. */
   async removeEnded(): Promise<void> {
     await this.compose('rm', '--force', '-v')
   }
@@ -44,7 +47,7 @@ export class Cluster {
     return this.#docker.compose(project, words, { STARLING_IMAGE: this.#image })
   }
 
-  /** Returns the containers of a service by number, including ended ones. */
+  /** Returns a service's containers in numerical order, including stopped ones. */
   async hosts(service = 'host'): Promise<Host[]> {
     const filters = [...this.#own(), '--filter', `label=com.docker.compose.service=${service}`]
     const format = '{{.ID}} {{.Label "com.docker.compose.container-number"}}'
@@ -68,7 +71,7 @@ export class Cluster {
     return shown.split('\n').filter(Boolean)
   }
 
-  /** Returns everything of this project that still exists in Docker. */
+  /** Lists the project's containers, networks and volumes that still exist. */
   async remains(): Promise<string[]> {
     const containers = await this.#docker.run('ps', '--all', '--quiet', ...this.#own())
     return [...lines(containers), ...(await this.#list('network')), ...(await this.#list('volume'))]
@@ -90,7 +93,10 @@ export async function hostAt(cluster: Cluster, index: number): Promise<Host> {
   throw new Error(`${cluster.project} has no host number ${index + 1}`)
 }
 
-/** Includes all volumes, because Compose does not label anonymous ones. */
+/**
+ * Lists all of the daemon's volumes. They cannot be filtered by project, because Compose does not label anonymous
+ * volumes.
+ */
 export async function volumes(docker: Docker): Promise<string[]> {
   return lines(await docker.run('volume', 'ls', '--quiet'))
 }

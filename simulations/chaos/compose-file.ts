@@ -1,4 +1,7 @@
-/** Describes the Compose project of a chaos run. Each host has a lasting namespace and an agent that comes and goes. */
+/**
+ * Generates the Compose file for a chaos run. Each host consists of two containers: a holder that keeps the network
+ * namespace alive, and an agent that can be stopped and replaced.
+ */
 
 import { join } from 'node:path'
 
@@ -7,11 +10,11 @@ export interface Project {
   readonly hosts: number
   /** Image of starling. */
   readonly image: string
-  /** Changes to single hosts, by number. */
+  /** Overrides for individual hosts, by host number. */
   readonly changes: ReadonlyMap<number, Change>
-  /** An image that contains `sleep`. */
+  /** The image for the containers that hold the namespaces. It must contain `sleep`. */
   readonly holderImage: string
-  /** Contains /run/starling and /var/lib/starling of each host. */
+  /** The directory that holds each host's /run/starling and /var/lib/starling. */
   readonly directory: string
   /** Path of libfaketime. Undefined if clocks are not changed. */
   readonly clockLibrary: string | undefined
@@ -34,7 +37,7 @@ export const clockFile = 'clock'
 /** The host's address on the shared network. */
 export const addressOf = (host: number): string => `192.168.77.${10 + host}`
 
-/** JSON is valid YAML. */
+/** Returns the Compose file as JSON, which is also valid YAML. */
 export function composeFile(project: Project): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
@@ -59,7 +62,7 @@ const holder = ({ holderImage }: Project, host: number) => ({
 
 const preloaded = '/usr/local/lib/libfaketime.so.1'
 
-/** Only the wall clock changes, as when a clock is set. */
+/** The libfaketime settings. Only the wall clock is shifted, as when someone sets the system time. */
 const clockEnvironment = {
   LD_PRELOAD: preloaded,
   FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockFile}`,

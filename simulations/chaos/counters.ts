@@ -5,11 +5,13 @@ import { runIn } from '../lab/iproute.ts'
 export interface Counters {
   /** The sum of all counters. */
   read(): Promise<number>
-  /** Resolves with the last sum. */
+  /** Removes the table and resolves with the final sum. */
   remove(): Promise<number>
 }
 
-/** `table`: family and name. `hook`: with its priority. Replaces a table of an earlier run. */
+/**
+ * Creates the table, replacing any left by an earlier run. `table` is "FAMILY NAME", and `hook` includes the priority.
+ */
 export async function addCounters(
   namespace: string,
   { table, hook }: { readonly table: string; readonly hook: string },

@@ -18,7 +18,7 @@ export const beforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 /** The release that isolates projects by their DNS names. It has no service addresses. */
 export const beforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
-/** The last 0.2.0. Its package keeps Docker from setting the policy of FORWARD. */
+/** The last 0.2.0 release. Its package prevents Docker from setting the FORWARD policy. */
 export const beforeTransit = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
@@ -31,7 +31,7 @@ export const releases = [
 ] as const
 export const [earlierCommit] = releases
 
-/** Extracts its sources. Returns false if this clone lacks the commit. */
+/** Extracts a commit's sources into `place`. Returns false if this clone lacks the commit. */
 export async function extractEarlier(place: string, commit: string): Promise<boolean> {
   await mkdir(place, { recursive: true })
   const archive = `${place}.tar`
@@ -49,7 +49,10 @@ export async function extractEarlier(place: string, commit: string): Promise<boo
   }
 }
 
-/** Builds it with today's dependencies, and returns its executable. Undefined if this clone lacks the commit. */
+/**
+ * Builds a commit with the currently installed dependencies, and returns the executable's path. Returns undefined if
+ * this clone lacks the commit.
+ */
 export async function buildEarlier(place: string, commit: string): Promise<string | undefined> {
   if (!(await extractEarlier(place, commit))) return undefined
   // Released versions need zod, which is why it is a development dependency.
@@ -58,7 +61,7 @@ export async function buildEarlier(place: string, commit: string): Promise<strin
   return join(place, 'dist/starling.js')
 }
 
-/** Returns false if this clone lacks the commit. */
+/** Builds an image of the latest earlier release. Returns false if this clone lacks the commit. */
 export async function buildEarlierImage(docker: Docker, tag: string): Promise<boolean> {
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')

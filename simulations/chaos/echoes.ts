@@ -1,4 +1,4 @@
-/** Runs the program that sends and answers echoes in one container, and reports lost ones and TCP's problems. */
+/** Runs the program that sends and answers echoes in one container, and reports lost echoes and TCP problems. */
 
 import { echoProgram } from '../lab/container.ts'
 import { LineProgram } from '../lab/line-program.ts'
@@ -7,20 +7,20 @@ import type { Line, LossKind } from './judge/record.ts'
 export interface EchoOptions {
   /** Number of the host. */
   readonly self: number
-  /** Number of the host that its TCP connection leads to. */
+  /** The number of the host to which this container keeps a TCP connection. */
   readonly next: number
   /** Namespace of the container. */
   readonly namespace: string
-  /** The size of full echoes. */
+  /** The size of full-size echoes. */
   readonly mtu: number
-  /** Expects errors instead of echoes. See `probePace`. */
+  /** True if the container expects ICMP errors instead of replies. See `probePace`. */
   readonly isProbe: boolean
   readonly report: (line: Line) => void
 }
 
 /** Interval between small echoes to one container, and between full-sized ones. */
 const pace = { everyMs: 50, fullMs: 1_000 }
-/** Linux sends such an error only every 2 s. If asked more often, it stays silent. */
+/** The rate for probes that expect an ICMP error. Linux sends one only every 2 s, and none to a faster sender. */
 const probePace = { everyMs: 4_000, fullMs: 0 }
 
 export class Echoes {
@@ -33,7 +33,7 @@ export class Echoes {
     this.#summed = summed
   }
 
-  /** Resolves once it answers. */
+  /** Starts the program, and resolves once it is ready to answer echoes. */
   static async start(options: EchoOptions): Promise<Echoes> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
@@ -45,14 +45,17 @@ export class Echoes {
     return new Echoes(program, summed.promise)
   }
 
-  /** Keeps a TCP connection between the same two addresses. Undefined if a container has none. */
+  /**
+   * Maintains a TCP connection from `own` to `peer`, and reconnects if either address changes. An undefined address
+   * closes the connection.
+   */
   connect(own: string | undefined, peer: string | undefined): void {
     const ends = own && peer ? `${own} ${peer}` : ''
     if (ends !== this.#connected) this.#program.send(ends === '' ? 'stream' : `stream ${peer}`)
     this.#connected = ends
   }
 
-  /** Starts or continues to send to this address. */
+  /** Sends the echoes for host `peer` to this address from now on. */
   towards(peer: number, address: string): void {
     this.#program.send(`to ${peer} ${address}`)
   }
@@ -61,7 +64,7 @@ export class Echoes {
     this.#program.send(`drop ${peer}`)
   }
 
-  /** Asks for the totals, and resolves once the first ones were reported. */
+  /** Requests the totals, and resolves once the program has reported totals at least once. */
   async sum(): Promise<void> {
     this.#program.send('sum')
     await Promise.race([this.#summed, this.#program.closed])

@@ -8,7 +8,7 @@ import type { Site } from './site.ts'
 /** Interval between attempts to reach an agent. */
 const againMs = 200
 
-/** Returns a function that stops it. */
+/** Subscribes to the events of every agent. Returns a function that unsubscribes. */
 export function collectEvents({ hosts, report }: Site): () => Promise<void> {
   const ending = new AbortController()
   const stops = hosts.map((host) => {
@@ -20,7 +20,7 @@ export function collectEvents({ hosts, report }: Site): () => Promise<void> {
           report({ type: 'event', host: host.number, atMs: now(), code, level, text })
         },
       )
-    // The stream ends with its agent. The next agent has a new one.
+    // Resubscribe repeatedly, because the stream ends whenever the agent exits.
     return repeat(() => host.withApi(watch).catch(() => undefined), againMs)
   })
   return async () => {

@@ -1,4 +1,7 @@
-/** Describes a machine's firewall, sysctls and interfaces as comparable lines. */
+/**
+ * Snapshots the machine's firewall, sysctls and interfaces as lines of text, to detect anything that a run leaves
+ * behind.
+ */
 
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,7 +17,7 @@ export interface Footprint {
   readonly lines: ReadonlySet<string>
 }
 
-/** `prefix`: the start of the names of our namespaces. */
+/** Takes a snapshot. It includes the network namespaces whose names start with `prefix`. */
 export async function footprint(prefix: string): Promise<Footprint> {
   const lines = [
     ...(await shown('link', ['ip', '-o', 'link', 'show'])),

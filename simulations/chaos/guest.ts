@@ -8,7 +8,7 @@ const ifname = 'eth0'
 
 export class Guest {
   readonly namespace: string
-  /** Undefined while it has none. */
+  /** The container's address, or undefined while it is detached. */
   address: string | undefined
   readonly #runtime: CniRuntime<AgentHost>
   #hung: { readonly id: string; readonly result: CniResult } | undefined
@@ -23,7 +23,7 @@ export class Guest {
     await addNamespace(this.namespace)
   }
 
-  /** Replaces the previous address. */
+  /** Attaches the container through CNI, after releasing any previous address. */
   async hang(): Promise<void> {
     await this.unhang()
     this.#hangings += 1

@@ -17,7 +17,7 @@ export class Host {
     this.name = name
   }
 
-  /** Rejects if no agent answers. */
+  /** Collects the host's status and routes. Rejects if the agent does not respond. */
   async observe(): Promise<Observed> {
     return {
       name: this.name,
@@ -52,7 +52,7 @@ export class Host {
     return Number(await this.#docker.inspect(this.id, '{{.State.ExitCode}}'))
   }
 
-  /** The address of its eth0. */
+  /** Returns the address of the container's eth0. */
   address(): Promise<string> {
     return addressIn(this)
   }
@@ -62,7 +62,10 @@ export class Host {
     return `${stdout}${stderr}`.split('\n').filter(Boolean).map(parseLogLine)
   }
 
-  /** Exit code 1 also comes with an answer, which describes a problem. */
+  /**
+   * Runs a command with --json and parses its output. Exit code 1 is accepted, because it only means that the output
+   * reports a problem.
+   */
   async #json<T>(command: string): Promise<T> {
     const { exitCode, stdout, stderr } = await this.cli(command, '--json')
     if (exitCode === 0 || exitCode === 1) return JSON.parse(stdout) as T

@@ -41,8 +41,8 @@ export const imageSources: readonly string[] = [
 type Builder = 'default' | 'buildkit'
 
 /**
- * Builds the image `tag` on a base made of this machine's programs. `sources`: a checkout, by default this one.
- * Packages always come from here.
+ * Builds the image `tag` on a base made of this machine's programs. `sources` is the checkout to build, by default this
+ * repository. npm packages always come from this repository.
  */
 export async function buildImage(
   docker: Docker,
@@ -78,7 +78,7 @@ export async function importPrograms(
   await importRoot(docker, tag, root)
 }
 
-/** Creates a replacement for a Debian image with node, with the same files in the same places. */
+/** Creates a substitute for the Debian base image with Node, which has the needed files at the same paths. */
 async function importBase(docker: Docker, tag: string, root: string): Promise<void> {
   await copyPrograms(root, [...programs, process.execPath])
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
@@ -89,17 +89,17 @@ async function importBase(docker: Docker, tag: string, root: string): Promise<vo
   for await (const loader of glob('/usr/lib/*-linux-gnu/ld-linux*'))
     await copy(loader, join(root, loader))
   await run(['cp', '--archive', await nftRoot('trixie'), join(root, 'newer')])
-  // It exists already if a program was copied from there.
+  // /tmp may already exist, if a program was copied from there.
   await mkdir(join(root, 'tmp'), { recursive: true })
   await importRoot(docker, tag, root)
 }
 
-/** Includes the libraries that they load. */
+/** Copies programs into `root`, with the shared libraries that they load. */
 export async function copyPrograms(root: string, names: readonly string[]): Promise<void> {
   await mergeUsr(root)
   const files = new Set<string>()
   for (const name of names) files.add((await run(['sh', '-c', `command -v ${name}`])).trim())
-  // ldd fails if one of them is a script, but still prints the others.
+  // Ignore ldd's exit code. It fails if any file is a script, but still lists the libraries of the others.
   const { stdout } = await execute(['ldd', ...files])
   for (const [library] of stdout.matchAll(/\/[^ :]+\.so[^ :\n]*/g)) files.add(library)
   for (const file of files) await copy(file, join(root, file))
@@ -115,7 +115,7 @@ async function importRoot(docker: Docker, tag: string, root: string): Promise<vo
 export async function prepareContext(context: string, checkout: string): Promise<void> {
   for (const file of imageSources)
     await cp(join(checkout, file), join(context, file), { recursive: true })
-  // Built separately, because others may use the repository's dist at the same time.
+  // Build inside the context, because other tests may be using the repository's dist.
   await symlink(join(repository, 'node_modules'), join(context, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: context })
   await rm(join(context, 'node_modules'))

@@ -1,4 +1,4 @@
-/** Faults of agents: killed, stopped, frozen, starved or recreated, while their hosts go on. */
+/** Faults that kill, stop, freeze, starve or recreate agents while their hosts keep running. */
 
 import { readFile } from 'node:fs/promises'
 import { type ClientHttp2Session, connect as openSession } from 'node:http2'
@@ -17,7 +17,10 @@ const stepBytes = 2 << 20
 const limitsMax = 30
 const fineBytes = 256 << 10
 const finerMax = 8
-/** Each session costs the agent a connection with buffers. Its heap may have room for the first ones. */
+/**
+ * How many API sessions to open at a time to exhaust the agent's memory. The first may still fit into its existing
+ * heap.
+ */
 const sessionsEach = 100
 const wavesMax = 4
 const waveMs = 1_000
@@ -32,7 +35,7 @@ export const killAgent: Play = async ({ host }) => {
   return () => restarted(host, before)
 }
 
-/** Uses a restart instead of a kill, because Docker waits longer and longer before it restarts a failing container. */
+/** Restarts the agent with `docker restart`. Killing it instead would increase Docker's restart backoff each time. */
 export const restartAgent: Play = async ({ site, host }) => {
   const before = await pidOf(host)
   await site.docker.run('restart', '--time', '10', host.agent)
@@ -126,7 +129,7 @@ export const otherVersion: Play = async ({ site, hosts }) => {
   }
 }
 
-/** Allows little more than the agent's minimum, so that many simultaneous requests exceed it. */
+/** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
 export const littleMemory: Play = async ({ site, host }) => {
   const pid = await pidOf(host)
   const group = await groupOf(pid, 'memory')
@@ -134,13 +137,14 @@ export const littleMemory: Play = async ({ site, host }) => {
     const words = ['update', '--memory', `${bytes}`, '--memory-swap', `${bytes}`, host.agent]
     return (await site.docker.attempt(words)).exitCode === 0
   }
-  // The control group disappears with its process.
+  // Reads how often the limit was hit. A missing cgroup means that the process has exited.
   const refused = async () =>
     Number(await readFile(`${group}/memory.failcnt`, 'utf8').catch(() => Number.POSITIVE_INFINITY))
   const before = await refused()
   const stat = await readFile(`${group}/memory.stat`, 'utf8')
   let least = Number(/^total_rss (\d+)$/m.exec(stat)?.[1])
-  // Kernel memory for the process counts too, and varies.
+  // Search for the lowest limit that Docker accepts. RSS alone is too low, because a varying amount of kernel memory
+  // counts too.
   for (let tries = 0; tries < limitsMax && !(await limit(least)); tries += 1) least += stepBytes
   for (let tries = 0; tries < finerMax && (await limit(least - fineBytes)); tries += 1) {
     least -= fineBytes
@@ -179,7 +183,7 @@ export const fewFiles: Play = async ({ host }) => {
   }
 }
 
-/** Rejects with NotNow if no agent is running. */
+/** Returns the agent's pid. Rejects with `NotNow` if the agent is not running. */
 export async function pidOf(host: ChaosHost): Promise<number> {
   const pid = await host.agentPid()
   if (pid === 0) throw new NotNow('its agent does not run')
@@ -228,7 +232,7 @@ async function limitFiles(pid: number, count: number): Promise<void> {
   await run(['prlimit', `--pid=${pid}`, `--nofile=${count}:`])
 }
 
-/** Creates a separate connection, because the client would share one per process. */
+/** Opens an HTTP/2 session on its own connection. The gRPC client would share one connection per process. */
 function session({ socket }: ChaosHost): ClientHttp2Session {
   const opened = openSession('http://starling', { createConnection: () => connect(socket) })
   return opened.on('error', () => undefined)

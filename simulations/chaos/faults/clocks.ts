@@ -1,4 +1,4 @@
-/** Faults of clocks. A library changes the clock of one agent, because containers have no clocks of their own. */
+/** Clock faults. libfaketime shifts the clock of one agent, because containers share the machine's wall clock. */
 
 import { pidOf, restartAgent } from './agents.ts'
 import type { Play, Victims } from './fault.ts'
@@ -9,7 +9,7 @@ const hourMs = 3_600_000
 export const clockAhead: Play = (victims) => jump(victims, '+1h')
 export const clockBehind: Play = (victims) => jump(victims, '-1h')
 
-/** An agent reads the clock only at its start. */
+/** Shifts the agent's clock and restarts the agent, which reads the wall clock only at startup. */
 async function jump(victims: Victims, ahead: string) {
   const { site, host } = victims
   await pidOf(host)

@@ -1,8 +1,8 @@
-/** Faults of the Docker daemon, while the containers go on. */
+/** Faults of the Docker daemon, during which the containers keep running. */
 
 import type { Play } from './fault.ts'
 
-/** The daemon restarts and finds its containers. */
+/** Kills dockerd. The repair starts it again, and it reattaches to its containers. */
 export const crashDockerd: Play = async ({ site: { daemon } }) => {
   const before = daemon.pid
   await daemon.stop('SIGKILL')

@@ -1,4 +1,4 @@
-/** Faults of disks: slow, failing, or lost during a write, by changing what the kernel returns for fsync. */
+/** Disk faults, injected into fsync calls with strace: delays, I/O errors, and a crash during a write. */
 
 import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'

@@ -1,4 +1,4 @@
-/** Types for playing and mending faults. */
+/** Types for injecting and repairing faults. */
 
 import type { ChaosHost } from '../chaos-host.ts'
 import type { Witness } from '../judge/record.ts'
@@ -13,16 +13,19 @@ export interface Victims {
   readonly host: ChaosHost
 }
 
-/** Ends the fault and reports its visible effect. */
+/** Repairs the fault, and resolves with evidence that it had an effect. */
 export type Mend = () => Promise<Witness>
 
-/** Resolves once the fault has an effect, as far as that is visible at once. Rejects if it is impossible. */
+/**
+ * Injects a fault, and resolves with its repair function once any immediate effect is visible. Rejects with `NotNow` if
+ * the fault cannot apply.
+ */
 export type Play = (victims: Victims) => Promise<Mend>
 
 /** How long an effect may take to show. Docker restarts a container after a pause that doubles each time. */
 export const effectMs = 60_000
 
-/** The fault is impossible at the moment, which is not an error. */
+/** Thrown if a fault cannot be injected at the moment. The fault is skipped, and the run does not fail. */
 export class NotNow extends Error {}
 
 export function unanswered(): never {

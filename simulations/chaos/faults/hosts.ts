@@ -1,4 +1,4 @@
-/** Faults of whole hosts: they lose power, leave for good, or are set up again without their state. */
+/** Faults of whole hosts: losing power, leaving the cluster, or being reinstalled without their state. */
 
 import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
@@ -7,10 +7,10 @@ import type { Site } from '../site.ts'
 import { type Play, unanswered } from './fault.ts'
 
 const callMs = 10_000
-/** How long other hosts may take to learn that one has left. */
+/** How long the other hosts may take to learn that a host has left. */
 const receivedMs = 10_000
 
-/** The host's namespace and all kernel state disappear. */
+/** Simulates a power cut, which destroys the host's namespace and all its kernel state. */
 export const powerOff: Play = async ({ site, host }) => {
   const isOff = await lostPower(site, host)
   return async () => {
@@ -19,7 +19,7 @@ export const powerOff: Play = async ({ site, host }) => {
   }
 }
 
-/** The address stays, as when a machine is replaced by another one. */
+/** Replaces the host with a new machine that has the same address. */
 export const replaceHost: Play = async ({ site, host }) => {
   const former = await nodeOf(host)
   await lostPower(site, host)
@@ -30,7 +30,7 @@ export const replaceHost: Play = async ({ site, host }) => {
   }
 }
 
-/** The network interface and the old bridge stay. */
+/** Reinstalls the agent without its state. The network interface and the old bridge remain. */
 export const setUpAnew: Play = async ({ site, host }) => {
   const former = await nodeOf(host)
   const service = agentService(host.number)
@@ -43,7 +43,7 @@ export const setUpAnew: Play = async ({ site, host }) => {
   })
 }
 
-/** Ends the containers first, as when a host is drained. */
+/** Drains the host and makes it leave the cluster. The repair makes it join as a new node. */
 export const leaveAndJoin: Play = async ({ site, host }) => {
   const status = await host.ask('Status').catch(unanswered)
   await host.unhang()
@@ -74,7 +74,7 @@ async function getsPower(site: Site, host: ChaosHost): Promise<void> {
 
 const nodeOf = async (host: ChaosHost): Promise<string> => (await host.converged()).node
 
-/** Returns the number of other hosts without a route to it. */
+/** Waits for the other hosts to remove their routes to `prefixes`, and returns how many have. */
 async function withoutRoutes(
   site: Site,
   host: ChaosHost,

@@ -1,4 +1,4 @@
-/** Faults by other programs in a host's kernel: routes, the bridge and forwarding. */
+/** Faults in which another program interferes with a host's routes, bridge or forwarding. */
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -43,7 +43,7 @@ export const dropBridgeAddress: Play = async ({ host }) => {
   return async () => ({ what: 'addresses deleted', count: 1 })
 }
 
-/** An agent in a container cannot switch it on again, because /proc/sys is read-only there. */
+/** Turns IP forwarding off. An agent in a container cannot turn it back on, because /proc/sys is read-only there. */
 export const stopForwarding: Play = switching('net.ipv4.ip_forward', 0)
 
 export const deleteBridge: Play = async ({ host }) => {
@@ -55,7 +55,7 @@ export const deleteBridge: Play = async ({ host }) => {
   }
 }
 
-/** Adds a more specific route to the part of another host's subnet that contains its containers. */
+/** Adds a /32 unreachable route for another host's container, which overrides starling's route to that subnet. */
 export const closerAlien: Play = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   const address = other?.guest.address
@@ -82,7 +82,9 @@ export const foreignRule: Play = async ({ host, fault }) => {
 
 export const strictSource: Play = switching('net.ipv4.conf.all.rp_filter', 1)
 
-/** Restores rules that do not belong to the agent, because Docker's name resolution needs them. */
+/**
+ * Flushes the nftables ruleset. The repair restores only other programs' tables, which Docker's name resolution needs.
+ */
 export const flushFirewall: Play = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)
   const before = await nft('list', 'ruleset')

@@ -14,7 +14,7 @@ import type { Mend, Play } from './fault.ts'
 const flapMs = 1_000
 const stepMs = 300
 const nobodysMac = '02:00:00:00:00:fe'
-/** Minimum and maximum. */
+/** The minimum and maximum delay that the `delay` fault adds. */
 const delayMs = [20, 120] as const
 
 export const cutAcross: Play = ({ site, fault, hosts }) =>
@@ -37,7 +37,7 @@ export const cutRing: Play = async ({ site, fault, hosts }) => {
   return cut(site, fault.id, rules)
 }
 
-/** Switches the links off one after the other and on again in reverse order. */
+/** Disconnects the hosts one by one, then reconnects them in reverse order. */
 export const swizzle: Play = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
   const fixes: Mend[] = []
@@ -61,7 +61,7 @@ export const swizzle: Play = async ({ site, fault, hosts }) => {
   }
 }
 
-/** Uses a program between the host's port and the switch. */
+/** Delays a host's frames, by inserting a relay program between its port and the switch. */
 export const delay: Play = async ({ site, fault, host }) => {
   const port = await portOf(site, host)
   const near = `near${fault.id}`
@@ -106,7 +106,7 @@ export const smallFrames: Play = async ({ host }) => {
   }
 }
 
-/** An unused address. */
+/** Moves the host to an unused address on the same LAN. */
 export const otherAddress: Play = async ({ fault, host }) => {
   const other = `192.168.77.${60 + (fault.id % 60)}`
   await readdress(host, { from: host.address, to: other })
@@ -117,7 +117,7 @@ export const otherAddress: Play = async ({ fault, host }) => {
   }
 }
 
-/** The switch acts as the router between the two LANs. */
+/** Moves the host to another LAN. The switch acts as the router between the two. */
 export const otherLan: Play = async ({ site, fault, host }) => {
   const lan = `10.77.${fault.id % 250}`
   const router = `dev ${await site.switchName()}`
@@ -137,7 +137,7 @@ export const otherLan: Play = async ({ site, fault, host }) => {
   }
 }
 
-/** As if a network card was replaced and the first host still used the old hardware address. */
+/** Gives the first host a wrong MAC address for the second, as if the second's network card had been replaced. */
 export const wrongNeighbour: Play = async ({ hosts }) => {
   const [host, other] = hosts as [ChaosHost, ChaosHost]
   const is = (mac: string, state: string) =>
@@ -154,7 +154,7 @@ export const oneWay: Play = async ({ site, fault, host }) => {
   return cut(site, fault.id, [`ether saddr ${host.mac} counter drop`])
 }
 
-/** Repeats as often as time allows, and ends in the fixed state. */
+/** Disconnects and reconnects the hosts repeatedly until the fault is repaired. */
 export const flap: Play = async (victims) => {
   let count = 0
   const stop = repeat(async () => {
@@ -185,7 +185,10 @@ export const carrierLost: Play = async ({ site, host }) => {
 
 const frames = 'frames that were dropped'
 
-/** Matches hosts by their Ethernet addresses, because frames of containers contain other IP addresses. */
+/**
+ * Installs drop rules on the switch, and returns a function that removes them. Rules must match hosts by MAC address,
+ * because container traffic does not carry the hosts' IP addresses.
+ */
 export async function cut(
   site: Site,
   id: number | string,
@@ -217,7 +220,7 @@ async function portOf(site: Site, host: ChaosHost): Promise<string> {
   return ports.find(({ ifindex }) => ifindex === link?.link_index)?.ifname ?? ''
 }
 
-/** The router has the first address of each /24. */
+/** Changes a host's address, and points its default route at the first address of the new /24. */
 async function readdress(
   host: ChaosHost,
   { from, to }: Record<'from' | 'to', string>,

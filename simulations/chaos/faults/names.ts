@@ -17,7 +17,7 @@ export const noNames: Play = async (victims) => {
   return async () => ({ what: 'questions that were not answered', count: await counted() })
 }
 
-/** /etc/hosts takes precedence over the resolver. */
+/** Makes the seeds' name resolve to an unused address, with an /etc/hosts entry that overrides the resolver. */
 export const oldName: Play = async (victims) => {
   const { site, host } = victims
   const counted = await counting(victims, `ip daddr ${old} counter`)
@@ -32,8 +32,8 @@ export const oldName: Play = async (victims) => {
 }
 
 /**
- * Counts packets before Docker's own rules redirect them. Waits for the first one, because an agent on a busy machine
- * may need some time after its restart.
+ * Counts outgoing packets before Docker's rules redirect them. The returned function waits for at least one packet,
+ * because a restarted agent may be slow on a busy machine.
  */
 async function counting({ fault, host }: Victims, rule: string): Promise<() => Promise<number>> {
   const chain = { table: `ip chaos${fault.id}`, hook: 'output priority -300' }

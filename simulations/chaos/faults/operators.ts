@@ -1,4 +1,4 @@
-/** Valid commands of operators at inconvenient times. */
+/** Faults in which an operator runs valid commands at awkward times. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { repeat } from '../../lab/poll.ts'
@@ -21,7 +21,7 @@ export const announceStorm: Play = async ({ host }) => {
   return () => stop().then(() => ({ what: 'prefixes announced and withdrawn', count }))
 }
 
-/** An operator of another host does it. */
+/** Tries to evict a running node from another host, which must refuse. */
 export const evictLiving: Play = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   if (!other) throw new NotNow('there is no other host')
@@ -30,7 +30,7 @@ export const evictLiving: Play = async ({ site, host }) => {
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
-  // A host that was cut off long enough may be evicted, and refutes that later.
+  // Skip a host that is cut off. Its eviction may legitimately succeed, to be refuted later.
   if (!isReached) throw new NotNow('the other host does not reach it')
   const isRefused = await other
     .ask('Evict', { node }, callMs)
@@ -39,7 +39,7 @@ export const evictLiving: Play = async ({ site, host }) => {
   return async () => ({ what: 'refusals', count: isRefused ? 1 : 0 })
 }
 
-/** Changes every route. */
+/** A non-default metric, which forces the agent to rewrite every route. */
 const otherMetric = 77
 
 export const changeSettings: Play = async ({ site, host }) => {

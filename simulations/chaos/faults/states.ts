@@ -11,7 +11,7 @@ import { pidOf } from './agents.ts'
 import { NotNow, type Play } from './fault.ts'
 import { writes } from './writes.ts'
 
-/** How long an agent may take to refuse its start. */
+/** How long a starting agent may take to exit or report a problem with its state. */
 const refusedMs = 10_000
 /** Long enough for several versions of the node's record to be stored. */
 const oldMs = 4_000
@@ -106,11 +106,11 @@ async function stop(site: Site, host: ChaosHost): Promise<void> {
 }
 
 async function again(site: Site, host: ChaosHost): Promise<void> {
-  // Docker waits longer and longer before it restarts a failing container.
+  // Restart explicitly, to bypass Docker's growing backoff for a failing container.
   await site.docker.run('restart', '--time', '10', host.agent)
 }
 
-/** True if the agent ended with an error since its start or reports a problem with its store. */
+/** Waits for the agent to exit with an error or report a storage problem. Resolves with undefined on timeout. */
 function refuses(site: Site, host: ChaosHost): Promise<true | undefined> {
   return poll(async () => {
     // 0 while the container is running.

@@ -13,7 +13,7 @@ import { effectMs, type Play } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
-/** Attacks that gain a member nothing and cost the others little. */
+/** The attacks to choose from. None gains the attacker anything or costs the victims much. */
 const attacks = [
   'oversized-messages',
   'truncated-messages',
@@ -65,11 +65,11 @@ export const hostileMember: Play = async ({ site, fault, hosts }) => {
   }
 }
 
-/** Runs the copy on a host of its own. */
+/** Starts a second agent, on a separate host, with a copy of this host's state and identity. */
 export const copiedIdentity: Play = async ({ site, fault, host }) => {
   const copy = join(site.project.directory, `copy${fault.id}`)
   await mkdir(copy, { mode: 0o700 })
-  // Node cannot copy sockets, one of which locks the agent's directory.
+  // Skip the socket that locks the state directory, because Node cannot copy sockets.
   const isFile = (path: string) => !lstatSync(path).isSocket()
   await cp(host.state, copy, { recursive: true, filter: isFile })
   const twin = `${site.project.name}_twin${fault.id}`

@@ -6,7 +6,7 @@ import { restartAgent } from './agents.ts'
 import { type Play, unanswered } from './fault.ts'
 import { cut } from './lines.ts'
 
-/** The kernel drops the device's routes, which leaves only the default route. */
+/** Sets the WireGuard device down. The kernel then drops its routes, which leaves only the default route. */
 export const downWireguard: Play = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('link set starling-w down')
@@ -16,7 +16,7 @@ export const downWireguard: Play = async ({ host }) => {
 export const blockWireguard: Play = ({ site, fault, host }) =>
   cut(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
-/** Follows docs/guides/encryption.md. */
+/** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
 export const newKey: Play = async (victims) => {
   const { host } = victims
   const before = (await host.ask('Status').catch(unanswered)).encryption?.publicKey

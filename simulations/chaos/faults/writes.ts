@@ -6,7 +6,10 @@ import type { ChaosHost } from '../chaos-host.ts'
 const leaseMs = 250
 const leaseCallMs = 2_000
 
-/** Grants and releases leases, each of which is a write. `stop` resolves with the number of refused ones. */
+/**
+ * Repeatedly allocates and releases a lease, which forces disk writes. `stop` resolves with the number of failed
+ * attempts.
+ */
 export function writes(host: ChaosHost): { stop(): Promise<number> } {
   let refused = 0
   const stop = repeat(async (turn) => {

@@ -1,18 +1,21 @@
-/** Determines which lost echoes a fault excuses, from the plan and the actual times, never from agents' reports. */
+/**
+ * Determines which lost echoes an injected fault accounts for ("excuses"). It uses only the schedule and the recorded
+ * times, never what agents report.
+ */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../plan/catalogue.ts'
 import { isApart } from '../plan/ring.ts'
 import type { Fault } from '../plan/schedule.ts'
 
-/** A fault as it was played. */
+/** An injected fault with its recorded times. */
 export interface Played {
   readonly fault: Fault
   readonly begunAtMs: Millis
   readonly bittenAtMs: Millis
-  /** When mending started. */
+  /** When the repair started. */
   readonly mendingAtMs: Millis | undefined
-  /** Undefined if it was never fixed. */
+  /** When the repair finished, or undefined if it never did. */
   readonly mendedAtMs: Millis | undefined
   /** When everything needed for recovery was available again, including the host's agent. Undefined if never. */
   readonly healedAtMs: Millis | undefined
@@ -23,25 +26,25 @@ export interface Span {
   readonly toMs: Millis
 }
 
-/** The direction between two containers, and whether the echo fills a frame. */
+/** Identifies a stream of echoes: source host, destination host, and whether they are full-size. */
 export interface GatewayProbe {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
 }
 
-/** Echoes may be on their way when the fault starts. */
+/** The margin before a fault starts, for echoes that are already in flight. */
 const underWayMs = 50
-/** The same for faults that delay frames. */
+/** The margin for in-flight echoes while another fault is delaying frames. */
 const lateMs = 300
-/** Frames change their path for this long before and after the fault. */
+/** How long frames may be lost at the start and end of a fault that only reroutes them. */
 const edgeMs = 1_000
 
 export interface Excuse extends Span {
   readonly name: FaultName
 }
 
-/** Returns the periods in which faults excuse such echoes. */
+/** Returns the periods in which the faults excuse losses in this stream of echoes. */
 export function excuses(played: readonly Played[], way: GatewayProbe): Excuse[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
@@ -102,7 +105,7 @@ function isHit(
   }
 }
 
-/** Returns the parts of `span` outside `others`. A moment is a span without length. */
+/** Returns the parts of `span` that `others` do not cover. A span may have zero length. */
 export function uncovered(span: Span, others: readonly Span[]): Span[] {
   let rest = [span]
   for (const other of others) rest = rest.flatMap((each) => without(each, other))

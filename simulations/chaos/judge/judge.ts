@@ -1,4 +1,4 @@
-/** Judges a chaos run. Depends only on its recorded lines. */
+/** Evaluates a chaos run from its recorded log alone. */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
@@ -19,24 +19,27 @@ export interface Verdict {
   readonly echoes: {
     readonly sent: number
     readonly good: number
-    /** By the fault that excuses them. */
+    /** The number of excused losses, by the fault that caused them. */
     readonly excused: ReadonlyMap<FaultName, number>
     readonly unexcused: number
-    /** The maximum that the played faults could excuse. */
+    /** The most losses that the injected faults could excuse. */
     readonly allowed: number
   }
-  /** Time from mending the last fault of a round until everything was right, for each kind of fault in the round. */
+  /**
+   * Recovery times by kind of fault. Each runs from the last repair in a round that included the fault until all checks
+   * passed.
+   */
   readonly recoveries: ReadonlyMap<FaultName, readonly Millis[]>
-  /** The number of faults by name. */
+  /** How often each kind of fault was injected. */
   readonly played: ReadonlyMap<FaultName, number>
   readonly skipped: ReadonlyMap<string, number>
-  /** The number of messages that returned by TCP. */
+  /** The number of messages that were echoed over TCP. */
   readonly moved: number
   /** Codes of events that never occurred. */
   readonly unseen: readonly string[]
 }
 
-/** Throws an Error if the lines are not a run. */
+/** Runs all checkers on a run's log. Throws if the log has no schedule. */
 export function judge(lines: readonly Line[]): Verdict {
   const schedule = lines.find((line) => line.type === 'run')?.schedule
   if (!schedule) throw new Error('this is no run of chaos: it has no schedule')
@@ -89,8 +92,8 @@ export function playedOf(lines: readonly Line[], schedule: Schedule): Played[] {
 }
 
 /**
- * Containers are connected again after the round. Until then, another fault may also stop the host's agent, which has
- * to repair the kernel.
+ * Returns when recovery from a fault could begin. That can be later than its repair: containers are reattached only
+ * after the round, and another fault may have stopped the agent that must restore the kernel's state.
  */
 function healedAtMs(
   { fault, mendedAtMs }: Omit<Played, 'healedAtMs'>,
@@ -147,7 +150,7 @@ export function boundOf({ rounds }: Schedule, number: number): Millis {
   return Math.max(rightMs, ...bounds)
 }
 
-/** A fault without a visible effect proves nothing. */
+/** Reports faults that had no observable effect, because surviving them proves nothing. */
 function unwitnessed(lines: readonly Line[], { rounds }: Schedule): Violation[] {
   return lines.flatMap((line): Violation[] => {
     if (line.type !== 'mended' || line.witness.count > 0) return []

@@ -1,4 +1,7 @@
-/** Judges lost echoes and stalled or broken TCP connections: either a fault excuses them, or they are violations. */
+/**
+ * Checks lost echoes and stalled or broken TCP connections. Each is a violation unless an injected fault accounts for
+ * it.
+ */
 
 import type { FaultName } from '../plan/catalogue.ts'
 import { excuses, type Played, type Span, uncovered } from './excuse.ts'
@@ -58,14 +61,14 @@ function lossText(line: Lost, count: number): string {
 }
 
 /**
- * A connection that was stalled during a fault may take as long again to recover, because of the sender's
- * retransmission timer.
+ * Reports TCP problems that began outside any excused period. Only the start counts, because retransmission backoff can
+ * make a stall last twice as long as the fault.
  */
 export function streamTrouble(lines: readonly Line[], played: readonly Played[]): Violation[] {
   return lines.flatMap((line): Violation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
-    // A lost frame affects a connection whatever its size.
+    // Treat TCP as full-size traffic, because the loss of frames of any size affects it.
     const isExcused = excuses(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
