@@ -1,11 +1,11 @@
 /** Reduces a failing run, of the simulator or of chaos, to a smaller one that still fails. */
 
-/** Returns a smaller run, or undefined if it has nothing to take away. */
+/** One shrinking step. It returns a smaller run, or undefined if it does not apply. */
 export type Reduction<Run> = (run: Run) => Run | undefined
 
 export interface Trial<Run> {
   readonly fails: (run: Run) => boolean | Promise<boolean>
-  /** True if there is time for another run, after so many. */
+  /** True if there is time for another run, given the number tried so far. */
   readonly hasTime: (tries: number) => boolean
 }
 

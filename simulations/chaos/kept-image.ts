@@ -1,4 +1,6 @@
-/** Keeps built images between daemons, because loading one takes a tenth of the time of building it. */
+/**
+ * Caches built images on disk for later Docker daemons, because loading an image is ten times faster than building it.
+ */
 
 import { createHash } from 'node:crypto'
 import {
@@ -17,10 +19,10 @@ import { buildImage, imageSources } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 const directory = join(repository, 'node_modules/.cache/starling-images')
-/** This version and the released ones. */
+/** How many images to cache, for the current version and earlier releases. */
 const keptMax = 3
 
-/** Like `buildImage`, but builds only if no image of the same sources is kept. */
+/** Like `buildImage`, but uses a cached image of the same sources if there is one. */
 export async function provideImage(
   docker: Docker,
   tag: string,
@@ -35,7 +37,7 @@ export async function provideImage(
   } else {
     await buildImage(docker, kept, { sources })
     mkdirSync(directory, { recursive: true })
-    // Another process may build the same image, and must never load half of it.
+    // Write to a temporary file, so that a concurrent process never loads a partial archive.
     const partial = `${archive}.${process.pid}`
     await docker.run('save', '--output', partial, kept)
     renameSync(partial, archive)
@@ -45,7 +47,10 @@ export async function provideImage(
   await docker.run('image', 'rm', kept)
 }
 
-/** Covers the checkout's sources, and the packages, Node and recipe that come from here. */
+/**
+ * Returns the cache key: a hash of the checkout's sources, the Node version, and this repository's lock file and image
+ * recipe.
+ */
 export function digestOf(sources: string): string {
   const hash = createHash('sha256').update(process.version)
   for (const file of ['package-lock.json', 'simulations/chaos/image.ts'])

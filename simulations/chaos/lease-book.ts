@@ -1,4 +1,4 @@
-/** Grants and releases leases on one host all the time, and checks them against the agent's answers. */
+/** Continuously allocates and releases leases on one host, and checks that the agent's lease list matches. */
 
 import { repeat } from '../lab/poll.ts'
 import type { ChaosHost } from './chaos-host.ts'
@@ -23,19 +23,19 @@ export class LeaseBook {
     this.#host = host
     this.#report = report
     this.stop = repeat((turn) => {
-      // A failed request got no answer, so it proves nothing.
+      // Ignore failed requests, because their outcome is unknown.
       this.#turn = this.#oneTurn(`book-${turn}`).catch(() => undefined)
       return this.#turn
     }, turnMs)
   }
 
-  /** Called when another node answers, so that earlier answers no longer apply. */
+  /** Forgets all expected leases. Call it when the host is replaced by a new node. */
   forget(): void {
     this.#held.clear()
     this.#ended.clear()
   }
 
-  /** Reports differences to what the agent has answered. */
+  /** Reports every difference between the agent's lease list and what it has granted and released. */
   async check(atMs: number): Promise<void> {
     // Waits until no request is in progress.
     await this.#turn

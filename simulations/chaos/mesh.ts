@@ -25,13 +25,15 @@ export class Mesh {
   constructor(hosts: readonly ChaosHost[], mtu: number, report: (line: Line) => void) {
     this.#hosts = hosts
     this.#mtu = mtu
-    // They do not stop at the same time, so losses at the end mean nothing.
+    // Ignore losses during shutdown, because the echo programs do not all stop at the same time.
     this.#report = (line) => {
       if (!this.#isOver || line.type === 'moved') report(line)
     }
   }
 
-  /** `claims`: the prefixes of all hosts. */
+  /**
+   * Starts the containers and their traffic. `claims` lists all hosts' subnets, so that an unclaimed one can be probed.
+   */
   async start(claims: readonly string[]): Promise<void> {
     const report = this.#report
     await Promise.all(this.#hosts.map((host) => this.#add(host)))

@@ -40,7 +40,7 @@ export type Request =
 const hostsMax = 32
 const durationMaxS = 86_400
 
-/** Returns an error text for invalid arguments. */
+/** Parses the arguments. Returns an error message if they are invalid. */
 export function requestOf(args: string[]): Request | string {
   const values = valuesOf(args)
   if (typeof values === 'string') return values

@@ -1,4 +1,7 @@
-/** Plays a schedule. Each round of faults is fixed, must settle, and is followed by a period without changes. */
+/**
+ * Executes a fault schedule. In each round it injects and repairs the faults, waits for the cluster to recover, and
+ * then watches for further route changes.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now } from '../lab/observer.ts'
@@ -43,7 +46,10 @@ export class Player {
     report({ type: 'quiet', round: number, changes: this.#site.changes - before })
   }
 
-  /** Lingering problems do not delay the time at which all was right, but must end within their own limit. */
+  /**
+   * Waits for recovery. Problems that are expected to linger do not count towards the recovery time, but must clear
+   * within their own limit.
+   */
   async #settle(faults: readonly Fault[], mendedAtMs: number): Promise<Settled> {
     const lingering = faults.flatMap(({ name }) => kindOf(name).lingering ?? [])
     const settled = await this.#site.settle({ except: lingering.flatMap(({ codes }) => codes) })
@@ -85,7 +91,7 @@ export class Player {
     }
   }
 
-  /** Connects containers again that lost their subnet, namespace or bridge, like a runtime. */
+  /** Reattaches the containers that lost their subnet, namespace or bridge, as a container runtime would. */
   async #hangAgain(faults: readonly Fault[]): Promise<void> {
     const numbers = new Set(
       faults.filter(({ name }) => kindOf(name).takesContainer).flatMap((fault) => fault.hosts),

@@ -98,7 +98,7 @@ async function shrunk(
   console.log(`\nthe smallest that failed:\n${scheduleText(smallest)}`)
 }
 
-/** Also writes each line to the file. */
+/** Runs the schedule and returns its log, which it also writes to the file `out`. */
 async function stored(session: Session, schedule: Schedule, out: string): Promise<Line[]> {
   const lines: Line[] = []
   const file = createWriteStream(out)

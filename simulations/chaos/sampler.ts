@@ -17,7 +17,7 @@ type Counted = 'leaked' | 'reported' | 'plaintext'
 
 export class Sampler {
   readonly #site: Site
-  /** Rejects if a sample has failed. */
+  /** Stops sampling. Rejects if any sample failed. */
   readonly stop: () => Promise<void>
   #runnerCpu = process.cpuUsage()
   readonly #cpu = new Map<ChaosHost, number>()
@@ -37,7 +37,8 @@ export class Sampler {
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
         rules,
       )
-    // Only packets to the switch itself, which is the gateway, pass the input hook. Hosts should reject these.
+    // The input hook sees only packets sent to the switch itself, which is the default gateway. Hosts should never send
+    // pool traffic there.
     const leaked = await count('input', `ip daddr ${pool} counter`)
     const reported = await count(
       'forward',

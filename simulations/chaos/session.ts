@@ -1,4 +1,4 @@
-/** A private daemon with all images, on which schedules are played. Leaves nothing behind. */
+/** A private Docker daemon with all the images needed to run chaos schedules. Closing it removes everything. */
 
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -26,7 +26,10 @@ const images = {
   earlier: `${name}:earlier`,
   holder: `${name}-holder:latest`,
 }
-/** A function, because a command may change TMPDIR after this file is loaded. */
+/**
+ * Returns the working directory. It is computed on demand, because a command may change TMPDIR after this file is
+ * loaded.
+ */
 const directory = (): string => join(tmpdir(), name)
 
 export class Session {
@@ -41,7 +44,7 @@ export class Session {
     this.#before = before
   }
 
-  /** Removes the remains of a killed run first. */
+  /** Cleans up after any killed run, then starts the daemon and builds the images. */
   static async open(screen: Screen): Promise<Session> {
     await removeDockerd(name)
     await removeAll()
@@ -58,8 +61,8 @@ export class Session {
   }
 
   /**
-   * Plays a schedule on new hosts. Rejects if they do not start. `image`: of starling, by default from this checkout.
-   * `sabotage`: an additional action that is not reported, once all is well.
+   * Runs a schedule on new hosts, and rejects if they do not start. `image` is the starling image, by default built
+   * from this checkout. `sabotage` causes extra damage that is not logged, once the cluster is up.
    */
   async play(
     schedule: Schedule,
@@ -124,7 +127,7 @@ export class Session {
     return buildImage(this.#daemon.docker, tag, { sources })
   }
 
-  /** Resolves with the differences to the state before. */
+  /** Removes everything, and resolves with any changes that remain on the machine. */
   async close(): Promise<readonly string[]> {
     await this.#daemon.remove()
     await removeAll()

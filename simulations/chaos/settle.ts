@@ -11,7 +11,7 @@ const settledWithinMs = 90_000
 export function settle(hosts: readonly Host[]): Promise<readonly Observed[]> {
   let wrong: readonly string[] = []
   const check = async (): Promise<readonly Observed[] | false> => {
-    // Kernels are checked first, because asking an agent is more expensive.
+    // Check the kernels first, because querying an agent is more expensive.
     for (const host of hosts) {
       const { length } = await host.routes().catch(() => [])
       wrong = [`${host.name}: its kernel has ${length} routes`]

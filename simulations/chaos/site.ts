@@ -36,13 +36,13 @@ export interface SiteOptions {
 
 /** Size of the file system for a host's state. */
 const stateMb = 32
-/** Routes of another program, one outside and one inside the pool. Nobody may change them. */
+/** Routes that belong to another program, one outside and one inside the pool. Agents must leave them alone. */
 export const aliens = ['203.0.113.0/24', '172.31.254.0/24'] as const
 
 const patienceMs = 60_000
 
 interface Patience {
-  /** The codes of problems that do not count. */
+  /** The problem codes to ignore. */
   readonly except?: readonly string[]
   readonly withinMs?: number
 }
@@ -116,7 +116,7 @@ export class Site {
     await up()
   }
 
-  /** `ahead` has libfaketime's format: `+1h`. */
+  /** Sets the offset of an agent's clock, in libfaketime's format such as `+1h`. */
   setClock(host: ChaosHost, ahead: string): Promise<void> {
     return writeFile(join(host.directory, clockFile), `${ahead}\n`)
   }
@@ -134,7 +134,7 @@ export class Site {
     await this.compose('up', ...how, agentService(number))
   }
 
-  /** Deletes everything that its agent stored. */
+  /** Deletes the stored state of the host's agent. */
   async clearState({ state }: ChaosHost): Promise<void> {
     for (const name of await readdir(state)) await rm(join(state, name), { recursive: true })
   }
@@ -150,7 +150,10 @@ export class Site {
     await writeFile(this.#file, composeFile({ ...this.project, changes: this.#changes }))
   }
 
-  /** Needed after each start of the namespace's holder, before its agent starts. */
+  /**
+   * Prepares a host's namespace and starts observing its routes. Call it after each start of the container that holds
+   * the namespace, before the agent starts.
+   */
   async attach(host: ChaosHost): Promise<void> {
     await host.attach()
     if (this.project.isEncrypted) await addWireguardDevice(host, 'starling-w')
@@ -210,7 +213,7 @@ export class Site {
     await host.detach()
   }
 
-  /** Returns when everything became right or, after the time limit, what is still wrong. */
+  /** Waits until all checks pass, and returns the time of recovery. On timeout, returns the failures instead. */
   async settle({ except = [], withinMs = patienceMs }: Patience = {}): Promise<Settled> {
     let last = { wrong: [] as readonly string[], areRoutes: true }
     const rightAtMs = await poll(async () => {
@@ -218,17 +221,17 @@ export class Site {
       const wereRoutes = last.areRoutes
       last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
-      // If only routes were wrong, everything is right since the last change of a route.
+      // If only routes were wrong, the cluster recovered at the last route change.
       return wereRoutes ? Math.min(askedAtMs, this.changedAtMs) : askedAtMs
     }, withinMs)
     return { rightAtMs, wrong: last.wrong }
   }
 
-  /** `areRoutes`: the number of routes in a kernel is wrong. */
+  /** Runs the checks and returns the failures. `areRoutes` is true if a kernel has the wrong number of routes. */
   async #wrong(
     except: readonly string[],
   ): Promise<{ wrong: readonly string[]; areRoutes: boolean }> {
-    // Kernels are checked first, because asking an agent is more expensive.
+    // Check the kernels first, because querying an agent is more expensive.
     for (const host of this.hosts) {
       const count = (await host.routes().catch(() => [])).length
       if (count !== this.hosts.length - 1) {

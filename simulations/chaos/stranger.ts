@@ -10,7 +10,7 @@ export class Stranger {
     this.namespace = namespace
   }
 
-  /** Announces all of these addresses. */
+  /** Connects a new device to the switch, and announces its addresses by gratuitous ARP. */
   static async arrive(site: Site, id: number, addresses: readonly string[]): Promise<Stranger> {
     const namespace = `${site.project.name}-h-stranger${id}`
     const { daemonNamespace } = site
@@ -34,7 +34,7 @@ export class Stranger {
     return link?.stats64.tx.packets ?? 0
   }
 
-  /** Its link disappears with the namespace. */
+  /** Removes the device. Its link disappears with its namespace. */
   async leave(): Promise<void> {
     await ip(`netns del ${this.namespace}`)
   }

@@ -20,13 +20,16 @@ import { doneLine, type Facts, hitLine } from './facts.ts'
 export interface Outcome {
   /** Describes each failed check. */
   readonly faults: readonly string[]
-  /** Undefined if the attack took longer than the time limit. */
+  /** How long the attack took, or undefined if it exceeded the time limit. */
   readonly attackMs: number | undefined
-  /** MiB of the agent that grew most. */
+  /** The resident memory, in MiB, of the agent that grew most. */
   readonly residentMb: { readonly before: number; readonly after: number }
 }
 
-/** An address outside the hosts' LAN that leads to the attacker, for a stranger. */
+/**
+ * An address outside the hosts' LAN that stands for a third party. It is routed to the attacker, which counts
+ * connections to it.
+ */
 const strangerAddress = '203.0.113.9'
 const program = new URL('attack.ts', import.meta.url).pathname
 const key = '5a'.repeat(32)
@@ -38,10 +41,13 @@ const attackMsMax = 90_000
 /** Time for agents to read everything that was sent. */
 const settleMs = 1_000
 const tenureMs = 3_000
-/** Time for other nodes to report what they saw. */
+/** How long the nodes need to settle a dispute by reporting what they have witnessed. */
 const decidedMs = tenureMs + 2_000
 const joinMsMax = 30_000
-/** A host that joins after an attack receives everything that the attacker sent, possibly on a busy machine. */
+/**
+ * The time limit for joining after an attack. The new host must process everything that the attacker sent, possibly on
+ * a busy machine.
+ */
 const newcomerMsMax = 90_000
 
 /** Creates the lab, plays one case after the other, and removes the lab. Returns an outcome for each. */
@@ -91,7 +97,10 @@ class Arena implements Aftermath {
     return outcomes
   }
 
-  /** `isLast`: also checks that a new host can join and that an agent can restart. */
+  /**
+   * Runs one attack and checks the cluster afterwards. With `isLast`, also checks that a new host can join and an agent
+   * can restart.
+   */
   async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<Outcome> {
     const before = { subnets, residentMb: this.#resident() }
     const monitors = await Promise.all(
@@ -109,7 +118,7 @@ class Arena implements Aftermath {
       ...this.#memory(residentMb),
       ...(isLast || this.#case.joined ? await this.#newcomer(before) : []),
       ...(await this.#standing(before)),
-      // Comes after the monitors, because a case's own checks may make hosts leave.
+      // Stop the route monitors before the case's own checks, which may make hosts leave.
       ...(await this.#flaps(monitors, before)),
       ...((await this.#case.check?.(this)) ?? []),
       ...(isLast && this.#case.fixes === 'core' ? await this.#restart(before) : []),
@@ -133,7 +142,7 @@ class Arena implements Aftermath {
     const seed = this.#attackerHost?.address ?? ''
     const key = this.#keyOptions
     await host.startAgent(['--seed', seed, '--join-timeout-ms', '4s', ...key])
-    // When the waiting time is over, the host reports one of these.
+    // The host logs one of these codes when its join timeout expires.
     const decided = ({ code }: LogLine) => code === 'join-held' || code === 'claim-confirmed'
     await host.seen('it waits, or claims', decided, { timeoutMs: joinMsMax })
     await sleep(settleMs)
@@ -190,11 +199,11 @@ class Arena implements Aftermath {
   }
 
   get #keyOptions(): readonly string[] {
-    // Discovery must not help a host that is kept from its seed.
+    // Turn discovery off, so that it cannot rescue a host that is cut off from its seed.
     return this.#case.key === 'none' ? [] : ['--cluster-key', key, '--discover', 'off']
   }
 
-  /** Each token admits one node. */
+  /** Creates a join token. Each token admits one node. */
   #token(): string {
     const grant = { cluster: 'starling', serial: 1, names: '*', notAfterMs: undefined }
     return tokenText(makeToken(grant, this.#operator, randomBytes(32)))
@@ -306,7 +315,7 @@ class Arena implements Aftermath {
     return routed ? [] : [`the newcomer's subnet ${subnet} gets no route`]
   }
 
-  /** The subnets and routes of honest hosts must be unchanged. */
+  /** Checks that the honest hosts' subnets and routes are unchanged. */
   async #standing({ subnets }: Before): Promise<string[]> {
     const faults: string[] = []
     const check = async (host: LabHost) => {
@@ -343,7 +352,7 @@ class Arena implements Aftermath {
       : []
   }
 
-  /** An agent must be able to read its own state after a restart. */
+  /** Checks that an agent can still load its stored state after a restart. */
   async #restart({ subnets }: Before): Promise<string[]> {
     const host = this.#honest[1]
     if (!host) return []

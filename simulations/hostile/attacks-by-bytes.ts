@@ -111,7 +111,10 @@ export const attacksByBytes: Readonly<Record<string, Attack>> = {
     }),
 }
 
-/** Connects one member to each victim and repeats the attack as long as the victim allows it. */
+/**
+ * Connects one member to every victim and runs `assail` on each connection, until it finishes or the victim
+ * disconnects.
+ */
 async function each(
   facts: Facts,
   assail: (member: Member, connection: Connection) => Promise<void>,
@@ -137,7 +140,7 @@ async function crowd(
   )
 }
 
-/** A disconnected attacker is a successful defence, not an error. */
+/** Runs `attempt` and ignores failures, because disconnecting the attacker is a valid defence. */
 async function quietly(attempt: () => Promise<unknown>): Promise<void> {
   await attempt().catch(() => undefined)
 }
@@ -145,5 +148,5 @@ async function quietly(attempt: () => Promise<unknown>): Promise<void> {
 const drained = (stream: { onDrain(options: { signal: AbortSignal }): Promise<void> }) =>
   stream.onDrain(impatient())
 
-/** A victim may make the attacker wait. That is also a successful defence. */
+/** Returns options with a short timeout, because stalling the attacker is also a valid defence. */
 const impatient = () => ({ signal: AbortSignal.timeout(2_000) })

@@ -12,7 +12,10 @@ import { Member, membershipOf } from './member.ts'
 
 export type Attack = (facts: Facts) => Promise<void>
 
-/** More than a cluster accepts. With certificates, a few are enough, because none is accepted. */
+/**
+ * How many fake nodes to create. Without certificates, this is more than a cluster accepts. With certificates a few
+ * suffice, because all are rejected.
+ */
 const many = { open: 1_500, admitted: 50 } as const
 
 export const attacksByRecord: Readonly<Record<string, Attack>> = {
@@ -50,7 +53,10 @@ export function forgeOf(facts: Facts, keys?: KeyPair): Forge {
   })
 }
 
-/** Learns from the first victim, and sends the same entries to all victims. */
+/**
+ * Creates an attack that fetches the cluster's records from the first victim, forges entries from them, and sends those
+ * to all victims.
+ */
 function reported(wordsOf: (facts: Facts) => Words): Attack {
   return async (facts) => {
     const make = wordsOf(facts)
@@ -71,7 +77,7 @@ function reported(wordsOf: (facts: Facts) => Words): Attack {
       many: facts.token === undefined ? many.open : many.admitted,
     }
     let last: Entry | undefined
-    // Sent in parts, because a member that is silent while it signs everything would be disconnected.
+    // Send in batches, because a member that stayed silent while signing everything would be disconnected.
     for (const part of parts(make(scene))) {
       last = part.at(-1)
       for (const connection of connections) {
@@ -100,7 +106,7 @@ async function reach(facts: Facts, member: Member) {
   return tries.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
 }
 
-/** Repeats other nodes' entries, including the oldest that it received. */
+/** Replays other nodes' entries many times. */
 async function replayed(facts: Facts): Promise<void> {
   const member = await Member.start(facts)
   const connections = await reach(facts, member)
@@ -115,7 +121,7 @@ async function replayed(facts: Facts): Promise<void> {
   }
 }
 
-/** Listens as a stranger and reports every connection. */
+/** Listens on the third party's address and reports every connection. */
 function sinkPort(host: string, port: number): void {
   createServer(() => console.log(hitLine)).listen(port, host)
 }

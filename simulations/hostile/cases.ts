@@ -1,14 +1,14 @@
 /** The list of attacks, with the required setup and additional checks. */
 
-/** Facts that a case can check after its attack. */
+/** What a case can inspect after its attack. */
 export interface Aftermath {
-  /** The number of connections to the stranger's address. */
+  /** How many connections agents made to the third party's address. */
   readonly hits: number
   /** Returns a fault for each agent that has not banned a sender of forged signatures. */
   unbanned(): readonly string[]
-  /** The maximum of all kernels. */
+  /** Returns the largest number of routes in any honest host's kernel. */
   routeCount(): Promise<number>
-  /** The maximum of all agents. */
+  /** Returns the largest number of tombstones that any agent holds. */
   tombstoneCount(): Promise<number>
   /** Returns faults if the newest host cannot leave. */
   leaves(): Promise<readonly string[]>
@@ -26,17 +26,17 @@ export interface Case {
   readonly arena?: string
   /** The condition that must hold. */
   readonly promise: string
-  /** The part of the agent that ensures it. */
+  /** The part of the agent that defends against this attack. */
   readonly fixes: 'core' | 'transport'
   /** Whether the cluster has a key, and whether the attacker knows it. */
   readonly key: 'none' | 'stolen' | 'unknown'
-  /** The cluster uses certificates. `member`: the attacker has one. */
+  /** Set if the cluster uses certificates. The attacker has one as a `member`, and none as a `stranger`. */
   readonly signed?: 'member' | 'stranger'
   /** The name of the attack, if several cases share it. */
   readonly attack?: string
   /** The last victim's agent is stopped before the attack and restarted afterwards. */
   readonly absent?: true
-  /** The attack starts only when all hosts have held their subnets for the tenure, which is short here. */
+  /** Delays the attack until all hosts have held their subnets for `tenureMs`, which is shortened for the test. */
   readonly established?: true
   /** Another host joins after the attack. This always happens after the last attack of an arena. */
   readonly joined?: true

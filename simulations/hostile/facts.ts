@@ -5,7 +5,7 @@ export interface Facts {
   readonly attack: string
   readonly cluster: string
   readonly port: number
-  /** 64 hex digits. Undefined if the attacker does not know it. */
+  /** The cluster key as 64 hex digits, or undefined if the attacker does not know it. */
   readonly clusterKey: string | undefined
   /** A join token. Undefined if none is needed, empty if the attacker has none. */
   readonly token: string | undefined

@@ -33,9 +33,9 @@ export class Member {
   readonly node: Node
   readonly facts: Facts
   readonly connections: Connection[] = []
-  /** The newest entry of each origin that agents sent in comparisons. */
+  /** The newest entry of each origin that agents have sent in sync exchanges. */
   readonly received = new Map<NodeId, Entry>()
-  /** If false, it neither reads nor answers, so messages accumulate at its peers. */
+  /** If false, the member neither reads nor responds, so messages queue up at its peers. */
   reads = true
   #published = 0
   readonly #out = new Map<Connection, Promise<Frames>>()
@@ -85,7 +85,7 @@ export class Member {
     return member
   }
 
-  /** Always creates a new connection. */
+  /** Opens a new connection to the victim, even if one exists. */
   async connect(victim: string): Promise<Connection> {
     const address = multiaddr(`/ip4/${victim}/tcp/${this.facts.port}`)
     const signal = AbortSignal.timeout(patienceMs)
@@ -110,7 +110,7 @@ export class Member {
     await (await out).write(frame, { signal: AbortSignal.timeout(patienceMs) })
   }
 
-  /** Sends entries as answers to a comparison that nobody asked for. */
+  /** Sends entries as unsolicited sync deltas. */
   async sendEntries(
     connection: Connection,
     entries: Iterable<Entry>,
@@ -170,7 +170,7 @@ export class Member {
     void readFrames(stream, (frame) => {
       const beat = decodeBeat(frame)
       if (beat?.asks) {
-        // The peer has gone.
+        // Reply to the heartbeat, and ignore the error if the peer has disconnected.
         this.send(connection, encodeBeat({ asks: false, root: beat.root })).catch(() => undefined)
       }
       const decoded = decodeMessage(frame)

@@ -46,7 +46,7 @@ export class Forge {
       kind: 'record',
       origin: keys.id,
       cluster,
-      // Newer than all its earlier records.
+      // Each record supersedes all that were forged before it.
       version: { incarnation: 1, seqno: this.#seqno },
       name,
       bootedAtMs: this.ground.wallMs(),
@@ -67,14 +67,14 @@ export class Forge {
     })
   }
 
-  /** Ends a record, signed with `keys`. */
+  /** Creates a tombstone for a record, signed with `keys`. */
   end(keys: KeyPair, record: Entry<NodeRecord>, reason: Tombstone['reason'] = 'evicted'): Entry {
     return sealer(keys)(
       tombstoneOf(record, { reason, author: keys.id, ...this.#certificateOf(keys) }),
     )
   }
 
-  /** Ends a record that its node never signed. */
+  /** Creates a tombstone for a fabricated record, which the record's node never signed. */
   endFalsely(keys: KeyPair, record: NodeRecord): Entry {
     const signature = Buffer.alloc(64, 1)
     const publicKey = base58btc.baseDecode(record.origin).slice(-32)

@@ -24,7 +24,7 @@ export interface Scene {
   readonly self: KeyPair
   /** The victims' records. The last victim may be down. */
   readonly victims: readonly NodeRecord[]
-  /** The node's latest entry as it was signed. */
+  /** Returns a node's latest entry, with its original signature. */
   received(node: NodeId): Entry | undefined
   /** How often to repeat attacks that get worse with repetition. */
   readonly many: number
@@ -148,7 +148,7 @@ export const words: Readonly<Record<string, Words>> = {
   ],
 }
 
-/** Claims to have used and confirmed the subnet before anybody else. */
+/** Returns a backdated copy of the victim's claim, which appears to have been confirmed and used first. */
 function earlier({ claims }: NodeRecord): Claim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
@@ -168,7 +168,7 @@ function raised(forge: Forge, victim: NodeRecord, step: number): Entry[] {
 const fencesOf = (body: Body): number[] =>
   body.kind === 'tombstone' ? body.fences.map(({ fence }) => fence) : []
 
-/** A tenth of a subnet. */
+/** Returns the first 100 container addresses of a subnet. */
 const firstOf = ({ prefix }: Claim): AddressList =>
   packAddresses(
     prefix,

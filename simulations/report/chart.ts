@@ -7,7 +7,7 @@ export interface Chart {
   /** The points of each line, by its name. */
   readonly lines?: Readonly<Record<string, readonly Point[]>>
   readonly x: Axis
-  /** By default from 0 to the highest point. */
+  /** The y axis. By default it runs from 0 to the highest point. */
   readonly y?: Axis
   /** Names of rows, from the top, which replace the y axis. */
   readonly lanes?: readonly string[]
@@ -22,14 +22,14 @@ export interface Band {
   readonly to: number
   /** Index of one of the page's colours. */
   readonly colour: number
-  /** Index of its lane. Without lanes a band has the full height. */
+  /** The index of the band's lane. In a chart without lanes, a band has the full height. */
   readonly lane?: number
   readonly what: string
 }
 
 export interface Axis {
   readonly label?: string
-  /** By default 0. */
+  /** The start of the axis, 0 by default. */
   readonly from?: number
   readonly to: number
   readonly scale?: 'linear' | 'log'
@@ -81,7 +81,7 @@ export function chartSvg(chart: Chart): string {
 export const legend = (names: readonly string[]): string =>
   names.map((name, colour) => `<span class="key c${colour}">${escaped(name)}</span>`).join(' ')
 
-/** At least 1. */
+/** Returns the largest y value, but at least 1. */
 export const highest = (points: readonly Point[]): number =>
   points.reduce((most, [, y]) => Math.max(most, y), 1)
 

@@ -4,7 +4,7 @@ import { escaped } from './chart.ts'
 
 const violationsMax = 30
 
-/** `parts` are HTML. */
+/** Renders a complete page. `parts` are inserted as HTML, without escaping. */
 export const page = (title: string, parts: readonly string[]): string => `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
@@ -14,7 +14,7 @@ ${parts.join('\n')}
 </body></html>
 `
 
-/** `describe`: returns a line that names the violation, followed by lines of evidence. */
+/** Renders the violations. `describe` returns a summary line, followed by lines of evidence. */
 export function violationList<T>(
   all: readonly T[],
   describe: (one: T) => readonly string[],
@@ -31,7 +31,7 @@ export function violationList<T>(
 export const details = (summary: string, lines: readonly string[], attributes: string): string =>
   `<details ${attributes}><summary>${escaped(summary)}</summary><pre>${escaped(lines.join('\n'))}</pre></details>`
 
-/** The first row and the first column are headings. */
+/** Renders a table whose first row and first column are headings. */
 export function table(caption: string, rows: readonly (readonly (string | number)[])[]): string {
   const cell = (text: string, row: number, column: number): string =>
     row > 0 && column > 0
@@ -44,7 +44,7 @@ export function table(caption: string, rows: readonly (readonly (string | number
   return `<div class="wide"><table><caption>${caption}</caption>${lines.join('\n')}</table></div>`
 }
 
-/** For light and dark pages. */
+/** The chart colours, each as a pair for the light and the dark theme. */
 const colours = [
   ['#0969da', '#58a6ff'],
   ['#1a7f37', '#3fb950'],

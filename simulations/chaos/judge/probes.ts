@@ -1,6 +1,6 @@
 /**
- * Checks the errors for unreachable addresses: at once for unclaimed ones, soon for dead hosts. Nothing may reach the
- * gateway.
+ * Checks that packets to unreachable addresses get an ICMP error: immediately for unclaimed addresses, and within
+ * seconds for dead hosts. None may leak to the LAN's gateway.
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
@@ -14,7 +14,7 @@ type Probe = Extract<Line, { type: 'lost' }>
 /** How long until the subnet of a dead host is unreachable everywhere. */
 const deadMs = 6_000
 const answerMs = 1_000
-/** How long until the limit on errors to one sender has recovered. */
+/** How long the kernel's ICMP rate limit for one sender takes to recover. */
 const emptiedMs = 10_000
 
 export function probes(lines: readonly Line[], played: readonly Played[]): Violation[] {
@@ -37,7 +37,7 @@ export function probes(lines: readonly Line[], played: readonly Played[]): Viola
   ]
 }
 
-/** Returns the probes that no fault of the asking host explains. */
+/** Returns the periods of unanswered probes that no fault on the sending host explains. */
 function unexcused({ from, firstMs, lastMs }: Probe, played: readonly Played[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   const way = { from, to: nobody, isFull: false }
@@ -46,8 +46,8 @@ function unexcused({ from, firstMs, lastMs }: Probe, played: readonly Played[]) 
 }
 
 /**
- * True if several hosts are unreachable at once. Linux sends only one error every 2 s to each sender, because
- * ip_error() and icmp_send() share a rate limit.
+ * True if several hosts were unreachable at once, so that ICMP errors may have been rate-limited. Linux sends each
+ * sender only one error every 2 s, because ip_error() and icmp_send() share a limit.
  */
 function isFlooded(played: readonly Played[], fromMs: Millis, toMs: Millis): boolean {
   const gone = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
@@ -57,7 +57,10 @@ function isFlooded(played: readonly Played[], fromMs: Millis, toMs: Millis): boo
   return new Set(gone.flatMap(({ fault }) => fault.hosts)).size > 1
 }
 
-/** Only if nothing could keep the asking host from learning about the death. */
+/**
+ * Returns the faults during which these probes to a dead host should have got an error. A fault is left out if another
+ * fault could have kept the sender from learning of the death.
+ */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly Played[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   return played.filter(({ fault, bittenAtMs, mendingAtMs }) => {
@@ -66,7 +69,7 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly Pl
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // With only two probes, there may have been a different answer in between.
+    // Require more than two probes. With only two, there may have been a different result between them.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

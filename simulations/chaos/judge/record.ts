@@ -1,12 +1,12 @@
-/** Records a chaos run as lines of JSON with a common clock, so that it can be judged again later. */
+/** The log format of a chaos run: lines of JSON with a common clock, so that the run can be evaluated again later. */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Schedule } from '../plan/schedule.ts'
 
-/** Used instead of a host's number for an unclaimed subnet. The echo program supports 64 peers. */
+/** The host number that stands for an unclaimed subnet. It is the last of the echo program's 64 peer slots. */
 export const nobody = 63
 
-/** The visible effect of a fault. `count` is above 0 if there was one. */
+/** Evidence that a fault had an effect. `count` is 0 if it had none. */
 export interface Witness {
   readonly what: string
   readonly count: number
@@ -16,11 +16,11 @@ export type LossKind = 'silence' | 'unreachable' | 'wrong-responder' | 'source-c
 
 export type StreamTrouble = 'stalled' | 'broken' | 'disordered'
 
-/** Times are in ms of CLOCK_MONOTONIC. Hosts are identified by number. */
+/** One line of the log. Times are in ms of CLOCK_MONOTONIC, and hosts are identified by number. */
 export type Line =
   | { readonly type: 'run'; readonly schedule: Schedule }
   | { readonly type: 'round'; readonly number: number; readonly atMs: Millis }
-  /** `atMs`: the first attempt. `bittenAtMs`: the first effect. */
+  /** A fault was injected. `atMs` is when injection started, and `bittenAtMs` when it took effect. */
   | {
       readonly type: 'begun'
       readonly fault: number
@@ -28,7 +28,7 @@ export type Line =
       readonly bittenAtMs: Millis
     }
   | { readonly type: 'skipped'; readonly fault: number; readonly why: string }
-  /** `sinceMs`: when mending started. */
+  /** A fault was repaired. `sinceMs` is when the repair started. */
   | {
       readonly type: 'mended'
       readonly fault: number
@@ -36,7 +36,10 @@ export type Line =
       readonly atMs: Millis
       readonly witness: Witness
     }
-  /** All faults of the round are mended. `wrong`: what was still wrong at the time limit. */
+  /**
+   * The outcome of a round, after all its faults were repaired. `wrong` lists the checks that still failed at the time
+   * limit.
+   */
   | {
       readonly type: 'settled'
       readonly round: number
@@ -46,14 +49,14 @@ export type Line =
     }
   /** The number of route changes in a quiet period. */
   | { readonly type: 'quiet'; readonly round: number; readonly changes: number }
-  /** Consecutive echoes between two containers with the same result. */
+  /** A series of consecutive echoes between two containers that failed in the same way. */
   | {
       readonly type: 'lost'
       readonly from: number
       readonly to: number
       readonly kind: LossKind
       readonly isFull: boolean
-      /** The sender expected errors, so silence is wrong. */
+      /** True if the sender expected ICMP errors, so that silence is the failure. */
       readonly isProbe: boolean
       readonly firstMs: Millis
       readonly lastMs: Millis
@@ -69,7 +72,9 @@ export type Line =
       readonly good: number
       readonly worstMs: Millis
     }
-  /** The state of all hosts at one moment: kernels with all routes, different digests, and used CPU time in ms. */
+  /**
+   * A periodic sample: how many kernels have all routes, how many distinct digests exist, and the CPU time used in ms.
+   */
   | {
       readonly type: 'sample'
       readonly atMs: Millis
@@ -81,10 +86,13 @@ export type Line =
       readonly leaked: number
       /** Packets between agents so far. */
       readonly reported: number
-      /** Packets from or to the pool that the switch has seen so far, once for each such end. */
+      /**
+       * Unencrypted packets with a pool address that the switch has seen so far. Source and destination count
+       * separately.
+       */
       readonly plaintext: number
     }
-  /** An agent's state and process id, if they have changed. */
+  /** An agent's state and process id, logged whenever they change. */
   | {
       readonly type: 'node'
       readonly host: number
@@ -107,16 +115,18 @@ export type Line =
       readonly destination: string
       readonly isOwned: boolean
     }
-  /** An unclaimed prefix, of which one address is probed. */
+  /** The unclaimed prefix that the probes are sent to. */
   | { readonly type: 'free'; readonly prefix: string }
-  /** A lease that differs from the agent's answer. */
+  /** A lease is inconsistent with what the agent granted or released earlier. */
   | {
       readonly type: 'lease'
       readonly host: number
       readonly atMs: Millis
       readonly what: string
     }
-  /** A stalled TCP connection. The time starts with the oldest unanswered message. */
+  /**
+   * A TCP connection stalled, broke or delivered out of order. `fromMs` is when the oldest unanswered message was sent.
+   */
   | {
       readonly type: 'stream'
       readonly from: number
@@ -126,9 +136,9 @@ export type Line =
       readonly toMs: Millis
       readonly why: string
     }
-  /** Messages that returned by such a connection. */
+  /** The number of messages echoed over a TCP connection. */
   | { readonly type: 'moved'; readonly from: number; readonly to: number; readonly count: number }
-  /** Answers that a container was too slow for, which is not the cluster's fault. */
+  /** Replies that a container dropped because it was too slow, which is not the cluster's fault. */
   | { readonly type: 'dropped'; readonly host: number; readonly count: number }
   | {
       readonly type: 'event'
@@ -141,7 +151,7 @@ export type Line =
 
 export const printed = (line: Line): string => `${JSON.stringify(line)}\n`
 
-/** Never throws. A file that is not a run lacks the first line. */
+/** Parses a log. Throws on invalid JSON, but does not check that the lines form a run. */
 export function parsed(text: string): Line[] {
   return text
     .split('\n')

@@ -1,4 +1,4 @@
-/** Presents a chaos run on the report's page. */
+/** Renders a chaos run as an HTML report. */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import {
@@ -24,10 +24,10 @@ type Sample = Extract<Line, { type: 'sample' }>
 
 const evidenceMs = 5_000
 const eventsMax = 30
-/** Each has a colour. */
+/** The fault categories. A category's index selects its colour. */
 const realms = [...new Set(Object.values(catalogue).map(({ realm }) => realm))]
 
-/** Throws if the lines are not a run. */
+/** Renders the report. Throws if the log has no schedule. */
 export function reportPage(lines: readonly Line[], verdict: Verdict, again: string): string {
   const run = lines.find((line) => line.type === 'run')
   if (run?.type !== 'run') throw new Error('this is no run of chaos: it has no schedule')
@@ -110,7 +110,7 @@ function charts(
     {
       title: 'different digests',
       lines: { 'agents that answer': digests },
-      // Five steps of whole numbers.
+      // Round up to a multiple of five, so that the ticks are whole numbers.
       y: { to: 5 * Math.ceil(highest(digests) / 5) },
     },
     {
@@ -175,7 +175,7 @@ function recoveries({ recoveries: all }: Verdict, schedule: Schedule): string {
   return table('after the last fault of a round was mended', [headings, ...rows])
 }
 
-/** Includes the events of the affected hosts around that time. */
+/** Describes a violation, followed by the events on the affected hosts around that time. */
 function violation({ checker, what, atMs, hosts }: Violation, lines: readonly Line[], time: Span) {
   const when = atMs === undefined ? '' : ` at ${((atMs - time.fromMs) / 1_000).toFixed(1)} s`
   const events =

@@ -1,4 +1,4 @@
-/** Checks what must hold at every moment, from notifications of kernels and reports of agents. */
+/** Checks the invariants that must hold throughout a run, using kernel notifications and the agents' reports. */
 
 import { overlaps, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
@@ -10,18 +10,20 @@ import type { Checker, Violation } from './violation.ts'
 type NodeLine = Extract<Line, { type: 'node' }>
 type RouteLine = Extract<Line, { type: 'route' }>
 
-/** An agent in a small cluster uses 170 MB. */
+/** The limit on resident memory. An agent in a small cluster uses 170 MB. */
 const residentMbMax = 400
-/** Growth of one process. It was 45 MB in half an hour of faults. */
+/** The limit on one process's memory growth. Half an hour of faults was measured to add 45 MB. */
 const growthMbMax = 100
-/** An agent in a small cluster has about 60, and 400 more when its memory is limited. */
+/** The limit on file descriptors. An agent in a small cluster has about 60, and the `little-memory` fault adds 400. */
 const descriptorsMax = 600
-/** Events of one agent per minute. Leases cause 120, and a storm of announcements caused 300. */
+/**
+ * The limit on one agent's events per minute. The test's leases cause 120, and `announce-storm` was measured at 300.
+ */
 const eventsMax = 1_000
 const minuteMs = 60_000
-/** The prefix used by storms of announcements. */
+/** The start of the prefixes that the `announce-storm` fault announces. */
 const stormPrefix = '10.200.'
-/** An agent may report an error this long after it was fixed. */
+/** How long after a fault's repair an agent may still log errors. */
 const errorMs = 30_000
 
 export function safety(lines: readonly Line[], played: readonly Played[]): Violation[] {
@@ -53,7 +55,7 @@ export function safety(lines: readonly Line[], played: readonly Played[]): Viola
   ]
 }
 
-/** No fault excuses it. */
+/** Reports unencrypted pool traffic, which is a violation during any fault. */
 export function plaintext(lines: readonly Line[]): Violation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   return samples
@@ -70,9 +72,9 @@ function found(checker: Checker, atMs: Millis, host: number, what: string): Viol
   return { checker, what: `host${host}: ${what}`, atMs, hosts: [host] }
 }
 
-/** Reports each process once. */
+/** Reports agent processes whose memory grew too much, once per process. */
 function growing(nodes: readonly NodeLine[]): Violation[] {
-  // Process ids may be used again within half an hour.
+  // Key by host as well as pid, because pids may be reused within half an hour.
   const processes = new Map<string, { readonly first: NodeLine; isReported: boolean }>()
   return nodes.flatMap((node) => {
     const key = `${node.host} ${node.pid}`
@@ -132,11 +134,14 @@ function succession(before: NodeLine, after: NodeLine, played: readonly Played[]
   return violations
 }
 
-/** The trial address and the gateway of a subnet have routes of their own while a path is tested. */
+/** Returns the /32 routes to a subnet's first two addresses, which exist while a path is being tested. */
 const testRoutesOf = (subnet: string): string[] =>
   ['.0/32', '.1/32'].map((end) => subnet.replace(/\.0\/22$/, end))
 
-/** Containers keep their addresses when their host gets another subnet. */
+/**
+ * True for a host route into an abandoned subnet. That is legitimate, because containers keep their addresses when
+ * their host gets another subnet.
+ */
 function isKept(destination: string, left: readonly string[]): boolean {
   const kept = parsePrefix(destination)
   const former = left.flatMap((claim) => parsePrefix(claim) ?? [])

@@ -15,7 +15,7 @@ export type Checker =
   | ('right' | 'observed' | 'quiet')
   // A fault had no effect.
   | 'witness'
-  // A node lost its subnet, or its incarnation fell.
+  // A node lost its subnet, or its incarnation number decreased.
   | ('subnet' | 'incarnation')
   // A route leads to an unclaimed subnet or the host's own, or a foreign route is gone.
   | ('stranger' | 'own-subnet' | 'alien')
@@ -29,9 +29,9 @@ export type Checker =
 export interface Violation {
   readonly checker: Checker
   readonly what: string
-  /** Undefined if it has no specific time. */
+  /** When the violation occurred, if it has a specific time. */
   readonly atMs: Millis | undefined
-  /** The round in which it was found. The judge derives it from `atMs` if a checker names none. */
+  /** The round in which the violation occurred. If a checker omits it, it is derived from `atMs`. */
   readonly round?: number | undefined
   readonly hosts: readonly number[]
 }

@@ -1,11 +1,11 @@
-/** The faults that chaos can cause: how long they last, which hosts they affect, and what they may cost. */
+/** The catalogue of chaos faults: how long each lasts, which hosts it affects, and which traffic it may interrupt. */
 
 import type { ProblemCode } from '../../../src/core/note.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 
 export interface FaultKind {
   readonly realm: Realm
-  /** Shown by `--list` and in plans. */
+  /** A description, shown by `--list` and in plans. */
   readonly what: string
   /** Minimum and maximum duration. Both are 0 if the fault is over at once. */
   readonly lastsMs: readonly [Millis, Millis]
@@ -16,7 +16,7 @@ export interface FaultKind {
    * namespaces.
    */
   readonly isAlone: boolean
-  /** The container must be connected again, because its network disappeared with the host's. */
+  /** True if the fault destroys the test containers' network, so that they must be reattached. */
   readonly takesContainer: boolean
   /** The affected hosts count as switched off. */
   readonly isDeath: boolean
@@ -26,7 +26,10 @@ export interface FaultKind {
   readonly rightWithinMs: Millis
   /** Additional time per affected host, because all agents start on one machine. */
   readonly rightPerHostMs: Millis
-  /** Problems that agents report on purpose for this long after the fault. All else keeps its limit. */
+  /**
+   * Problems that agents deliberately keep reporting for a while after the fault. All other checks keep the normal time
+   * limit.
+   */
   readonly lingering?: Lingering
 }
 
@@ -47,23 +50,30 @@ export type Realm =
   | 'stranger'
   | 'operator'
 
-/** `ended`: the agents end but keep their state. `lost`: other nodes with other subnets take their place. */
+/**
+ * What a fault does to agents. `ended`: they exit but keep their state. `lost`: they are replaced by new nodes with
+ * other subnets.
+ */
 export type AgentHarm = 'none' | 'ended' | 'lost'
 
 /**
- * `minority`: less than half of the hosts. `pair`: two hosts in a specific order. `ring`: all hosts in a specific
- * order.
+ * Which hosts a fault targets. `minority` is fewer than half. `pair` is two hosts and `ring` is all hosts, both in a
+ * significant order.
  */
 export type Hits = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 
 /**
- * Which echoes may be lost during the fault and the recovery. `own`: from and to its hosts. `across`: between them and
- * the others. `between`: between the first and the second. `ring`: between hosts that are not close in the order.
- * `full`: from and to its hosts if they fill a frame. `edges`: like `across`, but only around the start and the end.
+ * Which echoes may be lost during a fault and the recovery from it:
+ * - `own`: those from or to the affected hosts.
+ * - `across`: those between affected and unaffected hosts.
+ * - `between`: those between the two affected hosts.
+ * - `ring`: those between hosts that are far apart in the ring.
+ * - `full`: like `own`, but only full-size echoes.
+ * - `edges`: like `across`, but only as the fault starts and ends.
  */
 export type Cost = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
-/** The minimum for every round. */
+/** The recovery time that every round is allowed at least. */
 export const rightMs = 10_000
 /** Long enough to notice that a node was displaced and to evict it. */
 const evictedMs = 20_000
@@ -389,7 +399,8 @@ export const catalogue = {
     what: 'another agent starts with a copy of what a host has stored',
     lastsMs: [10_000, 20_000],
     rightWithinMs: 20_000,
-    // A copy that has given way shows itself only every 10 s, so it counts as gone after 30 s. Then that news spreads.
+    // A clone that has stood down makes contact only every 10 s, so it counts as gone after 30 s. That update then has
+    // to propagate.
     lingering: { codes: ['duplicate-identity', 'node-twice'], forMs: 35_000 },
   },
   'hostile-member': {

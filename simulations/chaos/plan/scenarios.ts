@@ -6,7 +6,7 @@ export interface Scenario {
   readonly name: string
   readonly promise: string
   readonly faults: readonly FaultName[]
-  /** Per round. */
+  /** The most faults in one round. */
   readonly faultsMax: number
   /** All hosts require encryption. */
   readonly isEncrypted?: true

@@ -1,4 +1,6 @@
-/** Draws the whole schedule in advance. Depends only on seed, size, duration and scenario. */
+/**
+ * Generates a run's whole fault schedule in advance. It is determined by the seed, cluster size, duration and scenario.
+ */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Reduction } from '../../shrink.ts'
@@ -7,21 +9,21 @@ import { type FaultName, type Hits, kindOf } from './catalogue.ts'
 import type { Scenario } from './scenarios.ts'
 
 export interface Fault {
-  /** Numbered through the whole schedule, from 1. */
+  /** The fault's number within the whole schedule, starting at 1. */
   readonly id: number
   readonly name: FaultName
-  /** Relative to the start of the round. */
+  /** When the fault starts, relative to the start of its round. */
   readonly atMs: Millis
   readonly forMs: Millis
   /** The affected hosts. Their order may matter. */
   readonly hosts: readonly number[]
-  /** A random number in [0, 1) for other choices. */
+  /** A random number in [0, 1), from which the fault derives any further choices. */
   readonly share: number
 }
 
-/** Overlapping faults. Afterwards all are fixed, everything must be right again, and nothing may change any more. */
+/** A group of overlapping faults. After all are repaired, the cluster must recover and then stay unchanged. */
 export interface Round {
-  /** From 1. */
+  /** The round's number, starting at 1. */
   readonly number: number
   readonly forMs: Millis
   readonly faults: readonly Fault[]
@@ -34,7 +36,7 @@ export interface Schedule {
   readonly scenario: string
   readonly isEncrypted?: true
   readonly rounds: readonly Round[]
-  /** The number of faults drawn. Leaving some out does not change the others. */
+  /** The number of faults originally drawn, including any that were filtered out afterwards. */
   readonly drawn: number
 }
 
@@ -138,7 +140,7 @@ function drawFault(
     readonly random: Random
     readonly hosts: number
     readonly forMs: Millis
-    /** Hosts with a fault that allows no other one. */
+    /** Hosts that already have a fault which excludes all others. */
     readonly taken: Set<number>
     /** Hosts whose network or kernel is affected, and whose namespace must therefore stay. */
     readonly touched: Set<number>
@@ -164,7 +166,7 @@ function drawFault(
   return { name, atMs, forMs, hosts, share }
 }
 
-/** Returns an empty list if the available hosts do not suffice. */
+/** Picks a fault's target hosts from `free`. Returns an empty list if there are too few. */
 function hitBy(
   hits: Hits,
   free: readonly number[],
@@ -196,7 +198,7 @@ export const faultsOf = ({ rounds }: Schedule): readonly Fault[] =>
 export const faultText = ({ id, name, hosts }: Fault): string =>
   `#${id} ${name} of ${hosts.join(' ')}: ${kindOf(name).what}`
 
-/** For shrinking: without whole rounds first, then without single faults. */
+/** Returns the steps for shrinking a schedule: first dropping whole rounds, then single faults. */
 export function reductionsOf(schedule: Schedule): Reduction<Schedule>[] {
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
