@@ -1,4 +1,7 @@
-/** Limits what each peer may cost. Known nodes have an account each. Unknown ones share one per address. */
+/**
+ * Rate-limits the work that each peer can cause. Each known node has its own account. Unknown nodes share one account
+ * per address.
+ */
 
 import QuickLRU from 'quick-lru'
 import type { ProblemReport } from '../../core/event.ts'
@@ -9,12 +12,12 @@ import type { Clock } from '../../ports/clock.ts'
 import type { SignatureLimit } from '../../wire/verified.ts'
 
 export interface Allowances {
-  /** Checks of signatures on entries and credentials. Each takes 75 us. */
+  /** Signature checks on entries and credentials. Each check takes 75 us. */
   readonly checks: Rate
   readonly identities: Rate
-  /** Entries with an invalid signature. No agent passes those on. */
+  /** Entries with an invalid signature. A correct agent never forwards such entries. */
   readonly forgeries: Rate
-  /** How long a peer is blocked after exceeding that limit. */
+  /** How long a peer is banned after exceeding the `forgeries` limit. */
   readonly banMs: Millis
 }
 
@@ -26,9 +29,10 @@ export const allowances: Allowances = {
 }
 
 /**
- * Allowances of peers while this node joins. It takes the first answer for the whole cluster, claims what is free in it
- * and removes routes to nodes that are missing, so nothing of that answer may be dropped. A cluster has up to
- * `nodesMax` nodes and twice as many tombstones and fences, which have two signatures each.
+ * The higher limits that apply while this node joins. A joining node treats the first response as the state of the
+ * whole cluster: it claims a subnet that appears free, and removes routes to missing nodes. So no part of that response
+ * may be dropped. A cluster has up to `nodesMax` nodes, and twice as many tombstones and fences (records of freed
+ * prefixes), with two signatures each.
  */
 export const allowancesOfJoining = (nodesMax: number): Allowances => ({
   ...allowances,
@@ -36,10 +40,10 @@ export const allowancesOfJoining = (nodesMax: number): Allowances => ({
   identities: { ...allowances.identities, burst: 5 * nodesMax + allowances.identities.burst },
 })
 
-/** Beyond this many accounts, the one that was idle longest starts again. */
+/** Beyond this many accounts, the least recently used account is discarded. */
 const accountsMax = 4_096
 
-/** Names the limit that a peer exceeded, for people. */
+/** The human-readable name of the limit that a peer exceeded. */
 type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
 
 export class Account implements SignatureLimit {
@@ -74,7 +78,9 @@ export class Account implements SignatureLimit {
     return this.#mayCheck(signatures, now)
   }
 
-  /** Asks to check credentials of the operator. Returns false if the peer has exceeded its limit. */
+  /**
+   * Charges the peer for verifying `count` operator-signed credentials. Returns false if the peer is over its limit.
+   */
   mayBringSigned(count: number): boolean {
     return !this.isBanned && this.#mayCheck(count, this.#host.clock.now())
   }
@@ -101,9 +107,9 @@ export interface AccountsHost {
   readonly report: (report: ProblemReport) => void
 }
 
-/** Limit on simultaneous problems, since strangers may use many addresses. */
+/** Limit on the number of flooding peers reported at once, because an attacker may use many addresses. */
 const reportedMax = 16
-/** A flood counts as over after this time without one. */
+/** A flood is considered over once the peer has stayed within its limits for this long. */
 const overMs = 60_000
 
 export class Accounts {
@@ -111,7 +117,7 @@ export class Accounts {
   readonly #accounts = new QuickLRU<string, Account>({ maxSize: accountsMax })
   /** When each reported peer last exceeded a limit. */
   readonly #lastAt = new Map<string, Millis>()
-  /** By subject, cancels the timer that ends its problem. */
+  /** For each reported peer, a function that cancels the timer that clears the problem. */
   readonly #cancels = new Map<string, () => void>()
 
   constructor(host: AccountsHost) {

@@ -13,7 +13,7 @@ const answeringEachMax = 4
 
 export const callStreamsMax = 8
 
-/** Rejects if the peer does not answer in time or does not speak the protocol. */
+/** Sends a request and returns the response. Rejects on a timeout, or if the peer does not support the protocol. */
 export async function ask(
   connection: Connection,
   protocol: string,
@@ -55,7 +55,8 @@ export class Answers {
       await frames.write(await this.#answer(request.subarray().slice()), { signal })
       await stream.close({ signal })
     } catch (thrown) {
-      // The peer has gone, sent nothing in time, or has too many calls. It sees its stream end.
+      // The peer has disconnected, timed out, or made too many calls. Aborting the stream signals the failure to the
+      // peer.
       stream.abort(errorOf(thrown))
     } finally {
       this.#running -= 1

@@ -9,7 +9,7 @@ import type { Encrypter } from './internals/own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
 
 export interface Credentials {
-  /** Peers need a certificate to connect to this node. */
+  /** True if peers need a certificate to connect to this node. */
   readonly required: boolean
   readonly own: () => Uint8Array | undefined
   /**
@@ -30,10 +30,13 @@ export interface CertificateWatcher {
   admitted?(peer: NodeId, certificate: Uint8Array): void
 }
 
-/** Marks the other side's reason in an error message. */
+/** In an error message, this prefix precedes the peer's reason for refusing us. */
 const notAdmitted = 'not admitted: '
 
-/** Returns the protocols in order of preference. Nodes that need no certificates still show theirs to nodes that do. */
+/**
+ * Returns the encryption protocols in order of preference. A node that does not require certificates still presents its
+ * own certificate to peers that require one.
+ */
 export function encrypters(
   noise: Encrypter,
   credentials: Credentials | undefined,
@@ -89,5 +92,5 @@ function prover({ required, own, refusal }: Credentials, watcher: CertificateWat
 
 const addressBelow = (below: MessageStream): string => remoteAddress(asConnection(below))
 
-/** Makes a stranger's text safe to print. */
+/** Makes an untrusted string safe to print. */
 const plain = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)

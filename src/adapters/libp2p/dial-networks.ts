@@ -1,4 +1,7 @@
-/** Limits the addresses that this node dials because of a record, so that nobody can aim a cluster at a stranger. */
+/**
+ * Restricts which addresses from other nodes' records this node may dial, so that a malicious record cannot direct the
+ * cluster's connections at a third party.
+ */
 
 import {
   type Address,
@@ -20,7 +23,7 @@ export class DialNetworks {
   readonly #isListed: ((ip: string) => boolean) | undefined
   readonly #ofSeeds = new Map<string, Prefix>()
 
-  /** Undefined for private and link-local networks and those of the seeds. */
+  /** If `configured` is undefined, private networks, link-local networks and the seeds' networks are allowed. */
   constructor(
     configured: readonly Prefix[] | undefined,
     isPublic = false,

@@ -25,13 +25,13 @@ export interface DialFailure {
 }
 
 export interface DialHost {
-  /** The method of libp2p. */
+  /** libp2p's `dial` method. */
   readonly dial: (
     addresses: readonly Multiaddr[],
     options: {
       onProgress: (event: { type: string }) => void
       signal?: AbortSignal
-      /** Makes a new connection even if there is one. */
+      /** Opens a new connection even if the peer is already connected. */
       force?: boolean
     },
   ) => Promise<Connection>
@@ -40,7 +40,10 @@ export interface DialHost {
   /** How many cluster keys this node can offer. */
   readonly keyCount: () => number
   readonly sentinels: Pick<Sentinels, 'post' | 'stands'>
-  /** Resolves with undefined once the peer has proved to be in this cluster, otherwise with the reason. */
+  /**
+   * Waits for the peer to prove that it belongs to this cluster. Resolves with undefined on success, or with the reason
+   * for the failure.
+   */
   readonly prove: (peer: NodeId) => Promise<string | undefined>
 }
 
@@ -53,7 +56,7 @@ interface ReachOptions {
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
 const dialsMax = 16
-/** After a handshake that took `handshakeMs`, a lower limit applies for `forMs`. */
+/** After a handshake that took longer than `handshakeMs`, concurrent dials are limited to `dialsMax` for `forMs`. */
 const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
 export class Dialler {
@@ -63,7 +66,7 @@ export class Dialler {
   readonly #keyRefusals = new Map<string, string>()
   readonly #answers = new Map<string, () => void>()
   readonly #waiting: (() => void)[] = []
-  /** The running probes, each with a way to end it. */
+  /** The probes in progress, each with its abort controller. */
   readonly #probed = new Map<NodeId, AbortController>()
   #running = 0
   #slowUntil = Number.NEGATIVE_INFINITY
@@ -117,14 +120,18 @@ export class Dialler {
     this.#probed.set(peer, needless)
     try {
       const answer = await this.identify(peer, addresses, silentMs, needless.signal)
-      // `connected` promises a new connection, which the caller closes. A probe that was ended has none.
+      // The result `connected` means that there is a new connection for the caller to close. Any other result of an
+      // aborted probe is inconclusive.
       return needless.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
     } finally {
       this.#probed.delete(peer)
     }
   }
 
-  /** Called when an overdue peer has answered after all. It is busy, and a handshake would make that worse. */
+  /**
+   * Aborts the probe of an overdue peer that has replied after all. The peer is busy, and a handshake would add to its
+   * load.
+   */
   recovered(peer: NodeId): void {
     this.#probed.get(peer)?.abort()
   }
@@ -139,7 +146,8 @@ export class Dialler {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
-    // Hosts share further addresses, such as floating or private ones, so another node there proves nothing.
+    // Secondary addresses, such as floating or private IPs, may be shared between hosts. Finding a different node there
+    // proves nothing.
     const conclusive = answers.filter(({ type }, at) => at === 0 || type !== 'displaced')
     const best = answerOrder.find((type) => conclusive.some((answer) => answer.type === type))
     return { type: best ?? 'unknown' }
@@ -172,7 +180,8 @@ export class Dialler {
     let answered = false
     let isLate = false
     let cancel = (): void => undefined
-    // A busy process may take longer than `silentMs` to get there.
+    // Start the timeout only when TCP starts to connect. A busy process may take longer than `silentMs` to reach that
+    // point.
     const connects = () => {
       cancel()
       const dueAt = clock.now() + silentMs
@@ -232,7 +241,10 @@ export class Dialler {
     }
   }
 
-  /** Returns the peer at one of the addresses. Tries each cluster key, so that a rotation makes no peer look dead. */
+  /**
+   * Connects to one of the addresses and returns the peer's id. Tries each cluster key, so that peers do not appear
+   * dead during a key rotation.
+   */
   async #reach(
     addresses: readonly Multiaddr[],
     answers: () => void,
@@ -247,7 +259,7 @@ export class Dialler {
     }
   }
 
-  /** `answers` may be called several times. */
+  /** Makes one connection attempt. The `answers` callback may be called several times. */
   async #reachOnce(
     addresses: readonly Multiaddr[],
     answers: () => void,
@@ -267,7 +279,7 @@ export class Dialler {
       return connection.remotePeer.toString() as NodeId
     } catch (thrown) {
       const found = keys.map((key) => this.#identified.get(key)).find((id) => id !== undefined)
-      // This node refused the connection because it already has one.
+      // This node refused the connection because it is already connected to the peer.
       const isDenied = !isSelf(thrown) && hasName(thrown, 'ConnectionInterceptedError')
       if (found && isDenied) return found
       const evidence = keys.map((key) => this.#keyRefusals.get(key)).find(Boolean)

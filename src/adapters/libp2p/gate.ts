@@ -1,6 +1,6 @@
 /**
- * Decides which connections to accept. Addresses share the places for half-open connections, handshakes and unknown
- * nodes. Known nodes are always accepted.
+ * Decides which connections to accept. Half-open connections, handshakes and connections from unknown nodes are limited
+ * per source address. Known nodes are always accepted.
  */
 
 import type { MultiaddrConnection } from '@libp2p/interface'
@@ -15,17 +15,24 @@ import { socketOf } from './internals/connection.ts'
 import { Shares, type SharesLimits } from './shares.ts'
 
 export interface GateLimits {
-  /** Connections during their handshake. It takes tens of ms, so the oldest one is the least likely to be genuine. */
+  /**
+   * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
+   * the least likely to be genuine and is dropped first.
+   */
   readonly halfOpen: SharesLimits
-  /** Connections of unknown nodes. The newest one loses its place, so that nobody can displace earlier ones. */
+  /**
+   * Limits on connections from unknown nodes. The newest connection is dropped first, so that a flood cannot displace
+   * established connections.
+   */
   readonly strangers: SharesLimits
   readonly handshakes: Rate
   /**
-   * Connections per node. Two nodes that dial each other have two, and a node that was cut off returns with a new one.
+   * Maximum connections per node. Two nodes that dial each other have two connections, and a node that was cut off
+   * opens another when it returns.
    */
   readonly ofPeer: number
   readonly handshakeBytes: number
-  /** Rate afterwards, per connection. It is not read any faster. */
+  /** The maximum rate at which each connection is read after its handshake. */
   readonly bytes: Rate
 }
 
@@ -51,11 +58,11 @@ interface Visitor {
   readonly address: string
   readonly bytes: Bucket
   handshakeBytes: number
-  /** Undefined until the handshake has revealed it. */
+  /** Undefined until the handshake has identified the peer. */
   peer: NodeId | undefined
 }
 
-/** Beyond this many addresses, the one that was idle longest is forgotten. */
+/** Beyond this many addresses, the least recently used address is forgotten. */
 const addressesMax = 4_096
 
 /** The methods implement libp2p's connection gater. */
@@ -124,7 +131,7 @@ export class Gate {
     { remoteAddr }: MultiaddrConnection,
   ): boolean => this.#host.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isBanned
 
-  /** Frees the places of unknown nodes that have become known. */
+  /** Releases the slots held by nodes that were unknown when they connected and have since become known. */
   #forgetKnown(): void {
     if (this.#strangers.size < this.#limits.strangers.mostEach) return
     for (const visitor of [...this.#strangers.holders()]) {
@@ -150,7 +157,10 @@ export class Gate {
     return bucket
   }
 
-  /** Pauses the socket, which the layers above resume only if they paused it. Unread data stays with the sender. */
+  /**
+   * Enforces the byte limits by pausing the socket, which applies backpressure to the sender. The upper layers do not
+   * interfere: they resume a socket only if they paused it themselves.
+   */
   #limitBytes(visitor: Visitor): void {
     const { connection, bytes } = visitor
     const socket = socketOf(connection)
@@ -170,14 +180,17 @@ export class Gate {
   }
 }
 
-/** Uses the /64 for IPv6, because one host can have any number of addresses in it. */
+/**
+ * Returns the key under which an address is rate-limited. For IPv6 this is the /64, because one host can use any number
+ * of addresses in its /64.
+ */
 export function addressKey(address: Multiaddr): string {
   const parts = address.getComponents()
   const part = (name: string) => parts.find((each) => each.name === name)?.value
   const v4 = part('ip4')
   if (v4 !== undefined) return v4
   const { value } = parseAddress(part('ip6') ?? '') ?? { value: 0n }
-  // A socket for both families reports IPv4 addresses in this form.
+  // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6 addresses.
   return value >> 32n === 0xffffn
     ? toText(4, value & 0xffff_ffffn).text
     : toText(6, (value >> 64n) << 64n).text

@@ -48,19 +48,20 @@ const limited = (topic: string) =>
     // Encodes each message once for all peers.
     batchPublish: true,
     fallbackToFloodsub: false,
-    // How many peers forward a message in a larger cluster. Each additional one sends every node another copy.
+    // The mesh degree: how many peers forward a message in a larger cluster. Each additional peer costs every node
+    // another copy.
     D: 4,
     Dlo: 3,
     Dhi: 5,
     Dout: 1,
     Dscore: 2,
     Dlazy: 3,
-    // Peers join the mesh when they subscribe. The heartbeat only repairs it and offers missed messages, which
-    // anti-entropy would find as well.
+    // Peers join the mesh when they subscribe. The heartbeat can be slow, because it only repairs the mesh and offers
+    // missed messages, which anti-entropy also finds.
     heartbeatInterval: 2_000,
     allowedTopics: [topic],
-    // Limits one RPC, which may contain hundreds of messages for a peer that is behind. `decodeEntry` limits single
-    // messages. If it is exceeded, gossipsub drops the peer, and `Links` closes the connection.
+    // Size limit for one RPC, which may contain hundreds of messages for a peer that is behind. If an RPC is larger,
+    // gossipsub drops the peer and `Links` closes the connection. `decodeEntry` limits individual messages.
     maxInboundDataLength: 4 * 2 ** 20,
     // A peer that reads too slowly loses its gossip stream, and `Links` closes the connection.
     maxOutboundBufferSize: 8 * 2 ** 20,
@@ -80,14 +81,15 @@ const limited = (topic: string) =>
     scoreParams: {
       // Pods, test hosts and NAT give many nodes the same address. By default 13 of them would block each other.
       IPColocationFactorWeight: 0,
-      // An overloaded host breaks gossip promises. Silencing it would make that worse.
+      // An overloaded host fails to deliver messages that it has advertised. Penalizing the host would make matters
+      // worse.
       behaviourPenaltyWeight: 0,
       // A constant bonus, so that a few rejected messages do no harm, for example between different versions.
       appSpecificScore: () => 1,
       appSpecificWeight: 10,
       retainScore: 60_000,
-      // Only rejected messages lower the score: by the square of their number, which halves every second. 4 per second
-      // remove a peer from the mesh, 10 block it for seconds.
+      // Only rejected messages lower the score. The penalty is the square of a counter that halves every second. Four
+      // rejections per second remove a peer from the mesh, and ten block the peer for a few seconds.
       topics: {
         [topic]: {
           topicWeight: 1,
@@ -110,7 +112,8 @@ const limited = (topic: string) =>
         },
       },
     },
-    // Out of reach, because addresses offered by peers are never dialled. Records show where nodes are.
+    // The peer-exchange threshold is deliberately unreachable. Addresses come from signed records, never from peer
+    // exchange.
     scoreThresholds: { acceptPXThreshold: 1_000, opportunisticGraftThreshold: 0 },
   })
 
@@ -130,7 +133,10 @@ interface Pending {
   readonly since: Millis
 }
 
-/** The core answers within one batch. More messages are ignored and left to anti-entropy. */
+/**
+ * Limit on messages waiting for the core to validate them, which takes one batch of events. Further messages are
+ * ignored and left to anti-entropy.
+ */
 const pendingMax = 1_024
 const pendingMsMax = 10_000
 
@@ -143,7 +149,7 @@ const resultOf: Record<Verdict, TopicValidatorResult> = {
 export class Gossip {
   readonly #router: GossipSub
   readonly #host: GossipHost
-  /** In order of arrival. */
+  /** Messages awaiting validation, in order of arrival. */
   readonly #pending = new Map<number, Pending>()
   #lastId = 0
 
@@ -171,7 +177,7 @@ export class Gossip {
       ({ recipients }) => {
         count(sent, recipients.length * entry.envelope.length, recipients.length)
       },
-      // Peers that did not get it will find it by anti-entropy.
+      // Peers that missed the entry will get it through anti-entropy.
       () => undefined,
     )
   }

@@ -1,6 +1,6 @@
 /**
- * Gives handshakes more time while this process stays starved. One that times out has cost both sides as much as one
- * that succeeds, and is repeated, so with a fixed limit overloaded hosts would never connect.
+ * Extends the handshake timeout while this process is starved of CPU. A handshake that times out costs as much as a
+ * successful handshake, and is then repeated. With a fixed timeout, overloaded hosts would never connect.
  */
 
 import type { Millis } from '../../core/step/rng.ts'
@@ -9,7 +9,7 @@ import { handshakeTimeoutSetter } from './internals/handshake-timeout.ts'
 
 /** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
 export const handshakeMs = { usual: 5_000, max: 25_000 } as const
-/** The starvation is over if it has not been noticed for this long. */
+/** CPU starvation is considered over once it has not been observed for this long. */
 const calmMs = 30_000
 
 export class HandshakeLimit {
@@ -24,7 +24,7 @@ export class HandshakeLimit {
     this.#setTimeout = handshakeTimeoutSetter(node)
   }
 
-  /** The limit grows by as much as the starvation has lasted. */
+  /** Called on CPU starvation. Extends the timeout by the time that the starvation has lasted so far. */
   starved(): void {
     const now = this.#clock.now()
     this.#since ??= now

@@ -39,7 +39,10 @@ const factors = {
   overduePing: 5,
   /** When a peer becomes overdue, all peers are watched for this long, because this host itself may be cut off. */
   alarm: 4,
-  /** After a false alarm, none is raised for this long. Among overloaded hosts, each alarm would cause the next. */
+  /**
+   * After a false alarm, alarms are suppressed for this long. Otherwise, among overloaded hosts, each alarm would cause
+   * the next.
+   */
   alarmPause: 15,
   /** A wake-up that is later than this means that our own event loop was stalled. */
   stall: 0.5,
@@ -84,7 +87,7 @@ export class Heartbeats {
     this.#cancelWaking?.()
   }
 
-  /** Takes the complete list of wanted peers. */
+  /** Updates the set of closely monitored peers. `peers` is the complete list of peers to stay connected to. */
   watch(peers: readonly WantedPeer[]): void {
     const now = this.#deps.clock.now()
     const before = this.#watched
@@ -106,7 +109,7 @@ export class Heartbeats {
     return true
   }
 
-  /** Waking up too early does no harm: it only sets the next deadline. */
+  /** Sets the timer for the next deadline. Waking up too early is harmless, because the timer is just set again. */
   schedule(): void {
     const { clock, watchMs } = this.#deps
     const at = this.#nextDue(clock.now())
@@ -196,7 +199,7 @@ export class Heartbeats {
     if (isNew) for (const peer of this.#links.keys()) this.#pingSoon(peer, now)
   }
 
-  /** A peer that has not been asked so far is not late yet. */
+  /** Makes an idle peer due for a ping rather than overdue, because the peer has not been pinged yet. */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * factors.firstPing
     for (const lane of this.#links.get(peer)?.lanes.values() ?? []) {

@@ -1,23 +1,31 @@
-/** Works through the messages of all peers in order, a few milliseconds at a time, so that containers are served meanwhile. */
+/**
+ * Processes the messages of all peers in order, a few milliseconds at a time, so that containers' requests are still
+ * served in between.
+ */
 
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-/** Each step returns the weight of what it has read. */
+/** Processes one message in steps. Each step yields its cost, measured in entries. */
 export type Reading = Iterator<number, void>
 
-/** An entry takes a third of a millisecond, half of it for its signature. */
+/**
+ * Entries processed per turn of the event loop. An entry takes a third of a millisecond, half of which is the signature
+ * check.
+ */
 export const entriesPerTurn = 4
-/** After a longer pause, a turn may check one entry for each such time. */
+/**
+ * After a long gap between turns of the event loop, the next turn may process one entry per this many ms of the gap.
+ */
 const pauseMsPerEntry = 2
-/** Beyond this, messages are read without a pause, which makes their senders wait. */
+/** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */
 const waitingBytesMax = 8 * 2 ** 20
-/** The memory that a waiting message takes beside its bytes. */
+/** The memory overhead of a queued message, in addition to its payload. */
 const overheadBytes = 512
 
-/** Returns the number of entries that take as long as the message and its answer. */
+/** Estimates the cost of processing and answering a message, as an equivalent number of entries. */
 export function weightOf(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
   if (message.type === 'health') return message.reports.length / 2
@@ -38,14 +46,14 @@ export class Inbox {
     this.#clock = clock
   }
 
-  /** Reads at once, unless this turn has had its share. */
+  /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */
   push(peer: NodeId, reading: Reading, bytes: number): void {
     this.#waiting.push({ peer, reading, bytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
     this.#read()
   }
 
-  /** Runs `read` for one entry. Forwarding it takes as long as checking another. */
+  /** Queues `read` for one gossiped entry. The cost is two entries, because forwarding takes as long as validation. */
   gossiped(peer: NodeId, bytes: number, read: () => void): void {
     function* reading(): Reading {
       read()
@@ -79,7 +87,10 @@ export class Inbox {
     this.#pausedAt = this.#clock.now()
   }
 
-  /** On an overloaded host turns are long, and a fixed share of each would leave messages waiting for seconds. */
+  /**
+   * Starts a new turn with a budget that grows with the time since the last turn. On an overloaded host turns are far
+   * apart, and a fixed budget would leave messages queued for seconds.
+   */
   #resume(): void {
     const earned =
       this.#waiting.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0

@@ -1,6 +1,6 @@
 /**
- * Keeps track of connected peers. Each has one `peer-connected` and one `peer-disconnected`, however many connections
- * it has.
+ * Tracks connected peers. Emits one `peer-connected` and one `peer-disconnected` event per peer, however many
+ * connections the peer has.
  */
 
 import type { Connection, Stream } from '@libp2p/interface'
@@ -18,7 +18,7 @@ import { Outbox, readFrames } from './sync-stream.ts'
 export interface LinksHost extends HeartbeatDeps, SyncReaderDeps {
   readonly syncProtocol: string
   readonly lost: (peer: NodeId, livedMs: number) => void
-  /** Returns what the peer has shown in its handshake. */
+  /** Returns the credentials that the peer presented in its handshake. */
   readonly credentialsOf?: (peer: NodeId) => { certificate?: Uint8Array; keyId?: string }
   readonly inbox: Inbox
 }
@@ -41,7 +41,7 @@ export class Links {
     this.#heartbeats.schedule()
   }
 
-  /** Nothing is delivered afterwards. */
+  /** No events are delivered after this call. */
   stop(): void {
     this.#stopped = true
     this.#heartbeats.stop()
@@ -53,14 +53,14 @@ export class Links {
     this.#heartbeats.root = root
   }
 
-  /** Takes the complete list of wanted peers. */
+  /** Updates the set of closely monitored peers. `peers` is the complete list of peers to stay connected to. */
   watch(peers: readonly WantedPeer[]): void {
     this.#heartbeats.watch(peers)
   }
 
   /**
-   * Called when a new connection to an overdue peer succeeded. If the old one is still silent, the new one replaces it.
-   * Otherwise the new one is closed.
+   * Called when a new connection to an overdue peer has succeeded. If the old connection is still silent, the whole
+   * link is dropped so that it can be re-established. Otherwise the new connection is closed.
    */
   refreshed(peer: NodeId): void {
     const link = this.#links.get(peer)
@@ -95,8 +95,8 @@ export class Links {
   }
 
   /**
-   * Resolves with undefined once the peer has used a protocol of this cluster, otherwise with the reason why it is
-   * gone.
+   * Resolves with undefined once the peer has used a protocol of this cluster. If the peer disconnects first, resolves
+   * with the reason.
    */
   async prove(peer: NodeId): Promise<string | undefined> {
     return this.#links.get(peer)?.proof.promise ?? 'the connection was closed at once'
@@ -114,8 +114,8 @@ export class Links {
       receivedAt: this.#deps.clock.now() + settlingMs,
       pingedAt: Number.NEGATIVE_INFINITY,
     }
-    // Two peers that dial each other at the same time keep both connections. If the peer lost the first one and
-    // returned with a new one, the first one falls silent.
+    // Two peers that dial each other at the same time keep both connections. If the peer has instead reconnected after
+    // losing its first connection, that connection will time out.
     link.lanes.set(connection, lane)
     this.#heartbeats.schedule()
     void this.#openStream(link, lane)
@@ -141,7 +141,7 @@ export class Links {
     return true
   }
 
-  /** The peer may return and is then judged again. */
+  /** Closes all connections to the peer. If the peer reconnects, its admission is checked again. */
   disconnect(peer: NodeId): void {
     const link = this.#links.get(peer)
     if (link) this.#drop(link, 'this node gives it up')
@@ -205,9 +205,9 @@ export class Links {
   }
 
   /**
-   * gossipsub and the sync protocol do not move their streams to another connection, so the loss of one closes them
-   * all, and the peer is dialled again. A connection that never carried anything does not count: the peer refused it
-   * because it already had one.
+   * Handles a lost connection. gossipsub and the sync protocol cannot move their streams to another connection, so all
+   * connections to the peer are closed and the peer is redialled. The exception is an additional connection that never
+   * carried data, which the peer has refused as a duplicate.
    */
   #lose(link: PeerLink, lane: PeerConnection, reason: string): void {
     const [first] = link.lanes.values()

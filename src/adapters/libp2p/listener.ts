@@ -7,7 +7,10 @@ import type { Entry, NodeId } from '../../core/records/record.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 
-/** `self`: the node id of the core. The transport stops at the core's first own record, which no other node may see. */
+/**
+ * Wraps `transport` for a dry run of the node `self`. The transport stops when the core first publishes its own record,
+ * because no other node may see that record.
+ */
 export function listeningTransport(transport: Transport, self: NodeId): Transport {
   let isMute = false
   let root = ''
@@ -19,7 +22,7 @@ export function listeningTransport(transport: Transport, self: NodeId): Transpor
         if (answer) deliver(answer)
       }),
     publish(entry) {
-      // Entries of other nodes are passed on by others.
+      // Other nodes' entries need no forwarding: the cluster's members do that.
       if (entry.body.origin !== self || isMute) return
       isMute = true
       void transport.stop()
@@ -40,10 +43,10 @@ export function listeningTransport(transport: Transport, self: NodeId): Transpor
   }
 }
 
-/** A digest that matches nobody's, so that a joining node does not mistake the question for agreement. */
+/** A digest that matches no node's records, so that a joining peer does not mistake our query for agreement. */
 const nobodysRoot = 'f'.repeat(16)
 
-/** Only questions may be sent. */
+/** Returns the message to send in a dry run, or undefined to drop it. Only queries may be sent. */
 function allowedPart(message: SyncMessage): SyncMessage | undefined {
   if (message.type === 'summary') return message
   return message.type === 'probe' ? { type: 'probe', root: nobodysRoot } : undefined
@@ -64,6 +67,9 @@ function answerTo(
   return { ...event, message: { ...message, carried } }
 }
 
-/** A record from this host's running agent does not mean that there is a twin. */
+/**
+ * True for a record with our own node id. In a dry run it comes from this host's running agent, and must not be
+ * mistaken for a clone's record.
+ */
 const isTwin = (self: NodeId, { body }: Entry): boolean =>
   body.kind === 'record' && body.origin === self

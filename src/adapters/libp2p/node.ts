@@ -19,8 +19,8 @@ import { addressOf } from './seeds.ts'
 export interface NodeSetting {
   readonly keys: KeyPair
   /**
-   * Keys of 32 bytes, of which the first is offered. Peers without any of them get no further than TCP. Empty if
-   * anybody may connect.
+   * The 32-byte pre-shared keys. The first key is offered when dialling. Peers that have none of the keys are rejected
+   * right after the TCP handshake. Empty if anybody may connect.
    */
   readonly clusterKeys: () => readonly Uint8Array[]
   /** Absent if certificates are not used. */
@@ -40,7 +40,7 @@ interface NodeOptions extends NodeSetting, CertificateWatcher {
 
 export type Node = Awaited<ReturnType<typeof createNode>>
 
-/** The node must still be started. */
+/** Creates the libp2p node without starting it. */
 export function createNode(options: NodeOptions) {
   const { keys, clusterKeys } = options
   return createLibp2p({
@@ -49,7 +49,7 @@ export function createNode(options: NodeOptions) {
     logger: silence,
     addresses: {
       listen: options.listen.map((ip) => addressOf(ip, options.port).toString()),
-      // Records contain the addresses instead.
+      // Announce no addresses through libp2p. Peers learn them from this node's record.
       announceFilter: () => [],
     },
     transports: [tcp({ backlog: 1_024 })],
@@ -62,13 +62,14 @@ export function createNode(options: NodeOptions) {
         // A connection normally has two gossip and two sync streams.
         maxInboundStreams: 32,
         maxOutboundStreams: 32,
-        // Less than `readFrames` buffers, so that a burst between two turns of the event loop fits.
+        // Smaller than the buffer of `readFrames`, so that the buffer can hold a burst between two turns of the event
+        // loop.
         streamOptions: { maxStreamWindowSize: 2 ** 20 },
       }),
     ],
     connectionGater: options.gater,
     connectionManager: {
-      // High enough never to apply. `Gate` shares connections by address and prefers known nodes.
+      // High enough never to apply. `Gate` limits connections per address and prefers known nodes.
       inboundConnectionThreshold: 100_000,
       maxIncomingPendingConnections: 100_000,
       // With the limit on unknown nodes in `Gate`, this leaves room for all nodes that dial the seed of a large

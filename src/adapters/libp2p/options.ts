@@ -19,15 +19,15 @@ export interface Libp2pOptions
   /** See `parseSeed`. */
   readonly seeds: readonly string[]
   /**
-   * Networks that may be dialled because of a record. Undefined for private and link-local networks and those of the
-   * seeds.
+   * The networks in which addresses from other nodes' records may be dialled. If undefined: private networks,
+   * link-local networks and the seeds' networks.
    */
   readonly dialNetworks: readonly Prefix[] | undefined
   /** This host's addresses outside its 1:1 NAT. */
   readonly publicAddresses?: readonly string[]
-  /** The cluster may span the internet, where its hosts have no network in common. */
+  /** True if the cluster may span the internet, so that public addresses may be dialled. */
   readonly isPublic?: boolean
-  /** For seeds without a port. */
+  /** The port for seeds that do not specify one. */
   readonly defaultPort: number
   readonly nodesMax: number
   /** Interval between heartbeats of watched neighbours, in ms. */

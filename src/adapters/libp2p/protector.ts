@@ -12,7 +12,9 @@ const nonceBytes = 24
 /** Both sides start with this header of multistream-select, which shows whether the key is right. */
 const header = Buffer.from('\x13/multistream/1.0.0\n')
 
-/** A peer that closes a connection later than this may only have reached its time limit. */
+/**
+ * A connection closed within this time counts as a refusal of the key. A later close may just be the peer's timeout.
+ */
 const refusalMsMax = 3_000
 
 /** After this time, the first key is offered again. A peer may accept an older key and still refuse this node. */
@@ -21,13 +23,16 @@ const offerMs = 10_000
 /** Follows the handshakes of connections. */
 export interface HandshakeWatcher {
   reached(address: Multiaddr): void
-  /** Called with what showed that the other side has another cluster key, or none. */
+  /** Called when the peer has a different cluster key, or no key. `evidence` describes the symptom. */
   keyRefused(address: Multiaddr, evidence: string): void
-  /** Called with the key of each connection, also of those that other nodes have dialled. */
+  /** Called with the cluster key that each inbound or outbound connection uses. */
   protectedBy(connection: MultiaddrConnection, key: Uint8Array): void
 }
 
-/** Offers the first key and accepts any of them. Without keys it only notices peers that have one. */
+/**
+ * Creates a protector that offers the first key and accepts any of the keys. If there are no keys, it only detects
+ * peers that require a key.
+ */
 export function clusterKeyProtector(
   currentKeys: () => readonly Uint8Array[],
   watcher: HandshakeWatcher,
@@ -67,7 +72,10 @@ export function clusterKeyProtector(
   })
 }
 
-/** An agent with a key opens with its nonce, and would then wait for ours until its time is up. */
+/**
+ * Handles an outbound connection when this node has no key. A peer that has a key sends its nonce first. Abort in that
+ * case, or the peer would wait for our nonce until it times out.
+ */
 function plain(connection: MultiaddrConnection, watcher: HandshakeWatcher): MultiaddrConnection {
   socketOf(connection).prependOnceListener('data', (first: Buffer) => {
     if (first.length !== nonceBytes || first.includes(header)) return
@@ -95,7 +103,7 @@ async function accept(
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
-  // An agent without a key takes the first two bytes for too great a length, and hangs up at once.
+  // An agent without a key reads the first two bytes as an oversized length prefix, and disconnects immediately.
   const local = Buffer.concat([Uint8Array.of(0xff, 0x7f), randomBytes(nonceBytes - 2)])
   const stream = byteStream(connection)
   const [remote] = await Promise.all([

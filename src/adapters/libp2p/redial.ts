@@ -1,4 +1,4 @@
-/** Repeats dialling tasks: at once, then less and less often, down to every 10 s. */
+/** Retries dialling tasks with backoff: immediately at first, then at growing intervals of up to 10 s. */
 
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
@@ -22,8 +22,8 @@ interface Standing {
 }
 
 /**
- * A connection that was lost sooner counts as a failure. Otherwise a peer that disconnects at once would be dialled in
- * a loop.
+ * A connection that lasts less than this counts as a failure. Otherwise a peer that disconnects immediately would be
+ * dialled in a tight loop.
  */
 const livedMsMin = 10_000
 
@@ -39,7 +39,9 @@ export class Redial {
     this.#rng = rng
   }
 
-  /** The first attempt starts at once. Replaces a task with the same key and its backoff. */
+  /**
+   * Adds a task and starts its first attempt immediately. Replaces any task with the same key, and resets the backoff.
+   */
   add(task: RedialTask): void {
     const dueAt = this.#clock.now()
     this.#tasks.set(task.key, { task, failures: 0, dueAt, running: false, woken: false })

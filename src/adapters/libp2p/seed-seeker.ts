@@ -14,10 +14,13 @@ export interface SeekerHost {
   readonly resolver: SeedResolver
   readonly dialler: Dialler
   readonly needs: (peer: NodeId) => boolean
-  /** Spares the seed the repeated dials of a whole cluster that has restarted and no longer knows who it is. */
+  /**
+   * Returns the known node at an address. Without this, a restarted cluster would not know the seed's identity, and
+   * every node would keep dialling the seed.
+   */
   readonly memberAt?: ((address: string) => NodeId | undefined) | undefined
   readonly resolved: (ip: string) => void
-  /** True if this node may dial the address. Seeds of the operator need no permission. */
+  /** True if this node may dial the address. Seeds configured by the operator are always allowed. */
   readonly mayDial: (ip: string) => boolean
   readonly isOwn: (ip: string, port: number) => boolean
   readonly report: (report: ProblemReport) => void
@@ -26,13 +29,16 @@ export interface SeekerHost {
 
 type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
 
-/** Shorter problems are not reported, because hosts that start together need some time to find each other. */
+/**
+ * Failures that last less than this are not reported, because hosts that start together need time to find each other.
+ */
 const toleranceMs = 1_000
 /**
- * Half of a handshake's time limit. A slow handshake is reported before it fails, since a join may not wait that long.
+ * A handshake is reported as slow after this time, which is half its timeout. A joining node may not wait for the full
+ * timeout.
  */
 const handshakeMs = 2_500
-/** How often to look up the name again, which may get other addresses. */
+/** How often to resolve the seed's name again, because its addresses may change. */
 const restMs = 30_000
 
 export class SeedSeeker implements RedialTask {
@@ -53,7 +59,7 @@ export class SeedSeeker implements RedialTask {
     this.#host = host
   }
 
-  /** True if all of its addresses were this node's own at the last attempt. */
+  /** True if, at the last attempt, all of the seed's addresses belonged to this node. */
   get self(): boolean {
     return this.#self
   }
@@ -62,7 +68,7 @@ export class SeedSeeker implements RedialTask {
     return [...this.#identities.values()].includes(peer)
   }
 
-  /** Ends the seed's problem, because nobody dials it any more. */
+  /** Clears any problem reported for the seed. Called when the seed is removed. */
   end(): void {
     this.#report(undefined)
     this.#ended = true
@@ -100,7 +106,7 @@ export class SeedSeeker implements RedialTask {
   #seek(ip: string): Promise<DialOutcome> | DialOutcome {
     const { port, peer } = this.#seed
     const met = this.#identities.get(ip)
-    // This comes first, because listing the interfaces of a full host blocks the agent.
+    // Check this before `isOwn`, which lists all interfaces and so blocks the agent on a host with many containers.
     if (met && !this.#host.needs(met)) return { type: 'connected', peer: met }
     if (this.#host.isOwn(ip, port)) return { type: 'self' }
     const known = met ?? peer ?? this.#host.memberAt?.(`${addressOf(ip, port)}`)

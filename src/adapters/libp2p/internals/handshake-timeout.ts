@@ -10,7 +10,10 @@ interface NodeInternals {
   }
 }
 
-/** Throws at once if the fields are gone, and not later, when an overloaded host needs them. */
+/**
+ * Returns a function that sets the timeout. Throws immediately if libp2p lacks the private fields, rather than later
+ * when an overloaded host needs them.
+ */
 export function handshakeTimeoutSetter(node: object): (timeoutMs: Millis) => void {
   const { upgrader, connectionManager } = (node as NodeInternals).components
   const { dialQueue } = connectionManager

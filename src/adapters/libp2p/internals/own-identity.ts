@@ -1,4 +1,7 @@
-/** Tells this process from a copy when a peer shows this node's own identity. Addresses cannot: NAT changes them. */
+/**
+ * When a peer presents this node's own identity, determines whether the peer is this very process or a clone. Comparing
+ * addresses would not work, because NAT changes them.
+ */
 
 import { randomBytes } from 'node:crypto'
 import type { ConnectionEncrypter, PeerId, SecuredConnection } from '@libp2p/interface'
@@ -13,8 +16,8 @@ export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) =>
 export const ownProcess = 'this process has reached itself'
 
 /**
- * Each Noise handshake carries a nonce, in an extension that peers over TCP ignore. A fixed one would not do, because
- * the snapshot of a running machine copies it.
+ * Creates a Noise encrypter that detects connections to this process itself. Each handshake carries a fresh nonce in an
+ * extension that TCP peers ignore. A fixed nonce would not work, because a snapshot of a running machine would copy it.
  */
 export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
   // Room for all handshakes that can be open at once.
@@ -38,7 +41,7 @@ export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
         const { remoteAddr } = asConnection(below)
         const ip = remoteAddr.getComponents().find(({ name }) => name === 'ip4' || name === 'ip6')
         const address = parseAddress(ip?.value ?? '')
-        // libp2p closes such a connection without a word.
+        // Report the clone here, because libp2p silently closes a connection from its own identity.
         if (address && secured.remotePeer.equals(peerId)) copyMet(address)
         return secured
       },
