@@ -3,13 +3,13 @@
  *
  * It only counts routes that the agent does not need. Between the kernel's messages it adds its own, which are netlink
  * messages with only a header:
- *   NLMSG_DONE      an order holds, for all that follows; the port is the size of the receive buffer
+ *   NLMSG_DONE      a config applies to all later messages; the port is the size of the receive buffer
  *   NLMSG_NOOP      as many foreign routes as its sequence number says came or went
  *   NLMSG_OVERRUN   the receive buffer overran, and messages before this one are lost
  *   RTM_NEWROUTE    from the agent's port: its own writes up to this sequence number were seen
  *
- * Orders come on standard input, and each replaces the one before. The end of that input ends this program.
- * For nftables an order is the size of the receive buffer, and of a run of similar messages only the first is copied.
+ * Each config on standard input replaces the previous config. The end of that input ends this program.
+ * For nftables a config is the size of the receive buffer, and of a run of similar messages only the first is copied.
  * src/adapters/netlink/monitor-child.ts does the same jobs where this program cannot run.
  */
 
@@ -45,7 +45,7 @@ static struct {
     uint32_t own_port, reads_routes, protocol, table;
     /* The first `wide` prefixes include everything inside them. The next `exact` ones must match exactly. */
     uint32_t wide, exact;
-} order;
+} config;
 static struct prefix prefixes[PREFIXES_MAX];
 
 static int netlink;
@@ -119,10 +119,10 @@ static bool concerns(const struct nlmsghdr *message) {
         if (each->rta_type == RTA_DST && RTA_PAYLOAD(each) <= sizeof prefix.address)
             memcpy(prefix.address, RTA_DATA(each), RTA_PAYLOAD(each));
     }
-    if (route->rtm_protocol == order.protocol && table == order.table) return true;
-    for (unsigned i = 0; i < order.wide; i++)
+    if (route->rtm_protocol == config.protocol && table == config.table) return true;
+    for (unsigned i = 0; i < config.wide; i++)
         if (is_inside(&prefixes[i], &prefix)) return true;
-    if (bsearch(&prefix, prefixes + order.wide, order.exact, sizeof prefix, compare)) return true;
+    if (bsearch(&prefix, prefixes + config.wide, config.exact, sizeof prefix, compare)) return true;
     /* Link-local routes are not even counted, because every container's link adds one. */
     bool is_link_local = prefix.family == AF_INET6 && prefix.address[0] == 0xfe && (prefix.address[1] & 0xc0) == 0x80;
     if (!is_link_local && foreign++ == 0) foreign_since = now_ms();
@@ -131,7 +131,7 @@ static bool concerns(const struct nlmsghdr *message) {
 
 static void take(const struct nlmsghdr *message, size_t length, bool is_lost) {
     bool is_route = message->nlmsg_type == RTM_NEWROUTE || message->nlmsg_type == RTM_DELROUTE;
-    if (is_route && message->nlmsg_pid == order.own_port) {
+    if (is_route && message->nlmsg_pid == config.own_port) {
         own = *message;
         if (++own_unsent >= OWN_UNSENT_MAX) send_own();
     } else if (!is_lost && (!is_route || concerns(message))) {
@@ -193,18 +193,18 @@ static void read_whole(void *to, size_t length) {
     for (size_t done = 0; done < length;) {
         ssize_t got = read(STDIN_FILENO, (char *)to + done, length - done);
         if (got == 0) exit(0);
-        check(got > 0 || errno == EINTR, "cannot read an order");
+        check(got > 0 || errno == EINTR, "cannot read a config");
         if (got > 0) done += got;
     }
 }
 
-static void read_routes_order(void) {
-    read_whole(&order, sizeof order);
+static void read_routes_config(void) {
+    read_whole(&config, sizeof config);
     errno = EMSGSIZE;
-    check(order.wide <= PREFIXES_MAX && order.exact <= PREFIXES_MAX - order.wide, "too many prefixes");
-    read_whole(prefixes, (order.wide + order.exact) * sizeof(struct prefix));
-    qsort(prefixes + order.wide, order.exact, sizeof(struct prefix), compare);
-    if (reads_routes != (order.reads_routes != 0)) {
+    check(config.wide <= PREFIXES_MAX && config.exact <= PREFIXES_MAX - config.wide, "too many prefixes");
+    read_whole(prefixes, (config.wide + config.exact) * sizeof(struct prefix));
+    qsort(prefixes + config.wide, config.exact, sizeof(struct prefix), compare);
+    if (reads_routes != (config.reads_routes != 0)) {
         reads_routes = !reads_routes;
         join(RTNLGRP_IPV4_ROUTE, reads_routes);
         join(RTNLGRP_IPV6_ROUTE, reads_routes);
@@ -223,7 +223,7 @@ static void obey(void) {
         read_whole(&wanted, sizeof wanted);
         size_buffer(wanted);
     } else {
-        read_routes_order();
+        read_routes_config();
     }
     int granted;
     check(getsockopt(netlink, SOL_SOCKET, SO_RCVBUF, &granted, &(socklen_t){sizeof granted}) == 0, "no receive buffer");

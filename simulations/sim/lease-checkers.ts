@@ -37,7 +37,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
     }
     return ways.flatMap(({ host: from, routes }) => {
       const wrong = misses(from, only.host, address, routes.longestMatch(address)?.target)
-      return wrong === '' ? [] : [violation(from, wrong)]
+      return wrong === undefined ? [] : [violation(from, wrong)]
     })
   })
 }
@@ -144,17 +144,19 @@ function misses(
   to: Observed,
   address: Address,
   target: RouteTarget | undefined,
-): string {
+): string | undefined {
   if (from.id === to.id) {
     const isHere = target && 'ifindex' in target && target.ifindex === from.bridge
-    return isHere && target.type !== 'via' ? '' : `its own ${address.text} is not on its bridge`
+    return isHere && target.type !== 'via'
+      ? undefined
+      : `its own ${address.text} is not on its bridge`
   }
   const arrives =
     target?.type === 'encrypted'
       ? from.behindWireguard?.(address) === to.id
       : leadsTo(target, to.own?.nextHops ?? [])
   return arrives
-    ? ''
+    ? undefined
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
 }
 

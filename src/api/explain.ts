@@ -44,8 +44,8 @@ export async function explainAddress(
   })
   const origin = ownerOf(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
-  // Skip neighbour resolution for an on-link address without a lease: it would take seconds and find nothing.
   const translation = view.translationOf?.(address)?.text ?? ''
+  // Skip neighbour resolution for an on-link address without a lease: it would take seconds and find nothing.
   const kernel =
     asks && translation === ''
       ? await lookUpMessage(

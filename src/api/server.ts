@@ -151,5 +151,5 @@ const offerOf = ({ name, definition, calls }: FeatureService): Offer => [
   answers(calls),
 ]
 
-/** Further connections wait in the kernel's backlog, which is limited. */
+/** Node closes any connection beyond this number. */
 const connectionsMax = 256

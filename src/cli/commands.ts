@@ -34,7 +34,7 @@ export function addSee({ program, run }: CommandRunner): void {
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
     .option(
       '--port <port>',
-      'with a destination: judge this port by network policy, such as 5432 or 53/udp',
+      'with a destination: check this port against network policy, such as 5432 or 53/udp',
       port,
     )
     .action(run(() => import('./explain.ts'), 'explain'))

@@ -26,18 +26,18 @@ type Kind = keyof typeof flags
 export async function inNamespace(url: string, kind: Kind = '--net'): Promise<boolean> {
   if (process.env[marker] === url) return true
   const missing = missingFor(kind)
-  if (missing !== '') {
+  if (missing !== undefined) {
     console.error(`tests in a namespace cannot run: ${missing}`)
     process.exit(1)
   }
   process.exit(await runInside(kind, fileURLToPath(url), { ...process.env, [marker]: url }))
 }
 
-function missingFor(kind: Kind): string {
+function missingFor(kind: Kind): string | undefined {
   if (process.getuid?.() !== 0) return 'they need root, to make namespaces'
   if (spawnSync('ip', ['-V']).status !== 0) return 'they need iproute2 (the command ip)'
   const probe = spawnSync('unshare', [...flags[kind], 'true'], { encoding: 'utf8' })
-  if (probe.status === 0) return ''
+  if (probe.status === 0) return undefined
   return `unshare ${kind} fails: ${probe.error?.message ?? probe.stderr.trim()}`
 }
 

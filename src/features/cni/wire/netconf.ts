@@ -139,7 +139,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
       (value) => Number.isInteger(value) && Number(value) >= 0 && Number(value) < 2 ** 32,
     )
     if (!isRoute || !isVia || !areNumbers) {
-      return new Failure('config', `ipam.routes: ${quoted(each)} is none`)
+      return new Failure('config', `ipam.routes: ${quoted(each)} is not a valid route`)
     }
     routes.push({ dst, ...(gw === undefined ? {} : { gw: gw as string }), ...others })
   }
