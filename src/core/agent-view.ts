@@ -10,7 +10,10 @@ import type { NodeId } from './records/record.ts'
 import { type Context, type ProblemsByTopic, problemsIn } from './step/context.ts'
 import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
 
-/** Created once per agent. Every API call uses it and reads only the parts that it needs. */
+/**
+ * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for
+ * what it reads.
+ */
 export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
   const { context } = world
   const { config } = context

@@ -1,4 +1,4 @@
-/** The agent: turns each event into effects, which the shell performs. */
+/** The agent's state machine: turns each event into effects, which the runtime performs. */
 
 import { viewOf } from './agent-view.ts'
 import type { Effect, StoredState } from './effect.ts'
@@ -16,10 +16,13 @@ import type { Millis, Rng } from './step/rng.ts'
 import { type TransportView, transportViewOf } from './transport-view.ts'
 import type { AgentView } from './view.ts'
 
-/** More than any step needs. Reaching it means that parts wake each other forever. */
+/** Limit on flushes per step. Reaching it means that components are waking each other in an endless loop. */
 const flushesMax = 100
 
-/** Assigns events to the parts, passes on their changes, and fixes the order in which they run. */
+/**
+ * Dispatches events to the agent's components (parts), propagates changes between them, and defines the order in which
+ * they run.
+ */
 export class Agent {
   readonly forTransport: TransportView
   readonly #context: Context
@@ -164,7 +167,7 @@ export class Agent {
         this.#parts.cache.reported(event.report)
         return this.#parts.reports.reported(event.report)
       default:
-        // The compiler refuses an event of the base here.
+        // Only feature events remain. An unhandled core event would be a compile error here.
         for (const part of this.#parts.features) part.handle(event)
     }
   }
@@ -198,15 +201,16 @@ export class Agent {
     overlay.changed(change)
   }
 
-  /** Called once enough is known to claim, to publish and to remove routes that nobody announces. */
+  /**
+   * Called once this node knows enough about the cluster to claim a subnet, publish its record and remove stale routes.
+   */
   #entered(): void {
     const { keeping, liveness, kernel, rotation } = this.#parts
     rotation.review()
-    // Until now, earlier awards to other nodes were kept.
+    // Addresses assigned to other nodes were frozen until this point, so recompute them.
     keeping.changed()
     liveness.enteredSync()
-    // The last message may have announced routes that the kernel already has, so they are judged before any are
-    // removed.
+    // The last message may have announced routes that the kernel already has. Evaluate it before allowing removals.
     this.#judgeTouched()
     if (this.#context.phase === 'in-sync') kernel.allowRemovals()
     else kernel.removeRoutes()
@@ -233,7 +237,7 @@ export class Agent {
     admission.peerAdmitted(peer, address, certificate)
     this.#parts.rotation.connected(peer, keyId)
     this.#context.note({ code: 'peer-connected', peer, address })
-    // The offer goes first, because a newcomer chooses its subnet as soon as a comparison ends.
+    // Send the subnet offer first, because a joining node chooses its subnet as soon as its first record exchange ends.
     sponsor.connected(peer)
     comparison.connected(peer)
     this.#parts.lists.connected()
@@ -282,7 +286,7 @@ export class Agent {
 
   // The order in which parts run
 
-  /** Runs each woken part once, however many changes it has. A part may wake those after it. */
+  /** Runs each woken part once, however many changes woke it. A part may wake parts that come later in the order. */
   #flush(): void {
     let part = this.#context.takeWoken()
     for (let flushes = 0; part; flushes += 1) {
@@ -301,7 +305,7 @@ export class Agent {
       case 'cluster':
         return this.#judgeTouched()
       case 'claims':
-        // Claims must be published first, so that their standing is known.
+        // Claims must be published first, because only then is it known whether they win.
         return isReady && publisher.isSettled ? claimant.review() : undefined
       case 'liveness':
         finder.relays.reviewSoon()
@@ -352,7 +356,8 @@ export class Agent {
   }
 
   #settleContents(): void {
-    // The answer to an eviction already claims the subnets at their new fences, before another node takes them.
+    // An eviction raises the fences (reclaim counters) of our subnets. The record that refutes the eviction must
+    // already use the new values, before another node takes the subnets.
     this.#parts.claimant.refence()
     this.#judgeTouched()
     this.#parts.keeping.flush()

@@ -9,14 +9,14 @@ import { codeOf } from '../../ports/thrown.ts'
 import { seedPlace } from '../../wire/seed.ts'
 
 export interface Seed {
-  /** As written by the operator, and shown in problems. */
+  /** The seed as the operator wrote it. Shown in problem reports. */
   readonly text: string
   /** A name or an address. */
   readonly host: string
   readonly port: number
-  /** If set, only addresses of this family count. */
+  /** If set, only addresses of this family are used. */
   readonly family: 4 | 6 | undefined
-  /** If set, only this peer counts. */
+  /** If set, the seed must have this node id. */
   readonly peer: NodeId | undefined
 }
 
@@ -26,12 +26,15 @@ export type Resolution =
 
 export type LookUp = (name: string) => Promise<readonly string[]>
 
-/** A name may have an address for each node of a cluster. Those beyond this limit are found by gossip. */
+/**
+ * Limit on the addresses used per seed. A DNS name may resolve to every node of a cluster; the remaining nodes are
+ * found through gossip.
+ */
 const addressesMax = 64
 
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
   const place = seedPlace(text)
-  // Only a multiaddr has these: /dns6/HOST/tcp/PORT/p2p/PEER.
+  // Only a seed written as a multiaddr has a family and a peer id: /dns6/HOST/tcp/PORT/p2p/PEER.
   const [, kind = '', , , , , peer] = text.split('/')
   const family = ([4, 6] as const).find((each) => kind.endsWith(`${each}`))
   return (
@@ -57,8 +60,8 @@ export class SeedResolver {
   /** Never rejects. */
   resolve(seed: Seed): Promise<Resolution> {
     if (isIP(seed.host)) return Promise.resolve({ ok: true, addresses: [seed.host] })
-    // getaddrinfo blocks a thread of libuv's small pool until a dead name server times out. More than one at a time
-    // could block the store's writes.
+    // getaddrinfo blocks a thread of libuv's small pool until a dead name server times out. Concurrent lookups could
+    // fill the pool and block disk writes.
     const resolution = this.#turn.then(() => this.#ask(seed))
     this.#turn = resolution
     return resolution
@@ -95,7 +98,7 @@ function lookUpFailure(name: string, thrown: unknown): string {
   return `looking up ${name} failed: ${code}`
 }
 
-/** Never rejects. A seed that cannot be resolved has no addresses. */
+/** Resolves all seeds to addresses, skipping seeds that cannot be resolved. Never rejects. */
 export async function seedAddresses(
   seeds: readonly string[],
   defaultPort: number,

@@ -1,4 +1,4 @@
-/** Creates a seeker for each seed and for each neighbour that discovery or an inventory names. */
+/** Creates a `SeedSeeker` for each seed, and for each host found by LAN discovery or listed in an inventory. */
 
 import type { Neighbour } from '../../core/event.ts'
 import { invariant } from '../../core/step/invariant.ts'
@@ -22,7 +22,10 @@ type SeekerOf = (
   special: Pick<SeekerHost, 'resolved' | 'mayDial' | 'isSelf'> & Partial<SeekerHost>,
 ) => SeedSeeker
 
-/** `special`: the differences between seeds and neighbours on the LAN. */
+/**
+ * Returns a factory for `SeedSeeker`. Its `special` argument holds the callbacks that differ between seeds and
+ * discovered hosts.
+ */
 export function seekerMaker(
   setting: Libp2pOptions,
   { dialler, links, deliver }: SeekerParts,
@@ -34,7 +37,8 @@ export function seekerMaker(
       clock,
       resolver,
       dialler,
-      // The watchers of a member dial it. The seed of a large cluster must not be connected to every node.
+      // Do not dial a seed that is a known member while we have other connections; the nodes that monitor it dial it.
+      // Otherwise the seed of a large cluster would be connected to every node.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),
@@ -67,7 +71,7 @@ export function seedSeekers(
   return seekers
 }
 
-/** A discovered neighbour is treated like a seed, but its network does not become trusted. */
+/** Dials a discovered host like a seed, but does not add the host's network to the networks that may be dialled. */
 export function neighbourSeeker(
   { address, port, isListed }: Neighbour,
   { networks, deliver }: SeekerParts,

@@ -1,6 +1,7 @@
 /**
- * Keeps one TCP connection waiting at each agent that hangs. Its kernel keeps every dial until the agent accepts it,
- * and ignores further ones once the backlog is full, so repeated probes would make a living host look dead.
+ * Keeps a single idle TCP connection (a sentinel) open to each hung agent, as a substitute for repeated probes. The
+ * remote kernel queues every connection until the agent accepts it, and ignores new connections once the backlog is
+ * full. Repeated probes would therefore make a live host look dead.
  */
 
 import { connect, type Socket } from 'node:net'
@@ -9,14 +10,14 @@ import { dialBackoff } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-/** Node then asks the other kernel every second, and gives up after ten misses. */
+/** With TCP keepalive on, Node.js probes the remote kernel every second and gives up after ten misses. */
 const keepAliveMs = 1_000
-/** Longer than the pause between two probes. */
+/** An unused sentinel connection is closed after this time, which is longer than the interval between probes. */
 const unusedMs = 3 * dialBackoff.maxMs
 
 export interface SentinelHost {
   readonly clock: Clock
-  /** The present time limit of a handshake. */
+  /** Returns the current handshake timeout. */
   readonly limitMs: () => Millis
 }
 
@@ -34,7 +35,10 @@ export class Sentinels {
     this.#host = host
   }
 
-  /** The connection is closed for writing at once, so an agent that runs ends it as soon as it accepts it. */
+  /**
+   * Opens a sentinel connection. It is half-closed immediately, so the remote agent closes it as soon as that agent
+   * runs again.
+   */
   post(address: Multiaddr): void {
     const key = `${address}`
     if (this.#isStopped || this.#all.has(key)) return
@@ -52,7 +56,10 @@ export class Sentinels {
     this.#keep(sentinel, unusedMs)
   }
 
-  /** Takes the place of a dial: resolves with true if the sentinel outlasts its time limit. Undefined if there is none. */
+  /**
+   * Checks a hung agent without dialling it. Resolves with true if the sentinel connection stays open for a whole
+   * handshake timeout. Returns undefined if the address has no sentinel.
+   */
   stands(address: Multiaddr): Promise<boolean> | undefined {
     const sentinel = this.#all.get(`${address}`)
     if (!sentinel) return undefined

@@ -1,4 +1,7 @@
-/** Connects the parts of a running transport: lost peers are dialled again, and successful dials become links. */
+/**
+ * Wires together the components of a running transport, so that lost peers are redialled and successful dials become
+ * links.
+ */
 
 import type { Connection, ConnectionGater, MultiaddrConnection, PeerId } from '@libp2p/interface'
 import QuickLRU from 'quick-lru'
@@ -31,19 +34,16 @@ export interface Session
   extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
   readonly gossip: Gossip
   readonly links: Links
-  /** Rejects with a readable text. */
+  /** Sends a request to the peer. Rejects with a human-readable message. */
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
 }
 
-/**
- * In multiples of `watchMs`, how long a host may take to answer a new connection. TCP repeats its request after a
- * second.
- */
+/** The TCP connect timeout of a probe, in multiples of `watchMs`. TCP retransmits its SYN after one second. */
 const silentShare = 1.2
-/** A seed with a lower id dials this node itself if it knows it. This is how long to wait for that. */
+/** Delay before redialling a seed that has a lower node id. If such a seed knows this node, the seed dials first. */
 const politenessMs = 2_000
 
-/** Rejects with a ListenError. */
+/** Starts the transport. Rejects if it cannot listen. */
 export async function openSession(
   setting: Libp2pOptions,
   answers: Answers,
@@ -58,11 +58,11 @@ export async function openSession(
   let node: Node
   let stopped = false
   let isOnline = false
-  /** Resolves once the core has decided whether this node goes online. Earlier peers wait for that. */
+  /** Resolves once the core has decided whether this node goes online. Inbound connections wait for that decision. */
   const isSent = Promise.withResolvers<void>()
   let wanted: readonly WantedPeer[] = []
 
-  // Results of dials and lookups that are still running after the end are dropped.
+  // Passes an event to the core. Drops the results of dials and lookups that finish after the session has stopped.
   const deliver = (event: TransportEvent): void => {
     if (stopped) return
     if (event.type === 'starved') handshakeLimit.starved()
@@ -77,7 +77,7 @@ export async function openSession(
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
     accounts.of(remotePeer.toString() as NodeId, addressKey(remoteAddr))
-  // An entry is needed only from a handshake until the peer's first message.
+  // A peer's certificate is needed here only between its handshake and its first message.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
   const keyIds = new QuickLRU<NodeId, string>({ maxSize: 1_024 })
   const keysUsed = new WeakMap<MultiaddrConnection, Uint8Array>()
@@ -178,7 +178,8 @@ export async function openSession(
   node.addEventListener('connection:open', ({ detail }) => links.opened(detail))
   node.addEventListener('connection:close', ({ detail }) => links.closed(detail))
   await node.handle(syncProtocol, (stream, connection) => links.read(stream, connection), {
-    // One is in use. A second one replaces it if the peer noticed a loss before this node.
+    // Only one stream is in use. The second allows the peer to replace a broken stream before this node notices the
+    // failure.
     maxInboundStreams: 2,
     maxOutboundStreams: 2,
   })
@@ -221,7 +222,7 @@ export async function openSession(
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
         const made = neighbourSeeker(neighbour, parts, seekerOf)
-        // A listed host may be a seed as well.
+        // A host from the inventory may also be a seed.
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made
         ofNeighbours.set(seeker.key, seeker)
@@ -238,9 +239,9 @@ export async function openSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * silentShare).then((answer) => {
-        // If the peer is gone, the old connection is useless. The same is true if only a new one gets an answer. An
-        // agent that hangs may just be slow, and a new handshake would make it slower.
-        // A connection that was made meanwhile may lead to an address that the probe did not know.
+        // The old connection is useless if the peer is gone, or answers only on a new connection. Keep it if the agent
+        // hangs: the agent may just be slow, and a new handshake would slow it further. Also keep a connection that was
+        // opened during the probe, because it may use an address that was not probed.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.

@@ -1,16 +1,16 @@
 /**
- * Shares a number of places among addresses. The address with the most places loses one first, so that none can take
- * them all.
+ * Divides a fixed number of slots among source addresses. When all slots are taken, the address with the most slots
+ * loses one, so no address can monopolize them.
  */
 
 export interface SharesLimits {
   readonly most: number
   readonly mostEach: number
-  /** Whether an address loses its oldest or its newest place. */
+  /** Whether an address loses its oldest or its newest slot. */
   readonly loser: 'first' | 'last'
 }
 
-/** `displaced` has lost its place. */
+/** The result of requesting a slot. `displaced` is the holder that was evicted to make room. */
 export interface Placed<T> {
   readonly admitted: boolean
   readonly displaced: T | undefined
@@ -20,7 +20,7 @@ const refused = { admitted: false, displaced: undefined } as const
 
 export class Shares<T extends object> {
   readonly #limits: SharesLimits
-  /** By address, in order of arrival. */
+  /** The slot holders of each address, in order of arrival. */
   readonly #holders = new Map<string, Set<T>>()
   readonly #addresses = new Map<T, string>()
 

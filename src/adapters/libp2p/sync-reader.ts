@@ -35,7 +35,8 @@ export function* readSyncFrame(
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // A joining node has nothing more urgent to do, and would ask other peers for the same entries during a pause.
+  // A joining node does not yield. It has nothing more urgent to do, and would request the same entries from other
+  // peers in the meantime.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses ? splitDelta(frame, entriesPerTurn) : [frame]).entries()) {
     if (!source.isConnected()) return
@@ -47,7 +48,8 @@ export function* readSyncFrame(
     if (account.isBanned) return source.disconnect('the peer forges')
     if (!decoded.ok) return
     const message = decoded.value
-    // The core checks the signatures. Dropped credentials are offered again at the next comparison.
+    // Charge for the signatures here, although the core verifies them. Dropped credentials are sent again in the next
+    // anti-entropy round.
     if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
     deliver({ type: 'sync-received', peer, message })
     if (pauses) yield weightOf(message)

@@ -5,7 +5,10 @@ import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/sync-message.ts'
 import { errorOf } from '../../ports/thrown.ts'
 
-/** Enough for a thousand records without names. Frames beyond it are dropped, and anti-entropy asks again. */
+/**
+ * Limit on the send queue, enough for a thousand records without DNS names. Further frames are dropped, and
+ * anti-entropy requests them again.
+ */
 const queueBytesMax = 2 ** 20
 /** Limit on received data that has not been read. It is above the window of 1 MiB, so only a broken peer reaches it. */
 const readBytesMax = 4 * 2 ** 20
@@ -16,7 +19,7 @@ export interface Beat {
   readonly root: string
 }
 
-/** The first byte of a heartbeat. No message starts with one of these. */
+/** The first byte of a heartbeat frame. No other message starts with these values. */
 const beatKind = { pong: 0, ping: 1 } as const
 export const beatBytes = 9
 
@@ -42,7 +45,7 @@ export class Outbox {
   #queuedBytes = 0
   #write: ((frame: Uint8Array) => Promise<void>) | undefined
   #writing = false
-  /** A delta was dropped, and the queue has not been empty since. */
+  /** True if a delta was dropped and the queue has not been empty since. */
   #hasGap = false
 
   /** `broken` is called at most once, and only after `opened`. */
@@ -50,7 +53,7 @@ export class Outbox {
     this.#broken = broken
   }
 
-  /** Sends the frames that were waiting for the stream first. */
+  /** Attaches the stream and starts sending the queued frames. */
   opened(stream: Stream): void {
     const frames = lpStream(stream)
     this.#write = (frame) => frames.write(frame)
@@ -68,13 +71,19 @@ export class Outbox {
     return true
   }
 
-  /** Like `push`. A joining peer takes the last delta for the end of a complete answer, so none may follow a gap. */
+  /**
+   * Like `push`, but after dropping a delta it also drops later deltas until the queue is empty. Otherwise a joining
+   * peer would receive the final delta and assume that the response was complete.
+   */
   pushDelta(frame: Uint8Array): boolean {
     this.#hasGap = (this.#hasGap && this.#queue.length > 0) || !this.push(frame)
     return !this.#hasGap
   }
 
-  /** Returns false if the heartbeat is not sent: an answer is unnecessary if other frames are on their way. */
+  /**
+   * Queues a heartbeat, and returns false if it was not queued. A pong is skipped while other frames are being sent,
+   * because any frame counts as a reply.
+   */
   beat(beat: Beat): boolean {
     return (
       (beat.asks || (this.#queue.length === 0 && !this.#writing)) && this.push(encodeBeat(beat))
@@ -106,7 +115,7 @@ export class Outbox {
   }
 }
 
-/** Calls back for every frame until the stream ends. A frame that is too long ends it. */
+/** Calls `received` for every frame until the stream ends. An oversized frame aborts the stream. */
 export async function readFrames(
   stream: Stream,
   received: (frame: Uint8Array) => void,

@@ -25,7 +25,9 @@ export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
     publish(entry) {
       session?.gossip.publish(entry)
       if (entry.body.kind !== 'record') return
-      // A newcomer's claim would otherwise settle unseen. `last: false`, because a joining peer waits for the last delta.
+      // Send the record directly to peers that gossip does not reach yet, or a new node's claim could be confirmed
+      // before anyone has seen it. `last` is false so that a joining peer does not mistake this for the end of a
+      // response.
       const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
       for (const peer of session?.links.awaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })

@@ -1,4 +1,4 @@
-/** Dials the peers that the core wants, at those addresses of their records that this node may dial. */
+/** Dials the peers that the core wants to be connected to, using only the permitted addresses from their records. */
 
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { WantedPeer } from '../../core/effect.ts'
@@ -29,7 +29,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
       ({ id, addresses }) =>
         addresses.length > 0 && !links.has(id) && dialable(addresses, networks, id).length === 0,
     )
-    // Reported once for all, because thousands of records may name the same stranger.
+    // Report only the first forbidden address, because thousands of records may point to the same third party.
     reportForbidden(outside?.addresses[0])
     const before = tasks
     tasks = new Map()
@@ -50,7 +50,10 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
   }
 }
 
-/** Accepts only plain TCP addresses. A record must not cause name lookups or use other transports. */
+/**
+ * Returns the addresses that may be dialled: plain TCP addresses in permitted networks. A record must not be able to
+ * trigger DNS lookups or select other transports.
+ */
 export function dialable(
   addresses: readonly string[],
   networks: DialNetworks,

@@ -1,4 +1,4 @@
-/** Decides which subnets grant addresses, and runs the parts that look after leases. */
+/** Decides from which subnets addresses are allocated, and runs the components that manage leases. */
 
 import type { Identity } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -38,7 +38,10 @@ export class Addresses {
     )
   }
 
-  /** Passes on the subnets that certainly belong to this node. Only those get a gateway and grant addresses. */
+  /**
+   * Passes the subnets that definitely belong to this node to the kernel and the allocator. Only these subnets get a
+   * gateway address and are used for allocation.
+   */
   serve(): void {
     const claimed = this.#world.identity.isYielding ? [] : this.#world.claimant.confirmed
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
@@ -57,8 +60,8 @@ export class Addresses {
   }
 
   /**
-   * True if the claim is published and stored as confirmed. An eviction that is being refuted does not end that: only
-   * another holder does.
+   * True if the claim is both published and stored as confirmed, and no other node holds the prefix. This remains true
+   * while this node refutes its own eviction.
    */
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config

@@ -49,7 +49,7 @@ export class Allocator {
     }
   }
 
-  /** Sets the addresses of these subnets that containers of other nodes have. */
+  /** Excludes addresses from allocation because containers on other nodes use them. */
   withhold(addresses: readonly Address[]): void {
     const isLess = addresses.length < this.#withheld.length
     if (isLess) for (const family of [4, 6] as const) this.#context.report(exhausted(family))
@@ -84,7 +84,10 @@ export class Allocator {
     return takes
   }
 
-  /** The container that was found with this address has now asked for it. */
+  /**
+   * Removes the placeholder lease of an address that was discovered on the bridge, because the container has requested
+   * that address.
+   */
   vacate(address: Address): void {
     const found = this.#book.holder(address.text)
     if (!found) return
@@ -120,7 +123,7 @@ export class Allocator {
 
   rest(rest: RestingAddress): void {
     const { address } = rest.lease
-    // The address was released at the start, before its subnet was served.
+    // The address was released during startup, before its subnet was available for allocation.
     if (!this.#subnets.has(address.family)) {
       this.#restored = [...this.#restored, rest]
       return

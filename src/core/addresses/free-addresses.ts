@@ -1,5 +1,6 @@
 /**
- * Chooses the next address of a subnet: first those that were never used, then the one that was released longest ago.
+ * Chooses the next address of a subnet. Addresses that were never used come first, then the least recently released
+ * address.
  */
 
 import { type Address, address } from '../ip/address.ts'
@@ -10,7 +11,7 @@ import type { SubnetView } from '../view.ts'
 import type { RestingAddress } from './lease.ts'
 import { type Reserve, reservedUntil } from './reserve.ts'
 
-/** Limit on remembered addresses. An IPv6 subnet could otherwise remember its whole history. */
+/** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
 const restsMax = 65_536
 
 /** An address taken for a lease, with its previous lease. */
@@ -22,22 +23,22 @@ export interface TakenAddress {
 export class FreeAddresses {
   readonly subnet: Prefix
   #used = 0
-  /** How many of them are reserved. */
+  /** How many of the used addresses are in reserved ranges. */
   #usedReserved = 0
   readonly #reserve: readonly Reserve[]
   /** The number of usable addresses after the gateway. */
   readonly #size: bigint
   /**
-   * Where the first pass starts. It differs between hosts, so that two hosts that serve the same subnet one after the
-   * other rarely grant the same addresses.
+   * The random offset at which allocation of unused addresses starts. Two hosts that hold the same subnet in turn
+   * therefore rarely grant the same addresses.
    */
   readonly #start: bigint
-  /** How many addresses the first pass has visited. */
+  /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
   #seen = 0n
-  /** Taken, but returned before the lease was stored. */
+  /** Addresses that were taken, but returned before their lease was stored. */
   #returned: Address[] = []
   #resting = new Map<string, RestingAddress>()
-  /** Addresses that containers of other nodes have. */
+  /** Addresses in use by containers on other nodes. */
   readonly #withheld = new Map<string, Address>()
 
   constructor(subnet: Prefix, reserve: readonly Reserve[], rng: Rng) {
@@ -65,7 +66,7 @@ export class FreeAddresses {
     return holds(this.subnet, address)
   }
 
-  /** Sets the addresses that containers of other nodes have, so that they are not granted here. */
+  /** Excludes addresses from allocation because containers on other nodes use them. */
   withhold(addresses: Iterable<Address>): void {
     const wanted = new Map<string, Address>()
     for (const each of addresses) if (this.isUsable(each)) wanted.set(each.text, each)
@@ -90,7 +91,7 @@ export class FreeAddresses {
     return this.#used
   }
 
-  /** Returns the next free address, or undefined. `isHeld` expects the address as text. */
+  /** Takes the next free address, or returns undefined if the subnet is full. */
   take(isHeld: (text: string) => boolean): TakenAddress | undefined {
     const unused = this.#returned.pop() ?? this.#fresh(isHeld)
     const taken = unused ? { address: unused, rest: undefined } : this.#longestRested()
@@ -131,8 +132,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Puts a released address at the end of the queue. Returns an address to forget: a reserved one, or the oldest beyond
-   * the limit.
+   * Appends a released address to the reuse queue. May return an address whose stored history should be deleted: this
+   * address if it is reserved or withheld, or the oldest address if the queue is full.
    */
   release(rest: RestingAddress): Address | undefined {
     this.#end(rest.lease.address)

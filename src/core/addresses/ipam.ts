@@ -35,11 +35,14 @@ import {
 } from './lease-writes.ts'
 
 /**
- * Other hosts may still send packets to the previous container, so a released address is not granted again for this
- * long.
+ * Reusing an address within this time of its release counts as early reuse, because other hosts may still send packets
+ * to the previous container.
  */
 const restMs = 60_000
-/** A runtime asks an agent that is not ready for nothing, so only the agent can find that its disk has recovered. */
+/**
+ * Interval between retries after a failed write. Runtimes send no requests to an agent that is not ready, so the agent
+ * must find out by itself that its disk has recovered.
+ */
 const retryMs = 10_000
 
 type FindFormerHolder = (
@@ -92,7 +95,7 @@ export class Ipam {
     return this.#writes.isBusy
   }
 
-  /** True if a container has the address, is getting it or is returning it. */
+  /** True if the address is leased, or is being granted or released. */
   isTaken({ text }: Address): boolean {
     return this.#book.holder(text) !== undefined
   }
@@ -110,13 +113,19 @@ export class Ipam {
     return packAddresses(subnet, within(subnet, addresses), bytesMax)
   }
 
-  /** The subnets with at least one address in use. A start takes a used subnet without stored leases for a loss. */
+  /**
+   * The subnets with at least one address in use. Empty until leases have been stored, because at startup a used subnet
+   * without stored leases is treated as data loss.
+   */
   get used(): readonly Prefix[] {
     if (!this.#hasStored) return []
     return this.allocator.served.flatMap(({ used, subnet }) => (used > 0 ? subnet : []))
   }
 
-  /** Answers at once if possible, otherwise when the store has answered. */
+  /**
+   * Allocates addresses for a request. Replies immediately if nothing needs to be written, and otherwise after the
+   * write.
+   */
   allocate(id: number, request: LeaseRequest): void {
     if (this.#unreadable)
       return this.#writes.answer(id, refuse('leases-unreadable', this.#unreadable))
@@ -134,7 +143,10 @@ export class Ipam {
     } else this.#grant(id, { request, held, takes })
   }
 
-  /** `only`: releases just this address. Answers like `allocate`. */
+  /**
+   * Releases the attachment's addresses, or just the address `only`. Like `allocate`, replies after any write has
+   * finished.
+   */
   release(id: number, attachment: Attachment, only: Address | undefined): void {
     const writes = this.#writes
     if (this.#unreadable) return writes.answer(id, refuse('leases-unreadable', this.#unreadable))
@@ -149,7 +161,10 @@ export class Ipam {
     this.#release(held, [{ id, result: released(held) }])
   }
 
-  /** Ends a loss of leases: `held` lists all addresses in use. Those that cannot be granted are skipped. */
+  /**
+   * Recovers from lost leases by creating a lease for each address in `held`, which lists all addresses in use.
+   * Addresses that cannot be granted are skipped.
+   */
   adopt(id: number, held: readonly HeldAddress[]): void {
     if (this.allocator.serving.length === 0) return this.#writes.answer(id, noSubnet(undefined))
     if (this.#writes.isSlow) return this.#writes.answer(id, slow)
@@ -196,10 +211,10 @@ export class Ipam {
     this.#writes.add(changes, { done, undo: done })
   }
 
-  /** Handles the answer to the last `persist-leases`. */
+  /** Handles the result of the last `persist-leases` effect. */
   persisted(error: string | undefined): void {
     this.#hasStored ||= error === undefined
-    // A write would replace an unreadable file.
+    // Do not retry if the lease file is unreadable, because a write would replace that file.
     if (error !== undefined && this.#unreadable === undefined) this.#retryTimer.dueIn(retryMs)
     for (const { changes, holds: isGrant } of this.#writes.written(error)) {
       const leases = changes.flatMap((change) => (change.type === 'grant' ? change.lease : []))
@@ -216,7 +231,10 @@ export class Ipam {
     return this.#book.at(address)
   }
 
-  /** Ascending. The list and each container stay the same objects until a lease in them changes. */
+  /**
+   * The leases grouped by container, in address order. The array and its items keep their identity until one of their
+   * leases changes.
+   */
   get containers(): readonly ContainerLeases[] {
     return this.#book.containers()
   }
@@ -225,7 +243,7 @@ export class Ipam {
     return this.#book.size
   }
 
-  /** Remembers that the container was seen alive, so that it can be missed after a restart. */
+  /** Stores that the container was seen alive, so that its disappearance is detected even after a restart. */
   seen(address: Address, by: string): void {
     const lease = this.#book.at(address)
     if (!lease || lease.seenBy === by) return
@@ -234,13 +252,13 @@ export class Ipam {
     this.#writes.add([{ type: 'seen', address, by }])
   }
 
-  /** Does nothing if the address has gone to another container meanwhile. */
+  /** Adds details to a lease. Does nothing if the address has since been granted to another container. */
   describe(attachment: Attachment, address: Address, details: LeaseDetails): void {
     const before = this.#book.of(attachment).find((each) => each.address.text === address.text)
     const lease = before && { ...before, ...details }
     if (!lease || isEqual(before, lease)) return
     this.#book.replace(before, lease)
-    // If the write fails, the next run finds them out again.
+    // If the write fails, the agent rediscovers the details after its next start.
     this.#writes.add([{ type: 'details', lease }])
   }
 
@@ -252,7 +270,7 @@ export class Ipam {
     return this.#book.taken().filter(({ address }) => holds(subnet, address)).length
   }
 
-  /** Releases everything, because other nodes get the subnets. */
+  /** Releases all leases, because this node's subnets pass to other nodes. */
   abandon(): void {
     if (this.#book.size > 0) this.#release(this.#book.all(), [])
   }
@@ -261,7 +279,6 @@ export class Ipam {
     this.#writes.flush(this.#unreadable !== undefined)
   }
 
-  /** Always returns the same object. */
   isReserved(address: Address): boolean {
     return this.allocator.free(address)?.isReserved(address) ?? false
   }
@@ -351,7 +368,10 @@ export class Ipam {
     this.allocator.giveBack(takes)
   }
 
-  /** A caller that learns that nothing is left never returns, so pending writes must finish first. */
+  /**
+   * Handles a repeated release. If the first release is still being written, the reply waits for it, because a caller
+   * that gets a success never retries.
+   */
   #releaseAgain(id: number, attachment: Attachment, only: Address | undefined): void {
     const release = this.#writes.last(attachmentKey(attachment))
     const leaving = this.#book
@@ -383,7 +403,10 @@ export class Ipam {
     this.#writes.add(changes, { waiting, attachments, done, undo })
   }
 
-  /** A reboot ends all CNI containers. Docker starts its containers again with the same addresses. */
+  /**
+   * Releases the CNI leases of an earlier boot, because no CNI container survives a reboot. Docker's leases remain:
+   * Docker restarts its containers with the same addresses.
+   */
   #voidFormer(): void {
     const { bootId } = this.#context.config
     const isVoid = ({ attachment, witness }: Lease) =>

@@ -1,7 +1,12 @@
 /**
- * Manages addresses that are still in use after their node lost the subnet. After a network partition, a subnet that
- * both sides claimed has one holder. The other node keeps its containers' addresses, and the holder publishes who has
- * each of them.
+ * Manages kept addresses: addresses that containers still use after their node has lost the subnet, for example when a
+ * network partition heals.
+ *
+ * The losing node lists these addresses in its record (`kept`). The subnet's holder assigns each address to one node,
+ * publishes the result (`awarded`), and excludes other nodes' addresses from its own allocation. The holder's own
+ * containers take precedence, then earlier awards, then the lowest node id. Only the holder awards addresses, so no
+ * node can take an address that the holder uses. Both bridges answer ARP and NDP for the addresses on the other host.
+ * All of this state disappears with the last such container.
  */
 
 import type { Claimant } from '../claims/claimant.ts'
@@ -18,22 +23,22 @@ import type { Context } from '../step/context.ts'
 import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
-/** Delay before awards are published that only neighbours on other hosts' links need. */
+/** Delay before publishing changes to `awarded` that other hosts need only for neighbour discovery. */
 const calmMs = 5_000
 
 export interface KeptLease {
   readonly lease: Lease
-  /** The node whose container also has the address and may keep it. Undefined if this node keeps it. */
+  /** The node that won the address, if containers on two nodes have it. Undefined if this node keeps the address. */
   readonly lostTo: NodeId | undefined
 }
 
 interface Kept {
   readonly leases: readonly KeptLease[]
-  /** Their addresses as published in this node's record. */
+  /** The addresses of these leases, as published in this node's record. */
   readonly lists: readonly AddressList[]
 }
 
-/** An address in this node's subnet that another node keeps, and its new owner. */
+/** An address in this node's subnet that another node still uses, and the node to which it is assigned. */
 interface Owned {
   readonly address: Address
   readonly owner: NodeId
@@ -50,13 +55,16 @@ export interface KeptAddressesWorld {
 export class KeptAddresses {
   readonly #context: Context
   readonly #world: KeptAddressesWorld
-  /** The lists in this node's record before a restart. They count until the others' records are known again. */
+  /**
+   * The kept addresses in this node's record before the restart. They are published again while the leases are
+   * unreadable.
+   */
   readonly #before: readonly AddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /** The owners of addresses in this node's subnets, as published. */
   #awarded: readonly Award[]
   #leftTo: ReadonlySet<NodeId> = new Set()
-  /** Other nodes may have changed what they keep or award. */
+  /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #isDue = true
   /** The revision of the leases at the last check. */
   #revision = -1
@@ -107,7 +115,8 @@ export class KeptAddresses {
   }
 
   /**
-   * Updates the addresses that this node keeps. `isDue`: other nodes may have changed something, not just local leases.
+   * Recomputes the addresses that this node still uses in subnets that it has lost. `isDue` is true if other nodes'
+   * records may have changed, and not just local leases.
    */
   #keep(isDue: boolean): void {
     const { ipam } = this.#world
@@ -130,8 +139,8 @@ export class KeptAddresses {
   }
 
   /**
-   * Returns the owner of an address that two containers have, as decided by the subnet's holder. `contents`: the addresses
-   * that this node has published.
+   * Returns the other node that has won the lease's address, or undefined if this node may keep the address. The
+   * subnet's holder decides. `contents` is the set of kept addresses that this node has published.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
     const { cluster } = this.#world
@@ -167,15 +176,15 @@ export class KeptAddresses {
   }
 
   /**
-   * Decides who owns the addresses that other nodes keep in this node's subnets, and withholds those from its own
-   * containers.
+   * Assigns an owner to each address in this node's subnets that another node still uses. Addresses assigned to other
+   * nodes are excluded from local allocation.
    */
   #award(): void {
     const { cluster, ipam } = this.#world
     const { isInSync, config } = this.#context
     if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
     const before = ownersIn(this.#awarded)
-    // Until in-sync, or while leases are unreadable, the earlier awards stay.
+    // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
     const awards: Award[] = []
     const contested: Owned[] = []
@@ -191,7 +200,8 @@ export class KeptAddresses {
     this.#reportLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#awarded = contents
-    // A container that may lose its address needs the award at once. Containers that only look for neighbours can wait.
+    // Publish a change of owner immediately, because a container may lose its address. Changes that only affect
+    // neighbour discovery can wait.
     if (isUrgent) this.#context.wake('record')
     else this.#world.publisher.publishCalmlyIn(calmMs)
   }
@@ -202,7 +212,10 @@ export class KeptAddresses {
     return others.flatMap((award) => [...addressesIn(award)])
   }
 
-  /** This node's own containers take precedence, and earlier awards are not withdrawn. */
+  /**
+   * Chooses the owner of each address in `prefix` that other nodes still use. This node's containers take precedence,
+   * then the previous owner, then the lowest node id.
+   */
   #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): Owned[] {
     const { cluster, ipam, kernel } = this.#world
     const { host } = kernel.router
@@ -239,7 +252,8 @@ export class KeptAddresses {
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
     const awards: Award[] = []
-    // Nodes with earlier awards come first. A new one must leave room for others.
+    // Space in the record is limited. Nodes that already have addresses come first, and each new node gets only a share
+    // of the remainder.
     const known = new Set(before.values())
     const inOrder = [...others].sort(
       (a, b) => Number(known.has(b)) - Number(known.has(a)) || (a < b ? -1 : 1),
@@ -247,7 +261,8 @@ export class KeptAddresses {
     for (const [index, node] of [self, ...inOrder].entries()) {
       const most = known.has(node) ? room : room / (inOrder.length + 1 - index)
       const addresses = sorted.filter(({ owner }) => owner === node).map(({ address }) => address)
-      // IPv6 neighbour solicitations are answered for single addresses, so nodes that keep some must know all of them.
+      // IPv6 proxy NDP needs an entry for each address. Nodes that still have containers in this subnet must therefore
+      // know all addresses that we use.
       const isAll = node === self && prefix.family === 6
       const list = isAll
         ? this.#world.ipam.taken(prefix, room / 2)
@@ -258,7 +273,7 @@ export class KeptAddresses {
     return awards
   }
 
-  /** Reports each node once while it has any of the addresses. */
+  /** Logs each node to which addresses were assigned, once for as long as that node has any. */
   #reportLeft(left: readonly Owned[]): void {
     const before = this.#leftTo
     this.#leftTo = new Set(left.map(({ owner }) => owner))
@@ -271,8 +286,8 @@ export class KeptAddresses {
   }
 
   /**
-   * Returns the addresses that this host's bridge must answer for, since containers expect all addresses of their
-   * subnet on the link. For ARP the routes suffice. For IPv6 every address must be listed.
+   * Returns the addresses for which the bridge must proxy ARP and NDP, because containers expect their whole subnet to
+   * be on-link. Proxy ARP follows the routes, but IPv6 needs each address listed.
    */
   #answers(): BridgeAnswers {
     const { cluster } = this.#world

@@ -1,4 +1,4 @@
-/** Reads the lists and ports in the values of labels, as people write them. */
+/** Parses lists and ports in container label values, tolerating the different ways in which people write them. */
 
 export type Protocol = 'tcp' | 'udp' | 'sctp'
 
@@ -9,7 +9,10 @@ export interface PortRange {
   readonly last: number
 }
 
-/** Quotes and brackets stay in the value if it was written as an item of a list, or as a list. */
+/**
+ * Splits a label value into entries. Strips the quotes and brackets that end up in the value when the label is written
+ * as a list or a list item.
+ */
 export const entriesIn = (value: string): string[] =>
   value
     .replace(/^\s*\[\s*(?=["'])|(?<=["'])\s*\]\s*$|["'“”‘’]/g, '')
@@ -22,7 +25,7 @@ export const entriesIn = (value: string): string[] =>
 
 export const isPort = (entry: string): boolean => /^\d+(-\d+)?(\/[a-z]+)?$/i.test(entry)
 
-/** An IPv6 address needs brackets or a length before its port. */
+/** Splits `host:port`. An IPv6 address must be in brackets or have a prefix length if a port follows. */
 export function splitPort(entry: string): readonly [host: string, port: string | undefined] {
   const [, host = entry, port] =
     /^\[(.+)\](?::(.*))?$/.exec(entry) ??
@@ -32,7 +35,7 @@ export function splitPort(entry: string): readonly [host: string, port: string |
   return [host, port]
 }
 
-/** Returns a text if it is wrong. */
+/** Parses a port or port range. Returns an error message if it is invalid. */
 export function parsePort(text: string): PortRange | string {
   const [, from, to = from, protocol = 'tcp'] =
     /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(text.toLowerCase()) ?? []

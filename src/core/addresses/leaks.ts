@@ -11,14 +11,14 @@ import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 import { type ContainerAnswer, isFound, type Lease } from './lease.ts'
 
-/** This many leases may always be freed without an operator, however large their share. */
+/** Up to this many leaked leases are always freed automatically, even if they are a large share of all leases. */
 const fewLeases = 8
 
 type Check =
-  /** Looks for the containers of new leases, so that they can be missed later. */
+  /** Looks for the containers of new leases, so that their disappearance can be detected later. */
   | { readonly type: 'meet' }
   | { readonly type: 'judge' }
-  /** The last check of containers that nobody answered for on the link. */
+  /** The final check of containers that did not answer ARP or NDP. */
   | { readonly type: 'confirm'; readonly candidates: readonly Lease[] }
 
 export class Leaks {
@@ -30,16 +30,16 @@ export class Leaks {
   readonly #timer: Timer
   #check: Check | undefined
   #unseen: readonly Lease[] = []
-  /** A neighbour check is in progress. */
+  /** True while an ARP or NDP probe is in progress. */
   #isAsking = false
-  /** The leases that this check includes. */
+  /** The suspected leaks that the running probe covers. */
   #probing: readonly Lease[] = []
-  /** The leases that nobody answered for. */
+  /** The leases whose addresses did not answer the probe. */
   #silent: readonly Lease[] = []
   #checkAt: Millis
   /** Since when each container has been missing, by address. */
   #missedSince = new Map<string, Millis>()
-  /** Leases that were not freed because there were too many at once, which suggests another cause. */
+  /** Leases that were not freed because too many appeared leaked at once, which suggests a fault other than a leak. */
   readonly #heldBack = new Map<string, readonly Lease[]>()
 
   constructor(context: Context, ipam: Ipam) {
@@ -76,7 +76,7 @@ export class Leaks {
     else this.#free(check.candidates, missed)
   }
 
-  /** A container that answers on the link is alive, whatever the other checks find. */
+  /** Handles the result of an ARP or NDP probe. A container that answers is alive, whatever the other checks found. */
   probed(silent: readonly Address[]): void {
     this.#isAsking = false
     this.#context.wake('leases')
@@ -97,7 +97,7 @@ export class Leaks {
   }
 
   get #heldBackCount(): number {
-    // The operator may have released some of them meanwhile.
+    // The operator may have released some of these leases in the meantime.
     const all = [...this.#heldBack.values()].flat()
     return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
   }
@@ -114,7 +114,7 @@ export class Leaks {
     } else if (this.#checkAt <= now && !this.#isJudging) {
       this.#checkAt = now + this.#leakMs
       this.#checkAll({ type: 'judge' })
-      // Checked at once, because a container may end soon.
+      // Check new leases immediately, because their containers may be short-lived.
     } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 
@@ -142,7 +142,8 @@ export class Leaks {
     const isMissed = ({ address, life, by }: ContainerAnswer): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
-      // An interface name is unique in a namespace. If another container has it, the namespace number was used again.
+      // Interface names are unique within a namespace. If a live container has the same inode and interface name, the
+      // kernel has reused the inode.
       if (life === 'elsewhere') return lives.has(interfaceOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }
@@ -158,7 +159,7 @@ export class Leaks {
     this.#ask(this.#unlessMany('missed', candidates))
   }
 
-  /** Returns nothing if there are too many candidates at once, which suggests another cause. */
+  /** Returns the candidates, or an empty list if there are so many that a fault other than a leak is likely. */
   #unlessMany(why: 'missed' | 'silent', candidates: readonly Lease[]): readonly Lease[] {
     const most = Math.max(fewLeases, Math.floor(this.#ipam.size / 4))
     const wasHeldBack = this.#heldBackCount > 0
@@ -169,7 +170,7 @@ export class Leaks {
     return []
   }
 
-  /** Asks the link about these leases, and about those that no other check covers. */
+  /** Probes the candidates by ARP or NDP, together with the leases that no other check covers. */
   #ask(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
     const all = [...candidates, ...this.#wireCheck.take(held, this.#context.now)]
@@ -203,8 +204,8 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
   `${witness.inode} ${attachment.ifname}`
 
 /**
- * How many checks pass between two questions on the link, each of which costs one packet per lease. A lost address is
- * unavailable for that long.
+ * The number of leak checks between two rounds of ARP or NDP probes. A round costs one packet per lease, but a longer
+ * interval keeps leaked addresses unavailable for longer.
  */
 const everyChecks = 10
 
@@ -219,11 +220,11 @@ export class WireCheck {
     this.#dueAt = now + pollMs
   }
 
-  /** Returns the leases to ask for on the link at this check. */
+  /** Returns the leases to probe by ARP or NDP in this check. */
   take(held: readonly Lease[], now: Millis): readonly Lease[] {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs
-    // Without a hardware address the container is not on a network of starling's.
+    // A Docker lease without a MAC address is not on a starling network.
     this.#asked = held.filter(
       (lease) => isFound(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),
     )
@@ -231,8 +232,8 @@ export class WireCheck {
   }
 
   /**
-   * Returns the leases that were silent twice, or undefined if none were asked for. A paused container answers, and a
-   * restarting one is back by then.
+   * Returns the leases that missed two probes in a row, or undefined if nothing was probed. A paused container still
+   * answers, and a restarting container is back by the second probe.
    */
   judge(silent: readonly Address[]): readonly Lease[] | undefined {
     if (this.#asked.length === 0) return undefined

@@ -1,4 +1,4 @@
-/** Knows who has each address: by address, attachment and name, including leases that are being granted or released. */
+/** Indexes leases by address, attachment and name, including leases that are being granted or released. */
 
 import { type Address, compareAddresses, type Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -16,16 +16,19 @@ export class LeaseBook {
   readonly #leaving = new Map<string, Lease>()
   /** The leases in `#leases`, by attachment. */
   readonly #byAttachment = new Map<string, readonly Lease[]>()
-  /** The same in ascending order, and by container. Features read both at each change. */
+  /**
+   * The leases in address order and, below, grouped by container. Both are maintained incrementally, because features
+   * read them at each change.
+   */
   readonly #sorted: Lease[] = []
   readonly #byContainer = new Map<string, ContainerLeases>()
   readonly #containers: ContainerLeases[] = []
   #listed: readonly ContainerLeases[] | undefined
   /** The last address of each name, by family and name. */
   readonly #byName = new Map<string, Address>()
-  /** The key in `#byName` by address, so that both are forgotten together. */
+  /** Maps each address to its key in `#byName`, so that both entries can be removed together. */
   readonly #nameOf = new Map<string, string>()
-  /** The subnets of all leases and of some that ended. */
+  /** The subnets of all current leases. May also contain subnets whose leases have all been released. */
   readonly #subnets = new Set<string>()
   #revision = 0
 
@@ -37,7 +40,10 @@ export class LeaseBook {
     return [...this.#sorted]
   }
 
-  /** Ascending by their first addresses. The list and each container stay the same objects until a lease in them changes. */
+  /**
+   * Returns the leases grouped by container, in address order. The array and its items keep their identity until one of
+   * their leases changes.
+   */
   containers(): readonly ContainerLeases[] {
     this.#listed ??= [...this.#containers]
     return this.#listed

@@ -39,7 +39,7 @@ export class LeaseWrites {
   #pending: readonly Write[] = []
   /** The newest pending write of each attachment, by its key. */
   readonly #last = new Map<string, Write>()
-  /** A caller has waited too long, and the store has not answered since. */
+  /** True if a caller has timed out and the store has not responded since. */
   isSlow = false
 
   constructor(context: Context) {
@@ -76,8 +76,8 @@ export class LeaseWrites {
   }
 
   /**
-   * Handles the store's answer. Returns the writes that succeeded after all their callers had got the answer that they
-   * failed. Nobody will come back for those leases.
+   * Handles the result of a write. Returns the writes that succeeded only after all their callers had received an
+   * error. No caller will use or release those leases.
    */
   written(error: string | undefined): readonly Write[] {
     const context = this.#context
@@ -93,7 +93,7 @@ export class LeaseWrites {
     return unwanted
   }
 
-  /** Answers callers that have waited too long. Their addresses stay reserved until the store answers. */
+  /** Sends an error to callers that have timed out. Their addresses stay reserved until the write finishes. */
   #expire(): void {
     const context = this.#context
     this.isSlow = true
@@ -103,7 +103,10 @@ export class LeaseWrites {
     this.#timer.dueAt(firstDue(all))
   }
 
-  /** `anew`: moves the stored leases aside first. */
+  /**
+   * Starts the next write, unless a write is in progress. If `anew` is true, the existing lease file is moved aside
+   * first.
+   */
   flush(anew: boolean): void {
     if (this.#pending.length > 0 || this.#next.length === 0) return
     this.#pending = this.#next

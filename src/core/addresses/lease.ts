@@ -18,9 +18,12 @@ export interface Attachment {
   readonly ifname: string
 }
 
-/** Shows whether the container is alive: its network namespace when the address was granted. */
+/**
+ * Identifies the container's network namespace at the time of the grant. Used later to check whether the container is
+ * alive.
+ */
 export interface Witness {
-  /** The boot of the host. No container process survives a reboot. */
+  /** The host's boot id. No container process survives a reboot. */
   readonly bootId: string
   /** Path of the namespace in the host's mount namespace. Empty if unknown. */
   readonly path: string
@@ -37,50 +40,53 @@ export interface Lease {
   /** Wall clock in ms. */
   readonly sinceMs: number
   readonly witness: Witness
-  /** The view of the host in which the container was seen alive. Empty if it has not been seen. */
+  /**
+   * Identifies the directory or process tree in which the container's namespace was seen. Empty if it has not been
+   * seen.
+   */
   readonly seenBy: string
-  /** Hardware address of the container's interface. Empty if unknown. */
+  /** MAC address of the container's interface. Empty if unknown. */
   readonly mac: string
-  /** Its names in DNS. */
+  /** The container's DNS names. */
   readonly naming?: Naming | undefined
   /** Absent until the runtime has described the container. */
   readonly workload?: Workload
-  /** Where network policy has found the container. */
+  /** The bridge port on which the network policy feature found the container. */
   readonly port?: BridgePort
-  /** Set until network policy finds that other hosts know of its release. */
+  /** The previous holder of the address. Cleared once network policy finds that other hosts know of the release. */
   readonly former?: FormerHolder | undefined
 }
 
 /** The leases of one container, in ascending order. */
 export type ContainerLeases = readonly [Lease, ...Lease[]]
 
-/** An earlier holder of an address, for which other hosts may still take the present one. */
+/** The previous holder of an address. Other hosts may still mistake the current holder for that container. */
 export interface FormerHolder {
-  /** Equal for containers that other hosts admit alike. */
+  /** Containers with the same identity get the same access on other hosts. */
   readonly identity: string
   readonly releasedAtMs: number
 }
 
-/** A port of the bridge, and the hardware address of the container behind it. */
+/** A bridge port, and the MAC address of the container attached to it. */
 export interface BridgePort {
   readonly name: string
   readonly mac: string
 }
 
-/** The facts that a lease may get after its grant. */
+/** The fields that can be added to a lease after it is granted. */
 export type LeaseDetails = Pick<Lease, 'naming' | 'workload' | 'port' | 'former'>
 
 export interface LeaseRequest {
   readonly attachment: Attachment
   readonly name: string
-  /** Exactly these addresses in their families. All are granted or none. */
+  /** Specific addresses to grant. Either all of them are granted or none. */
   readonly addresses: readonly Address[]
   /**
-   * One address of each of these families, unless `addresses` has one. `served`: every family in which this node has a
-   * subnet.
+   * The families in which to allocate an address, unless `addresses` already covers the family. `served` means every
+   * family in which this node has a subnet.
    */
   readonly families: readonly Family[] | 'served'
-  /** Other addresses must be inside this prefix. Undefined for anywhere in the subnet. */
+  /** Restricts automatically chosen addresses to this prefix. If undefined, the whole subnet is used. */
   readonly within?: Prefix
   readonly witness: Witness
   readonly mac: string
@@ -97,7 +103,7 @@ export interface RestingAddress {
   readonly releasedAtMs: number
 }
 
-/** A stored change of one address. The newest one counts. */
+/** A change to the stored state of one address. The latest change wins. */
 export type LeaseChange =
   | { readonly type: 'grant'; readonly lease: Lease }
   | { readonly type: 'release'; readonly address: Address; readonly releasedAtMs: number }
@@ -109,7 +115,7 @@ export type LeaseChange =
 /** The leases read at the start. */
 export interface StoredLeases {
   readonly leases: readonly Lease[]
-  /** The address that was released first comes first. */
+  /** Released addresses, oldest first. */
   readonly resting: readonly RestingAddress[]
 }
 
@@ -121,20 +127,20 @@ export type LeaseRefusal =
   | 'address-taken'
   /** The address is in no subnet of this node. */
   | 'address-outside'
-  /** It is the network, gateway or broadcast address. */
+  /** The address is the network, gateway or broadcast address. */
   | 'address-unusable'
-  /** The attachment has another address than the one to release. */
+  /** The attachment holds a different address from the one in the request. */
   | 'other-address'
   /** The lease could not be stored, so nothing was granted or released. */
   | 'leases-unwritable'
-  /** The disk has not answered in time. The addresses stay reserved until it does. */
+  /** The disk write timed out. The addresses stay reserved until it finishes. */
   | 'leases-slow'
-  /** The stored leases cannot be read. None is granted before that is repaired. */
+  /** The stored leases cannot be read. No address is granted until they are repaired. */
   | 'leases-unreadable'
 
 /**
- * True for an address that was found on the bridge without a lease. The first request for it gets it. Otherwise the
- * lease ends when nobody answers any more.
+ * True for a placeholder lease, created for an address that was found in use on the bridge. The first request for that
+ * address takes it over. Otherwise the lease is freed when the address stops answering.
  */
 export const isFound = ({ attachment: { door, id } }: Pick<Lease, 'attachment'>): boolean =>
   door === 'manual' && id.startsWith(foundPrefix)
@@ -156,7 +162,10 @@ export const attachmentText = ({ door, network, id, ifname }: Attachment): strin
 export const attachmentKey = ({ door, network, id, ifname }: Attachment): string =>
   [door, network, id, ifname].join('\0')
 
-/** Equal for the leases of one container. Docker asks for each family separately. */
+/**
+ * Returns a key that all leases of one container share. Docker requests each address family separately, so the MAC
+ * address is preferred.
+ */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 
 export const oldestFirst = memoized(
@@ -173,13 +182,13 @@ export interface ContainerQuestion {
 export interface ContainerAnswer {
   readonly address: Address
   /**
-   * `alive`: the namespace is at its path. `elsewhere`: a namespace with the same number exists at another path. It may
-   * be a new one, since the kernel reuses numbers.
+   * `alive`: the namespace is at its path. `elsewhere`: a namespace with the same inode exists at another path. That
+   * may be a different namespace, because the kernel reuses inodes.
    */
   readonly life: 'alive' | 'elsewhere' | 'gone' | 'unknown'
   /**
-   * Identifies the view of the host that gave the answer. It stays the same as long as the same things are visible. A
-   * container counts as gone only in a view in which it was seen alive before. Empty if nothing is visible.
+   * Identifies the scope that was searched for the namespace, such as a directory or a process tree. A container counts
+   * as gone only if it was seen alive earlier in the same scope. Empty if the agent can see no namespaces.
    */
   readonly by: string
 }

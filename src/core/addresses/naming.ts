@@ -1,21 +1,24 @@
-/** Turns what a runtime calls a container into DNS names. */
+/** Derives DNS names from the names that a runtime gives a container. */
 
 import { type Address, address, type Family } from '../ip/address.ts'
 import type { Workload } from './workload.ts'
 
 export const domain = 'starling.internal'
 
-/** The same on every host, so that one Compose file serves all: 169.254.83.53 and fd53:83::53. */
+/**
+ * The name server's addresses, 169.254.83.53 and fd53:83::53. They are the same on every host, so that one Compose file
+ * works everywhere.
+ */
 export const nameserver: Readonly<Record<Family, Address>> = {
   4: address(4, 0xa9fe_5335n),
   6: address(6, 0xfd53_0083_0000_0000_0000_0000_0000_0053n),
 }
 
-/** All names are relative to `domain`. */
+/** A container's DNS names, relative to `domain`. */
 export interface Naming {
-  /** Not empty. The first one answers reverse lookups. */
+  /** Never empty. Reverse lookups return the first name. */
   readonly names: readonly string[]
-  /** The container looks for a name under this one first. Empty if it belongs to no project. */
+  /** The domain that is searched first for the container's queries. Empty if the container belongs to no project. */
   readonly project: string
 }
 
@@ -24,13 +27,13 @@ const labelLengthMax = 63
 /** Leaves room for the domain. */
 export const nameLengthMax = 200
 
-/** Returns undefined if none of the texts gives a name. */
+/** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */
 export function namingOf(texts: readonly string[], project = ''): Naming | undefined {
   const names = [...new Set(texts.map(dnsName))].filter(isName).slice(0, namesMax)
   return names.length === 0 ? undefined : { names, project: dnsName(project) }
 }
 
-/** Aliases, among which Compose puts the service, count only inside the project. */
+/** Returns a container's DNS names. Aliases, which include the Compose service name, are scoped to the project. */
 export function containerNaming({
   name = '',
   aliases = [],
@@ -40,7 +43,10 @@ export function containerNaming({
   return namingOf([name, ...usable.map((alias) => `${alias}.${project}`)], project)
 }
 
-/** Each launch of a Nomad job has names of its own, so that its groups find each other and not those of another launch. */
+/**
+ * Returns the DNS names of a Nomad workload. Each launch of a job gets separate names, so that its task groups resolve
+ * each other and not the groups of another launch.
+ */
 export function jobNaming({
   name = '',
   namespace = '',
@@ -53,7 +59,10 @@ export function jobNaming({
 export const isName = (text: string): boolean =>
   text.length <= nameLengthMax && /^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$/.test(text)
 
-/** Underscores stay, because applications look up what their runtime allows. */
+/**
+ * Normalizes a string to a DNS name. Underscores are kept, because runtimes allow them and applications look up such
+ * names.
+ */
 const dnsName = (text: string): string =>
   text
     .toLowerCase()

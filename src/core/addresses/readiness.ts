@@ -1,18 +1,18 @@
-/** Decides for runtimes whether this node can serve containers. */
+/** Determines the readiness that this node reports to container runtimes. */
 
 import type { ProblemCode } from '../note.ts'
 import type { AgentView } from '../view.ts'
 
 export interface ServiceProblem {
   readonly reason: string
-  /** It may end soon. */
+  /** True if the problem may resolve itself soon. */
   readonly isTemporary: boolean
 }
 
 /**
- * Returns why this node cannot serve containers. If STATUS fails, kubelet marks the node as not ready and evicts its
- * pods, and Nomad stops calling DEL. STATUS therefore fails only for lasting problems that affect all containers. A
- * full subnet does not count: ADD reports it.
+ * Returns why this node cannot serve containers, or undefined if it can. When CNI STATUS fails, kubelet marks the node
+ * as not ready and evicts its pods, and Nomad stops calling DEL. STATUS therefore fails only for lasting problems that
+ * affect all containers. A full subnet is reported by ADD.
  */
 export function serviceProblem(view: AgentView): ServiceProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }
@@ -38,7 +38,7 @@ export const servesAll = (view: AgentView): boolean =>
     view.ipam.subnets.some((subnet) => subnet.prefix.family === prefix.family),
   )
 
-/** True if the stored leases are unreadable, so that an attachment may have unknown ones. */
+/** True if the stored leases are unreadable, so an attachment may hold leases that the agent does not know. */
 export const isBlind = (view: AgentView): boolean =>
   problem(view, ['leases-unreadable']) !== undefined
 

@@ -1,9 +1,9 @@
-/** Addresses that are granted only on request. */
+/** Reserved address ranges, whose addresses are granted only when requested explicitly. */
 
 import { type Address, type Family, parseAddressRange } from '../ip/address.ts'
 import { type Prefix, parsePrefix } from '../ip/prefix.ts'
 
-/** Both ends are included. */
+/** An inclusive range of reserved addresses. */
 export type Reserve =
   | {
       readonly type: 'addresses'

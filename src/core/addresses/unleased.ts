@@ -1,6 +1,6 @@
 /**
- * Finds running containers without a lease, because this host's state was lost or is older than they are. Each gets a
- * lease without a name, which protects its address until it ends.
+ * Finds running containers that have no lease, because this host's state was lost or restored from an older copy. Each
+ * such container gets a placeholder lease, which protects its address until the container exits.
  */
 
 import { type Refused, refuse } from '../effect.ts'
@@ -14,11 +14,16 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 
-/** The kernel's neighbour table holds 1,024 entries and is shared with other links. */
+/** Addresses probed per scan. The kernel's neighbour table holds 1,024 entries and is shared with other links. */
 const askedMax = 400
-/** In a larger subnet a search would take minutes, and new containers rarely get a forgotten address anyway. */
+/**
+ * The largest subnet that is searched. A larger subnet would take minutes, and address collisions are rare there
+ * anyway.
+ */
 const sizeMax = 4_096n
-/** How long requests wait. A search of the largest subnet takes a third of this. */
+/**
+ * How long after startup lease requests wait for the search. Searching the largest subnet takes a third of this time.
+ */
 const patienceMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
 
@@ -28,7 +33,10 @@ export class Unleased {
   readonly #context: Context
   readonly #ipam: Ipam
   readonly #timer: Timer
-  /** Each start compares the bridge's ports with the leases, and searches only if a port has none. */
+  /**
+   * At startup the bridge's ports are compared with the leases. The subnets are searched only if some port has no
+   * lease.
+   */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #open: NeighbourQuestion[] = []
   /** The ports behind which no leased address has answered so far. */
@@ -45,14 +53,17 @@ export class Unleased {
     this.#timer = context.timer('search', () => context.wake('leases'))
   }
 
-  /** Calls back, in order, once all addresses in use are known. If that takes too long, it passes a refusal. */
+  /**
+   * Calls `request` once all addresses in use are known, or with a refusal after a timeout. Requests run in order of
+   * arrival.
+   */
   whenKnown(request: (refusal?: Refused) => void): void {
     if (this.#stage === 'done') return request()
     this.#waiting.push(request)
     this.#context.wake('leases')
   }
 
-  /** `served`: the subnets that containers may use on the bridge. */
+  /** Starts the check. `served` lists the subnets that containers on the bridge may be using. */
   start(served: readonly Prefix[]): void {
     this.subnets = served.filter((subnet) => usableAddresses(subnet) <= sizeMax)
     if (this.subnets.length === 0 || this.#ipam.isUnreadable) return this.#finish()
@@ -69,14 +80,14 @@ export class Unleased {
     const { now, startedAt } = this.#context
     if (now < startedAt + patienceMs) this.#timer.dueBy(startedAt + patienceMs)
     else for (const request of this.#waiting.splice(0)) request(stillSearching)
-    // Leases that a reboot ended must be free before others can take their place.
+    // Wait for pending writes: leases from before a reboot must be released before their addresses can get new leases.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
     if (now < this.#scanAt) return this.#timer.dueBy(this.#scanAt)
     this.#scanAt = Number.POSITIVE_INFINITY
     this.#context.emit({ type: 'scan-bridge', questions: this.#open.slice(0, askedMax) })
   }
 
-  /** A scan that failed has no result, and is repeated. */
+  /** Handles the result of a bridge scan. `scan` is undefined if the scan failed, in which case it is retried. */
   scanned(scan: BridgeScan | undefined): void {
     this.#failures = scan ? 0 : this.#failures + 1
     this.#scanAt = scan ? 0 : this.#context.now + backoffMs(scanBackoff, this.#failures)
@@ -86,7 +97,7 @@ export class Unleased {
     this.#open.splice(0, askedMax)
     if (this.#stage === 'searching') this.#found.push(...answering)
     this.#strangers = silentPorts.filter((port) => this.#strangers?.includes(port) ?? true)
-    // Each question is a broadcast to all containers, so none is sent in vain.
+    // Stop as soon as every port is accounted for, because each probe is a broadcast to all containers.
     if (this.#stage === 'comparing' && this.#strangers.length === 0) return this.#finish()
     if (this.#open.length > 0) return
     if (this.#stage === 'searching') return this.#finish()

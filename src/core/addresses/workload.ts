@@ -1,51 +1,59 @@
-/** A container as its runtime describes it. The texts are exact: names for DNS and members of projects follow from them. */
+/**
+ * A container as its runtime describes it. The strings are kept verbatim; DNS names and project membership are derived
+ * from them.
+ */
 
 export interface Workload {
-  /** Its own name. For Nomad: the id of its job, which differs for each launch of a periodic or dispatched one. */
+  /**
+   * The container's name. For Nomad this is the job id, which differs for each launch of a periodic or dispatched job.
+   */
   readonly name?: string
-  /** Its further names. They count only inside its project, if it has one. */
+  /** Additional names. If the container belongs to a project, they are valid only within that project. */
   readonly aliases?: readonly string[]
-  /** Its host name, if that is its only alias, and the runtime has added it. */
+  /** The container's hostname, if the runtime added it as an alias and there are no other aliases. */
   readonly hostname?: string
-  /** Its Compose project or Nomad job. */
+  /** The Compose project or Nomad job. */
   readonly project?: string
-  /** Nomad's namespace, unless it is the default. It is part of the project. */
+  /** The Nomad namespace, unless it is the default. It is part of the project's identity. */
   readonly namespace?: string
-  /** Its Compose service or Nomad group. */
+  /** The Compose service or Nomad task group. */
   readonly service?: string
   /** The labels that begin with `starling.`, as the operator has set them. */
   readonly labels?: readonly Label[]
-  /** Such labels that it has in common with its image, so that they may not be the operator's. */
+  /** The `starling.` labels that the container's image has too, and that the operator therefore may not have set. */
   readonly imageLabels?: readonly Label[]
   readonly podUid?: string
-  /** Its addresses on the runtime's other networks. */
+  /** The container's addresses on the runtime's other networks. */
   readonly sideAddresses?: readonly string[]
-  /** Why the runtime considers the container not ready. Followed only while a feature needs it. */
+  /** Why the runtime considers the container not ready. Tracked only while a feature needs it. */
   readonly state?: ContainerState
   /** Identifies the run of the container that `state` belongs to. */
   readonly startedAt?: string
 }
 
 /**
- * `unread`: its labels have not been read yet. `starting`: its health check has not passed yet. `one-off`: `compose run`
- * has made it for another command.
+ * Why a container is not ready. `unread`: its labels have not been read yet. `starting`: its health check has not
+ * passed yet. `one-off`: it was created by `compose run`.
  */
 export type ContainerState = 'unread' | 'starting' | 'unhealthy' | 'paused' | 'stopping' | 'one-off'
 
 export type Label = readonly [key: string, value: string]
 
-/** Leaves out what is empty. */
+/** Builds a `Workload`, omitting empty fields. */
 export const workloadOf = (
   facts: { [Key in keyof Workload]?: Workload[Key] | undefined },
 ): Workload => Object.fromEntries(Object.entries(facts).filter(([, value]) => value?.length))
 
-/** Leaves out other programs' labels. Keys are put into lower case. */
+/** Returns the labels that begin with `starling.`, with their keys in lower case. */
 export const starlingLabels = (labels: Iterable<readonly [string, unknown]>): Label[] =>
   [...labels]
     .map(([key, value]): Label => [key.trim().toLowerCase(), String(value ?? '')])
     .filter(([key]) => key.startsWith('starling.'))
 
-/** Nomad gives each launch the id of its job, and an ending of its own. */
+/**
+ * Builds the `Workload` of a Nomad job. Nomad appends a suffix to the job id for each launch, and the project is the id
+ * without that suffix.
+ */
 export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', string>): Workload {
   const { namespace, job, group } = given
   const launch = /(?<=.)\/(periodic-\d+|dispatch-(.*-)?\d+-[0-9a-f]{8}(\/periodic-\d+)?)$/
@@ -58,8 +66,9 @@ export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', strin
 }
 
 /**
- * Compose calls a container PROJECT-SERVICE-1, and gives it the service as an alias. `podman-compose run` puts `tmp` before
- * the number. Compose's projects are in lower case, which old versions of podman-compose do not enforce.
+ * Extracts the Compose project and service from a container's name. Compose names a container PROJECT-SERVICE-1 and
+ * adds the service as an alias; `podman-compose run` puts `tmp` before the number. The project is lower-cased, because
+ * old versions of podman-compose do not enforce that.
  */
 export function projectInName(
   name: string,
@@ -72,7 +81,10 @@ export function projectInName(
     : {}
 }
 
-/** Leaves out the short id and the name, which runtimes add. A name that Compose has not made up may be that of the service too. */
+/**
+ * Returns the aliases without the short id and the generated container name, which runtimes add. A name that Compose
+ * did not generate is kept, because it may also be the service name.
+ */
 export function chosenAliases(
   aliases: readonly string[],
   { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
@@ -83,7 +95,10 @@ export function chosenAliases(
   return aliases.filter((alias) => alias !== id.slice(0, 12) && !(isMadeUp && alias === name))
 }
 
-/** podman and older versions of Docker append the short id and then the host name to the operator's aliases. */
+/**
+ * Returns the hostname if the runtime added it and the operator set no aliases. podman and older Docker versions append
+ * the short id and then the hostname to the aliases.
+ */
 export const addedHostname = (aliases: readonly string[], id: string): string | undefined =>
   aliases.length === 2 && aliases[0] === id.slice(0, 12) && aliases[1] !== aliases[0]
     ? aliases[1]

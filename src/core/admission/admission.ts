@@ -26,7 +26,7 @@ import {
 import type { Trust } from './trust.ts'
 
 const sweepMs = 60_000
-/** Limit on remembered addresses of refused peers, since strangers may use any number of them. */
+/** Limit on remembered addresses of refused peers, because an attacker may use any number of addresses. */
 const refusedMax = 16
 const refusedMs = 600_000
 const expiresSoonMs = 7 * 24 * 3_600_000
@@ -37,7 +37,7 @@ export interface AdmissionWorld {
   readonly peers: Peers
   readonly own: OwnRecord
   readonly store: OwnStore
-  /** Called with prefixes whose claims must be judged again. */
+  /** Called with the prefixes whose claims must be re-evaluated. */
   judge(prefixes: Iterable<Prefix>): void
   expelled(): void
 }
@@ -47,9 +47,9 @@ export class Admission {
   readonly #context: Context
   readonly #world: AdmissionWorld
   readonly #sweepTimer: Timer
-  /** By address, when a peer from there was last refused. */
+  /** For each address, the last peer that was refused and when. */
   readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
-  /** The two nodes that used each of these join tokens. */
+  /** For each join token that was used twice, the two nodes that used it. */
   readonly #reusedTokens = new Map<NodeId, readonly NodeId[]>()
   /** The certificate that each connected peer showed in its handshake. */
   readonly #shown = new Map<NodeId, Uint8Array>()
@@ -78,7 +78,10 @@ export class Admission {
     this.#sweepTimer.dueIn(sweepMs)
   }
 
-  /** Returns why an entry of another node is not admitted. `remainMs` is 0 if only the fences of a tombstone count. */
+  /**
+   * Returns why another node's entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which
+   * only proves that its prefixes were freed.
+   */
   refuses(body: Body, remainMs: Millis): TrustFault | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
   }
@@ -98,7 +101,10 @@ export class Admission {
       : refuse('no-paper', 'it holds neither a certificate nor a revocation')
   }
 
-  /** Called when a record is admitted. If a join token admitted its node, other nodes get that token. */
+  /**
+   * Called when a record is admitted. If the node joined with a token, records the token's use and informs the other
+   * nodes.
+   */
   tokenUsed({ origin, certificate }: NodeRecord): void {
     const credential = this.trust.certificateOf(origin, certificate)
     if (typeof credential === 'object' && credential.token)
@@ -111,7 +117,7 @@ export class Admission {
     if (typeof credential === 'object') this.#reportTokenTwice(credential)
   }
 
-  /** Compares credentials with a peer. This belongs to every comparison of records. */
+  /** Sends the digest of our credentials to a peer. This is part of every anti-entropy round. */
   compare(peer: NodeId): void {
     if (this.trust.mode !== 'signed') return
     this.#context.send(peer, { type: 'trust', digest: this.trust.digest, asks: true })
@@ -125,7 +131,7 @@ export class Admission {
     if (asks) this.#context.send(peer, { type: 'trust', digest: trust.digest, asks: false })
   }
 
-  /** Takes credentials from a peer or from a record, and passes on new ones. */
+  /** Stores credentials received from a peer or in a record, and forwards those that are new. */
   learn(credentials: readonly Uint8Array[], from: NodeId | undefined): void {
     if (this.trust.mode !== 'signed') return
     const news = credentials.filter((bytes) => {
@@ -157,7 +163,7 @@ export class Admission {
     this.#context.report(`refused/${host}`, problem)
   }
 
-  /** Clears the problems of this address, and those of the peer at its other addresses. */
+  /** Called when a peer is admitted. Clears the refusals reported for the peer or for its address. */
   peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
     if (certificate) this.#shown.set(peer, certificate)
     // A revocation may have arrived during the handshake.
@@ -196,7 +202,10 @@ export class Admission {
     return problems
   }
 
-  /** An open agent admits anybody who can reach it. That is fine in a lab, but not on the internet. */
+  /**
+   * Reports a problem if this agent admits anybody and listens on a public address. Open admission is fine in a lab,
+   * but not on the internet.
+   */
   judgeOpenness(): void {
     const { admission } = this.#context.config
     const listen = admission?.listen ?? []
@@ -294,7 +303,7 @@ export class Admission {
     })
   }
 
-  /** Called when the operator revokes a node or a token. What it held becomes free. */
+  /** Called when the operator revokes a node or a token. Subnets that were pinned to the revoked node become free. */
   #revoked(subject: NodeId): void {
     for (const [token, users] of this.#reusedTokens) {
       if (token !== subject && !users.includes(subject)) continue
@@ -322,7 +331,10 @@ export class Admission {
     }
   }
 
-  /** A peer with a record is evaluated by that record, which may have a newer certificate. */
+  /**
+   * Disconnects a peer whose handshake certificate has become invalid. Skips peers that have a record, because the
+   * record may carry a newer certificate and is validated separately.
+   */
   #disconnectIfUnfit(peer: NodeId): void {
     const certificate = this.#shown.get(peer)
     if (!certificate || this.#world.records.record(peer)) return

@@ -12,17 +12,19 @@ export interface Certificate {
   readonly serial: number
   readonly node: NodeId
   readonly name: string
-  /** In their families the node may claim only these subnets. At most one per family. */
+  /**
+   * Subnets assigned to the node, at most one per address family. The node may claim no other subnet of that family.
+   */
   readonly pinned: readonly Prefix[]
-  /** The node may announce extra prefixes inside these and inside its pinned subnets. */
+  /** The node may announce extra prefixes that lie inside these prefixes or inside its pinned subnets. */
   readonly announce: readonly Prefix[]
-  /** Wall clock in ms since 1970. Undefined if it never expires. */
+  /** Expiry time in ms since 1970. Undefined if the certificate never expires. */
   readonly notAfterMs: number | undefined
   /** The id of the join token with which the node certified itself, if any. */
   readonly token: NodeId | undefined
 }
 
-/** Revokes all certificates of a node or a token up to its serial. */
+/** Revokes all certificates of a node or a token whose serial is at most `serial`. */
 export interface Revocation {
   readonly kind: 'revocation'
   readonly cluster: string

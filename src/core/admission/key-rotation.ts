@@ -29,7 +29,7 @@ export interface KeyRotationDeps {
   readonly peers: Peers
   readonly own: OwnRecord
   readonly store: OwnStore
-  /** Asks for a new record that is not urgent. */
+  /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
   /** Called when nodes were removed. */
   expelled(): void
@@ -46,7 +46,7 @@ export class KeyRotation {
   #unfinished: readonly Rotation[] = []
   /** The rotations whose rosters decide who is admitted. */
   #enforced: readonly Rotation[] = []
-  /** By tag, the nodes on the last roster that have not switched. */
+  /** The nodes on the latest rotation's roster that have not switched to the new key, indexed by tag. */
   #awaited = new Map<string, AwaitedNode>()
   /** The nodes whose records lack the proof of the new key. */
   readonly #unswitched = new Set<NodeId>()
@@ -94,7 +94,7 @@ export class KeyRotation {
     return (this.#keyring?.rotations.length ?? 0) > 0
   }
 
-  /** Takes the keys that the operator has written, and removes the nodes that they lock out. */
+  /** Switches to the keyring that the operator has written, and removes the nodes that it locks out. */
   switchTo(keyring: Keyring): void {
     if (keyring.key.id === this.#keyring?.key.id) return
     const { records, peers, cache, store, expelled } = this.#deps
@@ -117,11 +117,15 @@ export class KeyRotation {
     this.#context.wake('record')
   }
 
-  /** True if an entry of another node must not be merged. `remainMs` is 0 if only the fences of a tombstone count. */
+  /**
+   * True if another node's entry must not be merged. `remainMs` is 0 for an expired tombstone, which only proves that
+   * its prefixes were freed.
+   */
   refuses(body: Body, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // A tombstone can do harm only by ending a member. Fences must be equal on all nodes, whoever raised them.
+    // A tombstone is harmful only if it evicts a current member. Accept all others, whoever wrote them, because all
+    // nodes must agree on the fences (how often each prefix was freed).
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -150,17 +154,26 @@ export class KeyRotation {
     this.review()
   }
 
-  /** True if only one of the two nodes has switched. Their records then differ by the nodes that are locked out. */
+  /**
+   * True if either `node` or this node has switched keys, but not both. Their record maps then differ by the locked-out
+   * nodes.
+   */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)
   }
 
-  /** Called when the operator evicts a node. Automatic evictions do not count, so that a host can return late. */
+  /**
+   * Stops waiting for a node that the operator has evicted. Not called for automatic evictions, so that a host can
+   * still return later.
+   */
   stopAwaiting(node: NodeId): void {
     if (this.#keyring) this.#strike(tagOf(this.#keyring.key, node))
   }
 
-  /** The same for a node without a record, by its id or its name. Returns false if there is no such node. */
+  /**
+   * Like `stopAwaiting`, for a node that has no record and is given by id or name. Returns false if there is no such
+   * node.
+   */
   stopAwaitingAbsent(text: string): boolean {
     const found = this.#absent.filter(({ id, name }) => text === id || text === name)
     for (const { tag } of found) this.#strike(tag)
@@ -171,7 +184,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // The remaining nodes have no record. A node that has finished has seen them switch, or leave for good.
+    // Any nodes still awaited have no record here. If another node has finished the rotation, it has seen them switch
+    // or leave for good.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -238,7 +252,10 @@ export class KeyRotation {
     return this.#admits(record.origin, (key) => proves(record, key))
   }
 
-  /** Each enforced rotation must admit the node: by its roster, or because the node has its key or a later one. */
+  /**
+   * True if every enforced rotation admits the node. A rotation admits nodes that are on its roster, or that have its
+   * key or a later key.
+   */
   #admits(node: NodeId, hasKey: (key: ClusterKey) => boolean): boolean {
     for (const rotation of this.#keyring?.rotations.toReversed() ?? []) {
       if (hasKey(rotation.key)) return true
@@ -280,7 +297,10 @@ export class KeyRotation {
     if (this.#awaited.delete(tag)) this.#deps.store.changed()
   }
 
-  /** True if the node has moved on from this node's key, or has the key of a rival rotation that replaces this one. */
+  /**
+   * True if the record's node has a newer key than ours, either from a later rotation or from a concurrent rotation
+   * that supersedes ours.
+   */
   #isAhead(record: NodeRecord): boolean {
     const { origin, keys } = record
     if (!this.#keyring || !keys || keys.proofs.length < 2) return false

@@ -27,7 +27,7 @@ export interface Keyring {
   readonly rotations: readonly Rotation[]
 }
 
-/** How far the last rotation has come, as this node stores it. */
+/** The stored progress of the latest key rotation. */
 export interface RotationProgress {
   /** The id of the key that the last rotation introduced. */
   readonly keyId: string
@@ -44,7 +44,10 @@ export interface AwaitedNode {
   readonly name: string
 }
 
-/** 48 bits. Without the new key, an attacker can test an identity against a roster only by connecting. */
+/**
+ * The length of a node's tag in characters, which gives 48 bits. That is enough, because an attacker without the new
+ * key can test an identity against a roster only by connecting.
+ */
 export const tagLength = 8
 
 /** A short form of the node's id, so that the roster of a thousand nodes fits into a command line. */

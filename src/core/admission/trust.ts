@@ -26,18 +26,18 @@ export interface Learned {
 
 /** Tolerance for wrong clocks before a certificate counts as expired. */
 const graceMs = 24 * 3_600_000
-/** Start of 2020. An earlier clock was never set and cannot show what has expired. */
+/** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
 const setSinceMs = 1_577_836_800_000
 
 export class Trust {
   readonly #config: CoreConfig
   readonly #revocations = new Map<NodeId, Credential<Revocation>>()
-  /** By token, the certificate of the node that it admits. */
+  /** For each used join token, the certificate of the node that it admits. */
   readonly #uses = new Map<NodeId, Credential<Certificate>>()
   readonly #digest = new Digest()
   /** The certificates of nodes with a pinned subnet. */
   readonly #pinning = new Map<NodeId, Credential<Certificate>>()
-  /** The same certificates by subnet. */
+  /** The certificates in `#pinning`, indexed by subnet. */
   readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
   #certificate: Uint8Array | undefined
 
@@ -79,7 +79,9 @@ export class Trust {
     return this.own?.pinned.find((prefix) => prefix.family === family)
   }
 
-  /** Handles the certificate in a node's record. Returns the subnets that may have changed hands. */
+  /**
+   * Indexes the subnets pinned by the certificate in a node's record. Returns the subnets whose owner may have changed.
+   */
   shows(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
     if (this.mode !== 'signed') return []
     const before = this.#pinning.get(node)
@@ -166,19 +168,22 @@ export class Trust {
     return use && use.node !== node ? use : undefined
   }
 
-  /** Returns why an entry is not admitted. `remainMs` is 0 if only the fences of a tombstone count. */
+  /**
+   * Returns why an entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which only proves
+   * that its prefixes were freed.
+   */
   refuses(body: Body, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
     if (this.mode !== 'signed') return undefined
     if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
     if (wasMember && !wasIn(wasMember)) return wasMember
     const fault = this.standing(body.author, body.certificate, wallMs)
-    // An expelled node may still publish its own tombstone. Fences stay valid, otherwise the nodes' records would
-    // differ forever.
+    // An expelled node may still publish its own tombstone. Its expired tombstones stay valid too, or the nodes' record
+    // maps would differ forever.
     return fault && wasIn(fault) && (body.reason === 'left' || remainMs <= 0) ? undefined : fault
   }
 
-  /** Takes a revocation, or a certificate that proves the use of a token. */
+  /** Stores a revocation, or a certificate that proves the use of a join token. */
   learn(bytes: Uint8Array): Learned {
     const credential = this.#read(bytes)
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
@@ -215,7 +220,10 @@ export class Trust {
     return covers(node) || (token !== undefined && covers(token))
   }
 
-  /** Keeps the credential with precedence for a key. The result does not depend on the order of arrival. */
+  /**
+   * Stores the credential under `key` if it takes precedence over the stored credential. The outcome does not depend on
+   * the order of arrival.
+   */
   #keep<P extends Credential>(
     kept: Map<NodeId, P>,
     key: NodeId,
@@ -232,7 +240,7 @@ export class Trust {
     return true
   }
 
-  /** Returns the certificate that was signed later, of the installed and the configured one. */
+  /** Returns whichever of the two certificates was signed later. */
   #newer(a: Uint8Array | undefined, b: Uint8Array | undefined): Uint8Array | undefined {
     if (!a || !b) return a ?? b
     const first = this.#read(a)
@@ -246,7 +254,7 @@ export class Trust {
   }
 }
 
-/** True if the node was a member before. */
+/** True if the fault implies that the node was once a valid member. */
 const wasIn = (fault: TrustFault): boolean =>
   fault === 'revoked' || fault === 'expired' || fault === 'token-used'
 
@@ -260,8 +268,8 @@ const isNewer = (a: Credential, b: Credential): boolean =>
   a.serial !== b.serial ? a.serial > b.serial : a.hash < b.hash
 
 /**
- * Decides which of two nodes a token admits. Nobody can know which one came first, since each may have been met first
- * somewhere. The order only has to be the same everywhere.
+ * Decides which of two nodes that used the same token is admitted. Nodes may disagree on which came first, so the order
+ * is arbitrary but the same everywhere.
  */
 function precedes(a: Credential<Certificate>, b: Credential<Certificate>): boolean {
   const first = rank(a)
