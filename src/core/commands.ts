@@ -78,7 +78,10 @@ export class Commands {
     for (const { id, result } of ready) this.#replyOnceStored(id, instead ?? result())
   }
 
-  /** Answers the commands that wait for the kernel. An agent that has left ends once nothing of it remains. */
+  /**
+   * Replies to the commands that were waiting for kernel changes. If the node has left, stops the agent once its
+   * cleanup is complete.
+   */
   flush(): void {
     const { kernel, farewell, store } = this.#world
     const isLeaving = this.#context.phase === 'left'
@@ -163,7 +166,7 @@ export class Commands {
     this.#context.emit({ type: 'reply', id, result })
   }
 
-  /** A command is done only when a crash can no longer undo it. */
+  /** Replies once the node's state is on disk, so that a crash cannot undo an acknowledged command. */
   #replyOnceStored(id: number, result: CommandResult): void {
     this.#world.store.emitOnceStored({ type: 'reply', id, result })
   }
@@ -255,7 +258,7 @@ export class Commands {
       return refuse('unknown-node', `no node ${node}: starling peers lists the nodes`)
     }
     if (matches.length > 1) {
-      // The nodes that are down come first, because the list is cut.
+      // List the nodes that are down first, because the list may be truncated.
       const choices = matches
         .map(({ origin, name }) => ({ origin, name, state: liveness.of(origin) }))
         .sort((a, b) => Number(isDown(b.state)) - Number(isDown(a.state)))
@@ -310,7 +313,7 @@ export class Commands {
     this.#settle(id, () => this.#departure({ keepsKillSwitch }))
   }
 
-  /** Reports only what peers and kernel have confirmed. */
+  /** Builds the result of `leave`, stating only what peers and the kernel have confirmed. */
   #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
     const { cluster, farewell, kernel } = this.#world
     const { self } = this.#context.config
@@ -348,7 +351,7 @@ export class Commands {
   }
 }
 
-/** An id outranks names, which nodes choose themselves. */
+/** Finds records by node id, name or next hop. An id match takes precedence, because nodes choose their own names. */
 function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[] {
   const byId = records.filter(({ origin }) => origin === text)
   if (byId.length > 0) return byId

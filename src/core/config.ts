@@ -22,9 +22,9 @@ export interface CoreConfig {
   readonly bootId: string
   /** Wall clock minus monotonic clock, in ms, read once at the start. */
   readonly wallOffsetMs: number
-  /** At most one per family. */
+  /** The pools from which subnets are claimed, at most one per address family. */
   readonly pools: readonly Pool[]
-  /** Extra prefixes of other nodes are installed only inside these. */
+  /** Routes to other nodes' extra prefixes are installed only if they lie inside these prefixes. */
   readonly accept: readonly Prefix[]
   readonly announce: readonly Prefix[]
   /** Empty if no bridge is managed. */
@@ -36,9 +36,12 @@ export interface CoreConfig {
   readonly tunnel?: TunnelConfig
   /** Absent if encryption is off. */
   readonly encryption?: EncryptionConfig
-  /** Named even if encryption is off, because an earlier run may have left it. */
+  /**
+   * The name of the WireGuard device. Set even if encryption is off, because an earlier run may have left the device
+   * behind.
+   */
   readonly wireguardDevice?: string
-  /** Addresses that 1:1 NAT gives this host's next hops. At most one per family. */
+  /** This host's public addresses under 1:1 NAT, at most one per family. */
   readonly publicAddresses?: readonly Address[]
   /** Overrides the measured MTU of all paths. */
   readonly mtu?: number | undefined
@@ -53,16 +56,16 @@ export interface CoreConfig {
   /** True if there are configured or remembered nodes to wait for. */
   readonly seeded: boolean
   readonly discovers?: boolean
-  /** The tables of all features, whether they are on or off. */
+  /** The nftables tables of all features, whether enabled or not. */
   readonly tables?: readonly Table[]
-  /** An orchestrator lists the hosts, by `hosts-listed`. */
+  /** True if an orchestrator supplies the list of hosts, through `hosts-listed` events. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming
   readonly limits: CoreLimits
   readonly admission?: AdmissionConfig
   /** Absent without a cluster key. */
   readonly keyring?: Keyring
-  /** The settings whose full effect waits until all nodes can follow. */
+  /** The settings that take full effect only once all nodes are ready for them. */
   readonly staged?: readonly string[]
   readonly health: HealthCodec
 }
@@ -71,7 +74,7 @@ export interface AdmissionConfig {
   /** `signed`: nodes need a certificate from the operator. */
   readonly mode: AdmissionMode
   readonly read: ReadCredential
-  /** This node's own, from a file or a join token. */
+  /** This node's certificate, from a file or a join token. */
   readonly certificate?: Uint8Array
   /** Addresses at which this node accepts peers. */
   readonly listen: readonly Address[]
@@ -87,7 +90,7 @@ export interface TunnelConfig {
   readonly isAlways: boolean
 }
 
-/** The core never sees the private key. */
+/** WireGuard settings. The core never sees the private key. */
 export interface EncryptionConfig {
   readonly offer: Omit<WireguardOffer, 'relays' | 'isUserspace'>
   isProven(key: ProvenKey, node: NodeId): boolean
@@ -95,20 +98,20 @@ export interface EncryptionConfig {
 
 export interface FirewallConfig {
   readonly masquerades: boolean
-  /** Prefixes inside the network in addition to those that nodes have. */
+  /** Prefixes that count as internal to the cluster, in addition to the nodes' own prefixes. */
   readonly inside: readonly Prefix[]
-  /** Prefixes that nodes may announce. They count as inside unless a network of this host overlaps them. */
+  /** Prefixes that nodes may announce. They count as internal unless they overlap a network of this host. */
   readonly accepted: readonly Prefix[]
   /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
   readonly opens: boolean
 }
 
-/** Limits on what other nodes can cost this one. Beyond them the newest unknown nodes are ignored. */
+/** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */
 export interface CoreLimits {
-  /** Known nodes. Twice as many tombstones and fences are remembered. */
+  /** Maximum number of known nodes. The limits on tombstones and on freed-prefix counters (fences) are twice this. */
   readonly nodes: number
   readonly routes: number
-  /** The characters in the lists of all other nodes. */
+  /** Maximum total size of all other nodes' lists, in characters. */
   readonly listsSize: number
 }
 
@@ -119,8 +122,8 @@ export interface CoreTiming {
   /** How long a tentative claim must go unopposed before it is confirmed. */
   readonly settleMs: number
   /**
-   * How long a node must be seen as the holder before its claim is protected, and how long other nodes have to report
-   * what they saw.
+   * How long a node must be seen holding a prefix before its claim is protected. Also how long other nodes have to
+   * report the holder in a conflict.
    */
   readonly tenureMs: number
   readonly joinTimeoutMs: number

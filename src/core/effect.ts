@@ -41,7 +41,7 @@ export interface OwnState {
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
   readonly rotation?: RotationProgress
-  /** The staged settings that have their full effect. */
+  /** The settings that were waiting for all nodes to be ready and have since taken full effect. */
   readonly inEffect?: readonly string[]
 }
 
@@ -55,7 +55,7 @@ export interface StoredState {
   readonly own: OwnState
   readonly known: readonly Carried[]
   readonly lists?: readonly StoredLists[]
-  /** A text explains why the leases cannot be read and what to do. */
+  /** The stored leases, or an error message that explains why they cannot be read and what to do. */
   readonly leases: StoredLeases | string
 }
 
@@ -67,7 +67,7 @@ export type CommandResult =
       readonly leases?: readonly Lease[]
       /** The node has left, but none of the others confirmed it. */
       readonly isUnconfirmed?: true
-      /** The result of a survey. */
+      /** The health of each node, in reply to the `survey` command. */
       readonly health?: readonly NodeHealth[]
     }
   /** `code` is stable. `message` names the fix. */
@@ -102,28 +102,31 @@ export interface FeatureEffects {
 export type FeatureEffect = FeatureEffects[keyof FeatureEffects]
 
 export type Effect =
-  /** Only one at a time: the next one follows `own-persisted`. Nothing else waits for it. */
+  /**
+   * Stores this node's state. The next write is issued only after `own-persisted`. Other effects do not wait for it.
+   */
   | { readonly type: 'persist-own'; readonly own: OwnState }
-  /** Writes a cache, which may be lost but never half written. Nothing waits for it. */
+  /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */
   | { readonly type: 'persist-known'; readonly known: readonly Carried[] }
-  /** Replaces the stored lists of one node. Only one at a time: the next one follows `lists-persisted`. */
+  /** Replaces the stored lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredLists)
   /**
-   * Stores all changes or none. Only one at a time: the next one follows `leases-persisted`. Nothing else waits for it.
+   * Stores the changes atomically. The next write is issued only after `leases-persisted`. Other effects do not wait
+   * for it.
    */
   | {
       readonly type: 'persist-leases'
       readonly changes: readonly LeaseChange[]
-      /** The stored leases are unreadable. They are moved aside and replaced by these. */
+      /** True if the stored leases are unreadable, and must be moved aside and replaced by `changes`. */
       readonly anew: boolean
     }
   /** Answered by `containers-inspected`. */
   | { readonly type: 'inspect-containers'; readonly questions: readonly ContainerQuestion[] }
-  /** Asks whether neighbours on the bridge answer for these addresses. Answered by `addresses-probed`. */
+  /** Probes these addresses on the bridge by ARP or NDP. Answered by `addresses-probed`. */
   | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuestion[] }
   /** Finds out which of these addresses are in use on the bridge. Answered by `bridge-scanned`. */
   | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuestion[] }
-  /** Forgets the hardware addresses of these neighbours, because new containers get their IP addresses. */
+  /** Flushes the neighbour cache entries of these addresses, because they have been granted to new containers. */
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
   /** Whether this node connects to others. It is offline until the first of these effects, but always listens. */
   | { readonly type: 'go-online'; readonly isOnline: boolean }
@@ -135,7 +138,10 @@ export type Effect =
   | { readonly type: 'digest'; readonly root: string }
   /** The complete list of peers to stay connected to. Others are not redialled. */
   | { readonly type: 'connect'; readonly peers: readonly WantedPeer[] }
-  /** Looks for other nodes on this link only. Empty if there is none. Answered by `neighbours-found`. */
+  /**
+   * Discovers other nodes on the interface `link`, which is empty if there is no uplink. Answered by
+   * `neighbours-found`.
+   */
   | {
       readonly type: 'discover'
       readonly link: string
@@ -161,14 +167,20 @@ export type Effect =
   | { readonly type: 'look-up-usage'; readonly questions: readonly UsageQuestion[] }
   /** Answered by `uplink-located` or `kernel-unreadable`. Addresses in this node's `subnets` are never next hops. */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
-  /** Only one at a time for each resource. Answered by `reconciled`. */
+  /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
   | ({ readonly type: 'reconcile' } & ResourceRequest)
-  /** Answered by one `probe-echoed` for each that returns, or by `probes-blocked`. From now on `from` answers too. */
+  /**
+   * Sends path probes, and starts echoing other hosts' probes at the address `from`. Answered by `probe-echoed` for
+   * each probe that returns, or by `probes-blocked`.
+   */
   | ({ readonly type: 'send-probes' } & Probes)
   /** Answered by `activity-read`. */
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }
   | { readonly type: 'feature'; readonly effect: FeatureEffect }
   | { readonly type: 'note'; readonly note: Note }
-  /** Ends the process after all earlier effects: with 0 after a leave, otherwise a note gives the reason. */
+  /**
+   * Exits the process after all earlier effects. The exit code is 0 after a leave; otherwise a log message gives the
+   * reason.
+   */
   | { readonly type: 'stop'; readonly exitCode: number }

@@ -44,22 +44,22 @@ export type Command =
   | { readonly type: 'resync' }
   /** Installs this node's certificate, or revocations. */
   | { readonly type: 'install'; readonly credentials: readonly Uint8Array[] }
-  /** Takes the cluster key that the operator has just written. */
+  /** Switches to the cluster key that the operator has just written. */
   | { readonly type: 'switch-key'; readonly keyring: Keyring }
   /** Asks every node for its health. */
   | { readonly type: 'survey' }
-  /** Compares digests with every connected peer that is not known to have the same. */
+  /** Compares digests with every connected peer whose digest is not known to match ours. */
   | { readonly type: 'probe' }
   /** Answered with the attachment's leases once they are stored. Repeating the request gives the same answer. */
   | { readonly type: 'allocate'; readonly request: LeaseRequest }
-  /** Answered with the released leases once that is stored, or with none if there were none. */
+  /** Releases an attachment's leases. Once that is stored, the reply lists the released leases, if any. */
   | {
       readonly type: 'release'
       readonly attachment: Attachment
-      /** Releases only this address, and fails if the attachment has another one. Undefined to release all. */
+      /** If set, only this address is released, and the command fails if the attachment holds a different address. */
       readonly address: Address | undefined
     }
-  /** Gives a lease the facts that its runtime did not report with the request. */
+  /** Adds details to a lease that the runtime did not supply with its request. */
   | {
       readonly type: 'describe'
       readonly attachment: Attachment
@@ -94,7 +94,7 @@ export type Event =
       readonly keyId?: string
     }
   | { readonly type: 'peer-disconnected'; readonly peer: NodeId }
-  /** A connected peer missed a heartbeat. Any message from it ends that. */
+  /** A connected peer missed a heartbeat. The peer stays overdue until any message arrives from it. */
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }
   /** One turn of this process's event loop took long, because it has more work than CPU time. */
   | { readonly type: 'starved' }
@@ -160,19 +160,19 @@ export type Event =
   | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerAnswer[] }
   /** The addresses that nobody answered for. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
-  /** Without a result if the scan failed. */
+  /** `scan` is absent if the scan failed. */
   | { readonly type: 'bridge-scanned'; readonly scan?: BridgeScan }
-  /** An adapter reports a condition that becomes a problem until it ends. */
+  /** An adapter reports that a problem has begun or ended. */
   | { readonly type: 'problem-reported'; readonly report: ProblemReport }
 
 export interface ListedHost {
-  /** The name of its node. */
+  /** The host's node name. */
   readonly name: string
-  /** The best one first. */
+  /** The host's addresses, in order of preference. */
   readonly addresses: readonly string[]
-  /** The subnets that the orchestrator assigned to it. */
+  /** The subnets that the orchestrator assigned to the host. */
   readonly subnets: readonly Prefix[]
-  /** `serving`: it is ready, and an agent has served containers there. */
+  /** `serving` means that the host is ready and that an agent has served containers there. */
   readonly state: 'serving' | 'ready' | 'unready'
 }
 
@@ -180,11 +180,11 @@ export interface Neighbour {
   /** A link-local IPv6 address has a zone: `fe80::1%eth0`. */
   readonly address: string
   readonly port: number
-  /** It comes from the inventory, not from the LAN. */
+  /** Set if the host comes from the orchestrator's inventory rather than from LAN discovery. */
   readonly isListed?: true
 }
 
-/** A problem that an adapter found. `active: false` ends the one with the same code and subject. */
+/** A problem that an adapter found. `active: false` clears the problem with the same code and subject. */
 export interface ProblemReport extends Reported {
   readonly code: Extract<Problem, Reported>['code']
   readonly active: boolean

@@ -1,4 +1,7 @@
-/** The part that a feature adds to the core. It follows the same rules as the base's parts. */
+/**
+ * The interface of the component (part) that a feature adds to the core. It follows the same rules as the core's own
+ * components.
+ */
 
 import type { Ipam } from './addresses/ipam.ts'
 import type { Cluster } from './claims/cluster.ts'
@@ -18,7 +21,7 @@ import type { AgentView } from './view.ts'
 
 export type CreatePart = (context: Context, base: Base) => FeaturePart
 
-/** Finds what is wrong because a feature is off. It runs only when somebody asks for the problems. */
+/** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type OffCheck = (base: Base) => Problem[]
 
 /** Picks members of a class, and forbids assignments to them. */
@@ -46,7 +49,7 @@ export interface Base {
 
 export interface FeaturePart {
   readonly view: Partial<AgentView>
-  /** True while the agent has not converged, because the kernel still lacks something of the feature. */
+  /** True while some of the feature's state is not in the kernel yet, so that the agent has not converged. */
   readonly isPending?: boolean
   /** Called with the events of all features. */
   handle(event: FeatureEvent): void
@@ -64,8 +67,8 @@ export interface FeaturePart {
    */
   conditionsChanged?(): void
   /**
-   * Called when this host's leases may have changed, its lists were cut, the cluster's lists have come in sync, or a
-   * command begins to wait for the kernel.
+   * Called when this host's leases may have changed, its published lists were truncated, the other nodes' lists have
+   * arrived, or a command starts waiting for the kernel.
    */
   flush(): void
 }

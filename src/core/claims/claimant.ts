@@ -1,4 +1,12 @@
-/** Manages this node's own claims: makes them, confirms them after the settling time, and replaces lost ones. */
+/**
+ * Claims one subnet of each pool for this node.
+ *
+ * The node publishes a tentative claim to a free subnet. It confirms the claim once the claim is stored and has been
+ * unopposed for `settleMs`, or sooner if all live nodes have seen it without a rival. While claims compete or the host
+ * is starved of CPU, confirmation is postponed, up to five times `settleMs`. Nodes that lose a race choose again: the
+ * k-th loser by node id takes the k-th free subnet, so they do not collide again. Even a confirmed claim can lose, for
+ * example after a partition, and the node then claims another subnet.
+ */
 
 import type { Family } from '../ip/address.ts'
 import { widerPool } from '../ip/clear-pool.ts'
@@ -16,9 +24,9 @@ interface OwnClaim {
   readonly claim: Claim
   /** When a tentative claim is confirmed, unless another node objects. */
   readonly settlesAt: Millis
-  /** The latest time to which that may be postponed. */
+  /** The latest time to which confirmation may be postponed. */
   readonly settlesAtMost: Millis
-  /** Every living node has had the claim without a rival. */
+  /** Set once every live node has seen the claim without a rival. */
   readonly isAgreed?: true
 }
 
@@ -27,15 +35,18 @@ export interface ClaimantWorld extends ChoiceWorld {
 }
 
 /**
- * Delay before a node that lost a race chooses again. The news of a race comes in a burst, and choosing after each
- * message would publish just as often.
+ * Delay before a node that lost a race chooses another subnet. Competing claims arrive in a burst, and the delay avoids
+ * publishing a new choice after each of them.
  */
 const rechooseMs = 25
-/** A later deadline means that this host is starved and has not read recent messages. */
+/** A timer that fires later than this indicates that the host is starved of CPU and has not read recent messages. */
 const latenessMsMax = 50
-/** Limit, in settle times, on postponing a claim while others race or this host is starved. */
+/** The longest that confirmation may be postponed during a race or CPU starvation, in multiples of `settleMs`. */
 const settleTimesMax = 5
-/** Time for all nodes to report what they saw of a contested subnet. The first reports may be from a minority. */
+/**
+ * How long to wait for more reports on who held a contested subnet before giving it up. The first reports may come from
+ * a minority.
+ */
 const spreadMs = 1_000
 
 export class Claimant {
@@ -44,15 +55,15 @@ export class Claimant {
   readonly #choice: SubnetChoice
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
-  /** Since when this node has been leaving free subnets to nodes that rank before it. */
+  /** When this node began to wait for higher-ranking nodes to choose among the remaining free subnets. */
   readonly #waitingFrom = new Map<Family, Millis>()
-  /** Since when more nodes have reported another holder of this node's subnet. */
+  /** When this node's claim began to lose because more nodes reported a different holder. */
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator has withdrawn this node's claim. */
   readonly #resigned = new Set<Family>()
   /** Families in which the last search found no subnet. */
   readonly #full = new Set<Family>()
-  /** How far this host's clock is ahead of most others. Claims are stamped with the time that most clocks show. */
+  /** How far this host's clock is ahead of most peers' clocks. Timestamps in claims are corrected by this amount. */
   clockAheadMs = 0
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
@@ -103,7 +114,11 @@ export class Claimant {
     return next
   }
 
-  /** `reserved` is only published. Other nodes decide about it, and must not be able to leave this one without a subnet. */
+  /**
+   * Recomputes the parts of the pools that this node asks others not to claim. The `reserved` prefixes are published,
+   * but do not restrict this node's own choice: other nodes control them, and could otherwise leave this node without a
+   * subnet.
+   */
   exclude(reserved: readonly Prefix[]): void {
     const context = this.#context
     const exclusions: Prefix[] = []
@@ -122,7 +137,7 @@ export class Claimant {
     context.wake('record')
   }
 
-  /** Raises claims to the fences of their prefixes where no other node holds them. */
+  /** Updates each uncontested claim to its prefix's current fence, the count of how often the prefix was freed. */
   refence(): void {
     for (const own of this.#claims.values()) {
       if (this.#isFencedAlone(own.claim)) this.#raiseFence(own)
@@ -130,8 +145,8 @@ export class Claimant {
   }
 
   /**
-   * Marks a claim as used when its first address is granted. A used claim wins against an unused one, so others must
-   * know.
+   * Marks a claim as used when its first address is granted. This is published, because a used claim beats an unused
+   * claim.
    */
   use({ family, text }: Prefix): void {
     const own = this.#claims.get(family)
@@ -140,7 +155,7 @@ export class Claimant {
     this.#context.wake('record')
   }
 
-  /** Returns a subnet of each pool for a newcomer, other than those `offered` to earlier ones. */
+  /** Returns a free subnet of each pool for a joining node, skipping those already `offered` to other joining nodes. */
   vacant(offered: readonly Prefix[]): Prefix[] {
     return this.#choice.vacant([...offered, ...this.claims.map(({ prefix }) => prefix)])
   }
@@ -149,7 +164,10 @@ export class Claimant {
     this.#choice.offered(subnets)
   }
 
-  /** Called when every living node has had the same records as this one. Claims without a rival need not wait. */
+  /**
+   * Called when every live node has had the same records as this node. Claims without a rival can then be confirmed
+   * immediately.
+   */
   agreed(): void {
     const { now, config } = this.#context
     const { records, ownership } = this.#world.cluster
@@ -161,7 +179,7 @@ export class Claimant {
     }
   }
 
-  /** Ends a claim. The node claims nothing in its place until `resume`. */
+  /** Withdraws a claim. The node claims no replacement until `resume` is called. */
   giveUp({ family, text }: Prefix): void {
     this.#claims.delete(family)
     this.#resigned.add(family)
@@ -179,8 +197,8 @@ export class Claimant {
   }
 
   /**
-   * Checks every pool: claims a subnet if there is none, gives up a lost claim, confirms a settled one. This node's
-   * published claims must already be in the cluster's ownership.
+   * For each pool, claims a subnet if this node has none, replaces a lost claim, or confirms a settled claim.
+   * `cluster.ownership` must already include this node's published claims.
    */
   review(): void {
     const context = this.#context
@@ -198,7 +216,7 @@ export class Claimant {
     const own = this.#claims.get(family)
     if (!own && (this.#resigned.has(family) || this.#world.inventory.isAwaited)) return false
     if (!own) {
-      // Searching a full pool takes long, so a burst of news leads to one search.
+      // Searching a full pool is slow, so search only once per burst of updates.
       if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
@@ -224,7 +242,7 @@ export class Claimant {
     if (claim.state === 'confirmed') return false
     if (isLost || this.#choice.isExcluded(pool, claim.prefix)) {
       if (isDue) return this.#choose(pool)
-      // If the claim wins after all, its settling time starts here.
+      // Restart the settling time, in case the claim wins after all.
       this.#set(claim)
       return this.#rechooseSoon()
     }
@@ -232,7 +250,10 @@ export class Claimant {
     return !own.isAgreed && this.#putOff(pool, own) ? false : this.#confirm(own)
   }
 
-  /** True if the claim loses only by the reports of other nodes, which may still change. */
+  /**
+   * True if a lost claim may still win, because it loses only on other nodes' reports of the previous holder and more
+   * reports may arrive.
+   */
   #mayTurn(prefix: Prefix): boolean {
     const { now, config } = this.#context
     const standings = this.#world.cluster.ownership.standings(prefix)
@@ -266,7 +287,10 @@ export class Claimant {
     return true
   }
 
-  /** A loser that has claimed nothing during a full settling time is assumed gone. */
+  /**
+   * Returns how many free subnets to leave to other nodes that lost a race. After waiting for `settleMs`, assumes that
+   * those nodes are gone and returns 0.
+   */
   #rank(pool: Pool): number {
     const { now, config } = this.#context
     const waitedMs = now - (this.#waitingFrom.get(pool.prefix.family) ?? now)
@@ -274,7 +298,7 @@ export class Claimant {
     return rankAmong(this.#world.cluster.ownership.losers(pool.prefix), config.self)
   }
 
-  /** Called if no subnet is free, or only as many as higher-ranking nodes will take. */
+  /** Called when no subnet is free, or when higher-ranking nodes will take all the free subnets. */
   #wait(pool: Pool, rank: number): void {
     const { family } = pool.prefix
     if (rank > 0 && this.#choice.free(pool, 0)) {
@@ -286,7 +310,7 @@ export class Claimant {
     this.#full.add(family)
   }
 
-  /** The settling time of a tentative claim starts here. */
+  /** Sets the claim and restarts its settling time. */
   #set(claim: Claim): void {
     const { now, config } = this.#context
     const { settleMs } = config.timing
@@ -295,8 +319,8 @@ export class Claimant {
   }
 
   /**
-   * True if it is too early to confirm. A node that confirms before it knows of a rival may have to give the subnet
-   * back.
+   * Postpones confirmation during a race or CPU starvation, and returns true if it did. A node that confirms before it
+   * learns of a rival may have to give up the subnet.
    */
   #putOff(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context
@@ -321,8 +345,8 @@ export class Claimant {
   }
 
   /**
-   * True if the fence was raised but no other node claims the prefix. That happens when an eviction is refuted before
-   * anybody took the prefix.
+   * True if the prefix was freed after the claim was made (its fence is higher), but no other node claims it. This
+   * happens when this node refutes its eviction before anyone takes the prefix.
    */
   #isFencedAlone({ fence, prefix }: Claim): boolean {
     const { records, ownership } = this.#world.cluster
@@ -332,7 +356,10 @@ export class Claimant {
     return holder === self && ownership.claimants(prefix.text).every((origin) => origin === self)
   }
 
-  /** This counts as a new claim: a node that confirmed the prefix in the meantime wins. */
+  /**
+   * Renews the claim at the prefix's current fence (reclaim counter). The timestamp is reset, so a node that confirmed
+   * the prefix in the meantime wins.
+   */
   #raiseFence(own: OwnClaim): true {
     const fence = this.#world.cluster.records.fenceOf(own.claim.prefix)
     const confirmedAtMs = own.claim.state === 'confirmed' ? this.#wallMs : 0

@@ -1,4 +1,7 @@
-/** Derives from all records who holds, announces and keeps each prefix. */
+/**
+ * Derives from all nodes' records who holds each subnet, who announces each extra prefix, and who keeps individual
+ * addresses of a lost subnet.
+ */
 
 import type { Trust } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
@@ -22,7 +25,7 @@ import { Keepers } from './keepers.ts'
 import { type OwnedClaim, Ownership, type Standing } from './ownership.ts'
 import { type Contest, Tenure, Witnesses } from './tenure.ts'
 
-/** Minimum time between two checks of contested prefixes when only time has passed. */
+/** Minimum interval between time-triggered re-evaluations of contested prefixes. */
 const pollMs = 1_000
 
 /** Everything that other nodes publish about one prefix. */
@@ -32,7 +35,7 @@ export interface Announcements {
   readonly winner: Standing | undefined
   /** Nodes that announce the prefix as an extra prefix. */
   readonly announcers: Iterable<NodeId>
-  /** Returns the node that may keep the address. */
+  /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
   readonly world: ExtraWorld
   record(origin: NodeId): NodeRecord | undefined
@@ -51,9 +54,9 @@ export class Cluster implements ExtraWorld {
   readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
   readonly #judged = new Map<string, Prefix>()
-  /** Prefixes whose announcer or keeper may have changed since `flush`. */
+  /** Prefixes for which the announcing node, or the node that keeps the address, may have changed since `flush`. */
   readonly #touched = new Map<string, Prefix>()
-  /** When contested prefixes were last checked because of time alone. */
+  /** When `timePassed` last re-evaluated the contested prefixes. */
   #checkedAt = Number.NEGATIVE_INFINITY
 
   constructor(
@@ -105,7 +108,7 @@ export class Cluster implements ExtraWorld {
       const witnessed = this.#witnesses.update(node, published)
       this.judge(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
-    // An extra prefix that is announced again needs no check, unless its route changes.
+    // Unchanged claims and extra prefixes need re-evaluation only if the node's name or location has changed.
     const isMoved = !was || !is || was.name !== is.name || !isSamePlace(was, is)
     if (isMoved || !areSameClaims(was.claims, is.claims)) {
       const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }
@@ -121,14 +124,17 @@ export class Cluster implements ExtraWorld {
     if (isMoved) this.touch(keptBy(is))
   }
 
-  /** Checks prefixes whose holder may change without a change of records: by time or by an operator's credential. */
+  /**
+   * Re-evaluates who holds the prefixes. The holder can change without a record change, through elapsed time or an
+   * operator's credential.
+   */
   judge(prefixes: Iterable<Prefix>): void {
     this.#judgeLater(this.ownership.judge(prefixes))
   }
 
   /**
-   * Checks contested prefixes again, because reports count differently after some time. The rate is limited, since
-   * there may be many such prefixes with deadlines close together.
+   * Re-evaluates contested prefixes, because the protection of a long-standing holder expires. Rate-limited, since many
+   * prefixes may have deadlines close together.
    */
   timePassed(): void {
     const { now } = this.#context
@@ -142,13 +148,15 @@ export class Cluster implements ExtraWorld {
     return this.ownership.holder(prefix)
   }
 
-  /** Returns undefined for an address outside the pools. */
+  /** Returns the pool subnet that contains the address, or undefined if the address is outside the pools. */
   subnetOf(address: Address): Prefix | undefined {
     const pool = this.#context.config.pools.find((each) => holds(each.prefix, address))
     return pool && prefixOf(address.family, address.value, pool.subnetLength)
   }
 
-  /** Returns the node to which packets for the address go. `holder`: that of its subnet. */
+  /**
+   * Returns the node to which packets for the address are routed. `holder` is the node that holds the address's subnet.
+   */
   ownerOf(
     address: Address,
     holder: NodeId | undefined,
@@ -160,12 +168,12 @@ export class Cluster implements ExtraWorld {
     return this.keepers.keeper(hostPrefix(address), holder, self, isHolderGone) ?? holder
   }
 
-  /** Returns announced prefixes that contain this one, without itself, and who announces them. */
+  /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Announced[] {
     return this.#announcers.broader(prefix)
   }
 
-  /** Checks the routes to these prefixes again, and to those inside them. */
+  /** Schedules re-evaluation of the routes to these prefixes and to any prefixes inside them. */
   touch(prefixes: Iterable<Prefix>): void {
     for (const prefix of prefixes) this.#touched.set(prefix.text, prefix)
     if (this.#touched.size > 0) this.#context.wake('cluster')
@@ -187,8 +195,8 @@ export class Cluster implements ExtraWorld {
   }
 
   /**
-   * Checks everything touched since the last call. Returns the prefixes whose routes may change. `isContested`: this
-   * node has a new report about contested prefixes.
+   * Processes all changes since the last call, and returns the prefixes whose routes may change. `isContested` is true
+   * if this node's reports on contested prefixes have changed and need publishing.
    */
   flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
     const { now } = this.#context
@@ -210,7 +218,8 @@ export class Cluster implements ExtraWorld {
   }
 
   /**
-   * Adds the announced and kept prefixes inside `touched`, whose validity depends on who holds the subnet around them.
+   * Adds the extra prefixes and individually kept addresses inside `touched`, because their validity depends on who
+   * holds the enclosing subnet.
    */
   #withInner(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))

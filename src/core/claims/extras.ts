@@ -1,4 +1,4 @@
-/** Decides which announcements of extra prefixes count, so that nobody can take over addresses with a longer prefix. */
+/** Validates announcements of extra prefixes, so that no node can hijack addresses with a more specific prefix. */
 
 import type { Pool } from '../ip/pool.ts'
 import { contains, overlaps, type Prefix } from '../ip/prefix.ts'
@@ -6,22 +6,25 @@ import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Standing } from './ownership.ts'
 
-/** The facts behind the decision. They depend only on the records. */
+/** The lookups needed to validate an announcement. Their results depend only on the shared records. */
 export interface ExtraWorld {
   holder(prefix: Prefix): Standing | undefined
-  /** Announced prefixes that contain this one, without itself, and who announces them. */
+  /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
 export type ExtraFault =
-  /** It takes part of another node's subnet. */
+  /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
-  /** It is inside a pool, but not in the announcer's own subnet. */
+  /** The prefix is inside a pool, but not in the announcer's own subnet. */
   | { readonly why: 'inside-pool'; readonly of: Prefix; readonly node: undefined }
-  /** It takes part of a prefix whose announcer has precedence. */
+  /** The prefix lies inside a prefix announced by a node that has precedence. */
   | { readonly why: 'inside-extra'; readonly of: Prefix; readonly node: NodeId }
 
-/** Returns undefined if the announcement counts. If nodes announce prefixes inside each other's, the lower id wins. */
+/**
+ * Returns why an announcement is invalid, or undefined if it is valid. A prefix inside another node's announced prefix
+ * is invalid if that node has the lower id.
+ */
 export function extraFault(
   extra: Prefix,
   announcer: NodeId,
@@ -37,7 +40,7 @@ export function extraFault(
   const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
   for (const { prefix, nodes } of world.broader(extra)) {
-    // An announcement that this node does not accept blocks no other one.
+    // An announcement that this node does not accept cannot block other announcements.
     if (!isAccepted(prefix, accept)) continue
     const [first] = [...nodes].sort()
     if (first !== undefined && first < announcer) {
@@ -93,7 +96,7 @@ export function isAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
   return accept.some((allowed) => contains(allowed, prefix))
 }
 
-/** `172.16.8.0/22 of h3` */
+/** Formats the conflicting prefix and its owner, such as `172.16.8.0/22 of h3`. */
 export function ownerText(
   { of, node }: ExtraFault,
   nameOf: (node: NodeId) => string | undefined,

@@ -1,6 +1,6 @@
 /**
- * Decides who has single addresses of a subnet that changed its holder. The former holder keeps the addresses that its
- * containers still use, and the new holder publishes who has each of them.
+ * Decides which node owns individual addresses in a subnet that has changed hands. The former holder lists the
+ * addresses that its containers still use (`kept`), and the new holder publishes the owner of each address (`awarded`).
  */
 
 import { type Address, address } from '../ip/address.ts'
@@ -8,15 +8,18 @@ import { type AddressList, addressesIn, sameLists } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Award, Body, NodeId } from '../records/record.ts'
 
-/** The valid parts of one node's record: kept addresses in our pools, and awards in subnets that the node claims. */
+/**
+ * The valid `kept` and `awarded` lists of one record: kept addresses must be in our pools, and awarded addresses in a
+ * subnet that the node claims.
+ */
 interface Assignments {
   readonly kept: readonly AddressList[]
   readonly awarded: readonly Award[]
 }
 
 /**
- * Only this many nodes can keep addresses, those with the lowest ids. A host thus gains nothing by creating many
- * identities.
+ * Limit on the nodes that can keep addresses of lost subnets; the lowest ids win. A host therefore gains nothing by
+ * creating many identities.
  */
 const keepersMax = 256
 
@@ -24,15 +27,18 @@ const nothing: Assignments = { kept: [], awarded: [] }
 
 export class Keepers {
   readonly #isOurs: (prefix: Prefix) => boolean
-  /** By node. Contains only nodes that keep or award addresses. */
+  /** The valid lists of each node that keeps or awards addresses. */
   readonly #assignments = new Map<NodeId, Assignments>()
   /** The nodes in `#kept`. */
   #counted: ReadonlySet<NodeId> = new Set()
-  /** By address. */
+  /** For each address, the nodes that want to keep it. */
   readonly #kept = new Map<string, Set<NodeId>>()
-  /** By address and author. */
+  /** For each address, maps the node that made an award to the node that received it. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
-  /** Ended authors. Their last awards count until another node holds the subnet. */
+  /**
+   * Nodes that awarded addresses and have since left or been evicted. Their awards apply until another node holds the
+   * subnet.
+   */
   readonly #ended = new Set<NodeId>()
 
   /** `isOurs`: true for a subnet of this node's pools. */
@@ -45,8 +51,8 @@ export class Keepers {
   }
 
   /**
-   * Replaces what `origin` keeps and awards. An undefined `body` removes it. Returns the addresses that may have
-   * changed hands.
+   * Replaces the addresses that `origin` keeps and awards, or removes them if `body` is undefined. Returns the
+   * addresses whose owner may have changed.
    */
   update(origin: NodeId, body: Body | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing
@@ -92,7 +98,7 @@ export class Keepers {
     return this.#awarded.get(text)?.get(holder)
   }
 
-  /** Returns the node to which a former holder awarded the address before it was ended. */
+  /** Returns the node to which the address was awarded by a holder that has since left or been evicted. */
   formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#ended.has(author)).sort()[0]
@@ -100,10 +106,9 @@ export class Keepers {
   }
 
   /**
-   * Returns the node that may keep the single address `prefix`: the one that the subnet's holder, or the last holder,
-   * has awarded it to. If nobody can award it because there is no holder or its host is gone, the lowest id among its
-   * keepers. Until the holder has published an award, `self` goes on using what it keeps, but no other node routes to
-   * it.
+   * Returns the node that may keep the single address `prefix`. Normally this is the node to which the subnet's current
+   * or last holder awarded it. If there is no holder or its host is gone, the lowest id among the nodes that list the
+   * address wins. Until the holder publishes an award, `self` keeps using its address, but no other node routes to it.
    */
   keeper(
     prefix: Prefix,
@@ -121,7 +126,10 @@ export class Keepers {
     return awardee === undefined && nodes.has(self) ? self : undefined
   }
 
-  /** Nobody routes to kept addresses outside our subnets, and a node can award only addresses that it claims. */
+  /**
+   * Returns the valid lists of an entry. Drops kept addresses outside our pools, and awards outside the subnets that
+   * the node claims.
+   */
   #heededOf(body: Body): Assignments {
     const record = body.kind === 'record' ? body : body.ended.body
     const claimed = new Set(record.claims.map(({ prefix }) => prefix.text))
@@ -153,7 +161,10 @@ export class Keepers {
     }
   }
 
-  /** The chosen nodes must depend only on who keeps addresses, not on the order in which that became known. */
+  /**
+   * Updates the index of kept addresses, limited to `keepersMax` nodes. The selection must not depend on the order in
+   * which records arrived.
+   */
   #heed(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
     const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)
     const nodes = keeping.map(([node]) => node).sort()

@@ -11,7 +11,10 @@ import type { Timer } from '../step/timer.ts'
 import { clockSetMs } from './ownership.ts'
 import { excludedShare } from './subnets.ts'
 
-/** Two agents with one identity answer each other, and the younger one stops within seconds. */
+/**
+ * How long a duplicate identity stays reported after it was last seen. Two agents with one identity detect each other,
+ * and the younger agent stops within seconds.
+ */
 const twiceMs = 60_000
 
 export class MemberReport {
@@ -19,7 +22,10 @@ export class MemberReport {
   readonly #records: RecordMap
   readonly #peers: Peers
   readonly #twinTimer: Timer
-  /** Nodes for which two agents wrote the same version: their addresses, and when that was last seen. */
+  /**
+   * Nodes that run twice, as shown by two different records with the same version. Holds their addresses and the time
+   * of the last sighting.
+   */
   readonly #twins = new Map<NodeId, { readonly hops: readonly Address[]; readonly at: Millis }>()
 
   constructor(context: Context, records: RecordMap, peers: Peers) {
@@ -44,7 +50,7 @@ export class MemberReport {
     this.#report(origin)
   }
 
-  /** Clears nodes that have had only one agent for a while. */
+  /** Clears the duplicate-identity reports that have not recurred recently. */
   #forgetTwins(): void {
     for (const [node, { at }] of this.#twins) {
       if (this.#context.now < at + twiceMs) this.#twinTimer.dueBy(at + twiceMs)

@@ -1,4 +1,11 @@
-/** Finds the holder of each prefix: the winner among overlapping claims. Only changed claims are judged again. */
+/**
+ * Resolves conflicts between overlapping claims, to find the holder of each prefix.
+ *
+ * Claims are sorted by the rules listed in `Step`, where the first difference decides. A claim wins unless it overlaps
+ * a higher-ranking winner, so winners never overlap and a claim without a rival always wins. All rules except the
+ * temporary `held` depend only on the shared records, the pools and the operator's certificates, so nodes converge on
+ * the same holders. After a change, only the claims that it can affect are re-evaluated.
+ */
 
 import { comparePrefixes, contains, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
@@ -10,7 +17,7 @@ interface Slot {
 }
 
 export class Ownership {
-  /** Subnets of our pools. Two of them are either equal or disjoint. */
+  /** Claims to subnets of our pools. Any two such subnets are either equal or disjoint. */
   readonly #ours = new PrefixTrie<Slot>()
   readonly #others = new PrefixTrie<Slot>()
   readonly #standings = new Map<string, readonly Standing[]>()
@@ -21,7 +28,7 @@ export class Ownership {
     this.#rules = rules
   }
 
-  /** Replaces the claims of `origin`. Returns all prefixes whose standings may have changed. */
+  /** Replaces the claims of `origin`. Returns all prefixes whose winners or losers may have changed. */
   update(
     origin: NodeId,
     change: { before: readonly Claim[]; after: readonly Claim[] },
@@ -35,7 +42,7 @@ export class Ownership {
     return this.#slotsOf(prefix).get(prefix) !== undefined
   }
 
-  /** Judges all claims that overlap `prefixes`. Returns all prefixes whose standings may have changed. */
+  /** Re-evaluates all claims that overlap `prefixes`. Returns all prefixes whose winners or losers may have changed. */
   judge(prefixes: Iterable<Prefix>): Map<string, Prefix> {
     const judged = new Map<string, Prefix>()
     for (const prefix of prefixes) {
@@ -122,8 +129,8 @@ export class Ownership {
   }
 
   /**
-   * Prefixes are nested or disjoint, so all claims that can affect each other are inside the broadest one around
-   * `prefix`.
+   * Re-evaluates claims that are not subnets of our pools. Prefixes are either nested or disjoint, so only claims
+   * inside the broadest claim that covers `prefix` can be affected.
    */
   #judgeOthers(prefix: Prefix, judged: Map<string, Prefix>): void {
     const [broadest] = this.#others.covering(prefix)
@@ -165,9 +172,9 @@ export interface OwnedClaim {
 }
 
 export interface Standing extends OwnedClaim {
-  /** `fenced`: the claim's fence is below that of the prefix, so it ranks last and another claim wins. */
+  /** `yielding`: the claim lost. `fenced`: the claim lost, and was made before the prefix was last freed. */
   readonly standing: 'winner' | 'yielding' | 'fenced'
-  /** The rule by which it lost. Undefined for a winner. */
+  /** The rule by which the claim lost. Undefined for a winner. */
   readonly lostBy?: Step
 }
 
@@ -187,23 +194,26 @@ export type Step =
 export interface Rules {
   fenceOf(prefix: Prefix): number
   /**
-   * True for a subnet of this node's pools. Other claims rank after those, so that no node can take subnets by
+   * True for a subnet of this node's pools. Claims to other prefixes rank lower, so that no node can take subnets by
    * publishing a different pool.
    */
   isOurs(prefix: Prefix): boolean
-  /** The operator assigned the prefix to this node. */
+  /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: OwnedClaim): boolean
-  /** This node has long seen the claim's node as the holder, and others have not had time to object. */
+  /** True if this node has long seen the claimant hold the prefix, and is still waiting for other nodes' reports. */
   isHeld(owned: OwnedClaim): boolean
   /** The number of nodes that saw the claim's node hold the prefix before a rival claimed it. */
   support(owned: OwnedClaim): number
 }
 
 /**
- * Ranks overlapping claims. What many nodes have seen counts more than what a claim states about itself. A claim below
- * the fence of its prefix ranks last, but still wins if it is the only one: a fence protects a later claim and takes
- * nothing from a node without rivals. A fence above the prefix's has no advantage, otherwise the highest number would
- * win every prefix. `isTaken`: true for prefixes that are lost to claims outside this list.
+ * Ranks overlapping claims and marks each as a winner or a loser. Other nodes' observations outweigh a claim's own
+ * fields.
+ *
+ * A prefix's fence counts how often the prefix was freed. A claim below the fence ranks lower, but still wins if it has
+ * no rival. A claim above the fence gains nothing, or the highest number would win every prefix.
+ *
+ * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
  */
 export function resolve(
   claims: Iterable<OwnedClaim>,
@@ -222,7 +232,7 @@ export function resolve(
       winners.set(prefix, each)
       return { ...owned, standing: 'winner' }
     }
-    // Only a subnet of this node's pools can win from outside the list.
+    // A winner outside `claims` is always a subnet of our pools, so the deciding rule is `pool`.
     const lostBy = isOut || !before ? 'pool' : (firstDifference(before, each)?.step ?? 'prefix')
     return { ...owned, standing: isFenced ? 'fenced' : 'yielding', lostBy }
   })
@@ -284,6 +294,9 @@ function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
   return order === 0 ? undefined : { step: 'prefix', order }
 }
 
-/** An unset clock must not make a claim look old, so such a claim ranks after all others with a valid time. */
+/**
+ * Returns the confirmation time used for ranking. A timestamp from an unset clock ranks last, so that it cannot make a
+ * claim look old.
+ */
 const sinceOf = ({ state, confirmedAtMs }: Claim): number =>
   state === 'confirmed' && confirmedAtMs < clockSetMs ? Number.MAX_SAFE_INTEGER : confirmedAtMs

@@ -18,15 +18,16 @@ export interface ChoiceWorld {
 }
 
 /**
- * A node avoids the exclusions of all others while that leaves room. Then it avoids only those of nodes that exclude at
- * most the next of these shares of the pool, so a greedy node neither starves the cluster nor exposes modest ones.
+ * Thresholds for honouring other nodes' exclusions, tried in order until a subnet is free. At each step, nodes that
+ * exclude a larger share of the pool are ignored. A node that excludes too much thus cannot starve the cluster, or
+ * cause small exclusions to be ignored.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
 export class SubnetChoice {
   readonly #context: Context
   readonly #world: ChoiceWorld
-  /** The subnets that the first sponsor offered. */
+  /** The subnets offered by the first peer through which this node joined. */
   #offered: readonly Prefix[] = []
 
   constructor(context: Context, world: ChoiceWorld) {
@@ -34,19 +35,25 @@ export class SubnetChoice {
     this.#world = world
   }
 
-  /** Newcomers that take what their sponsor offers do not race each other. */
+  /**
+   * Remembers the first offer of subnets from a peer. Joining nodes get different offers, so they do not race each
+   * other.
+   */
   offered(subnets: readonly Prefix[]): void {
     if (this.#offered.length === 0) this.#offered = subnets
   }
 
-  /** Like `free`, but an offer serves only once. */
+  /** Like `free`, but also discards the peer's offer, so that it is used only once. */
   choose(pool: Pool, rank: number): Prefix | undefined {
     const chosen = this.free(pool, rank)
     this.#offered = this.#offered.filter(({ family }) => family !== pool.prefix.family)
     return chosen
   }
 
-  /** Subnets that other nodes exclude, are assigned, or cut from another pool are chosen last. */
+  /**
+   * Returns a free subnet. Subnets that other nodes exclude, have been assigned, or claim as part of a different pool
+   * are chosen last.
+   */
   free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {
       const free = this.#freeAmong(pool, rank, shareMax)
@@ -119,7 +126,7 @@ export class SubnetChoice {
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
-      // These nodes' containers still have addresses there.
+      // Also avoid subnets that the node has lost but in which its containers still have addresses.
       const inUse = kept.map(({ prefix }) => prefix)
       return [exclusions, inUse].flatMap((each) => respectedExclusions(each, pool, shareMax))
     })

@@ -23,7 +23,7 @@ export function freeSubnet(pool: Pool, rank: number, occupancy: Occupancy): Pref
       skip -= 1
       index += 1n
     } else {
-      // A broad holder occupies many subnets. The search continues after the last of them.
+      // The occupying prefix may span many subnets, so skip to its end.
       index = subnetIndex(pool, holder.last) + 1n
     }
   }
@@ -59,7 +59,7 @@ export function respectedExclusions(
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
 
-/** The same for several pools. */
+/** Applies `respectedExclusions` to several pools. */
 export const exclusionsIn = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],
@@ -74,9 +74,9 @@ export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
 }
 
 /**
- * Returns disjoint prefixes, each made of whole subnets, that cover all `locals` (host addresses and destinations of
- * alien routes) inside the pool, in ascending order. A local prefix at least as broad as the pool excludes nothing,
- * because our routes are more specific. Neither do `held`, this node's own confirmed subnets.
+ * Returns the parts of the pool that overlap `locals` (host addresses and other programs' routes), as sorted, disjoint
+ * prefixes made of whole subnets. Ignores local prefixes that cover the whole pool, because our routes are more
+ * specific. Also ignores those inside `held`, this node's confirmed subnets.
  */
 export function exclusionsOf(
   pool: Pool,
@@ -114,7 +114,7 @@ function joinLastTwo(joined: Prefix[]): boolean {
   return true
 }
 
-/** Counted in subnets. The three add up to the whole pool. */
+/** Numbers of subnets, which add up to the whole pool. */
 export interface PoolUsage {
   readonly claimed: bigint
   /** Not claimed, but unusable for some host. */

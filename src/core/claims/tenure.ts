@@ -1,7 +1,10 @@
 /**
- * Records which node this one has seen holding each prefix, and for how long. A claim's own timestamp proves nothing,
- * since its author can write any time. If this node has long routed a prefix to its holder, the holder stays until all
- * nodes have had time to report what they saw. Then the majority decides.
+ * Protects long-standing holders of prefixes against rival claims, whose timestamps could be forged.
+ *
+ * This node tracks who holds each prefix and since when (the holder's tenure). If a rival would displace a node that
+ * has held a prefix for `tenureMs`, this node publishes a witness report that names the holder. It keeps that holder
+ * for another `tenureMs` so that other nodes can report too, unless most long-known nodes name a different holder.
+ * After that, the claim with the most witnesses wins, so all nodes reach the same result.
  */
 
 import type { Prefix } from '../ip/prefix.ts'
@@ -13,7 +16,7 @@ import { type OwnedClaim, type Ownership, type Rules, resolve } from './ownershi
 interface Seat {
   readonly holder: NodeId
   readonly since: Millis
-  /** It held the prefix before this process started, and may have been ended meanwhile. */
+  /** True if the holder was restored from stored state, and so may have left or been evicted in the meantime. */
   readonly isRestored: boolean
 }
 
@@ -28,7 +31,7 @@ export interface Contest extends Witnessed {
 }
 
 export interface Reviewed {
-  /** This node's reports differ from the published ones. */
+  /** True if this node's reports on contested prefixes have changed and need publishing. */
   readonly changed: boolean
   readonly begun: readonly Contest[]
   /** Prefixes that are no longer contested. */
@@ -39,9 +42,9 @@ export interface TenureWorld {
   readonly ownership: Ownership
   readonly witnesses: Witnesses
   readonly rules: Pick<Rules, 'fenceOf' | 'isOurs' | 'isPinned'>
-  /** True if the claim's node has been ended since. */
+  /** True if the claimant has left or been evicted since it made the claim. */
   isEnded(owned: OwnedClaim): boolean
-  /** True if the node will be ended unless it answers. */
+  /** True if the node's eviction is pending. */
   isEnding(node: NodeId): boolean
 }
 
@@ -73,7 +76,7 @@ export class Tenure {
     this.#metAt.delete(node)
   }
 
-  /** Restores the reports of the last run, in which everything known so far was stored. */
+  /** Restores the witness reports of the previous run. Restored nodes and undisputed holders count as long known. */
   restored(published: readonly Witnessed[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
@@ -88,7 +91,7 @@ export class Tenure {
     }
   }
 
-  /** True if a claim stays because its node has long held the prefix, whatever a rival publishes. */
+  /** True if the claim is protected against any rival because its node has long held the prefix. */
   isHeld(owned: OwnedClaim, now: Millis): boolean {
     const { origin, claim } = owned
     const { prefix } = claim
@@ -100,7 +103,7 @@ export class Tenure {
     return isOpen && !this.#isOverruled(prefix, origin, now)
   }
 
-  /** Must be called with every prefix that was judged. */
+  /** Updates holders and witness reports. Must be called with every prefix whose claims were re-evaluated. */
   review(prefixes: Iterable<Prefix>, now: Millis): Reviewed {
     const begun: Contest[] = []
     const over: Prefix[] = []
@@ -130,7 +133,7 @@ export class Tenure {
     }
   }
 
-  /** When all nodes have had time to report, so that contested prefixes must be judged again. */
+  /** Returns when the next waiting period for reports ends, at which point contested prefixes must be re-evaluated. */
   nextDeadline(now: Millis): Millis {
     let next = Number.POSITIVE_INFINITY
     for (const { publishedAt = Number.POSITIVE_INFINITY } of this.#testimonies.values()) {
@@ -175,7 +178,10 @@ export class Tenure {
     return !first || first.origin === holder ? undefined : { prefix, holder, rival: first.origin }
   }
 
-  /** The rivals are already being ended. Nodes that have ended them no longer report what they saw. */
+  /**
+   * True if all rivals are about to be evicted. The holder stays protected meanwhile, because nodes that have already
+   * applied the eviction withdraw their reports.
+   */
   #areEnding({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#world.ownership.claimants(text).filter((origin) => origin !== holder)
     return rivals.length > 0 && rivals.every((origin) => this.#world.isEnding(origin))
@@ -190,7 +196,9 @@ export class Tenure {
     return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
   }
 
-  /** True if most nodes that this one has long known saw another holder. There is nothing left to wait for then. */
+  /**
+   * True if a majority of long-known nodes report a different holder, so that waiting for more reports is pointless.
+   */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
     for (const [other, published] of this.#world.witnesses.holders(prefix)) {
       if (other === holder) continue
@@ -214,10 +222,10 @@ export class Tenure {
 }
 
 export class Witnesses {
-  /** By prefix and reported holder. */
+  /** The reporting nodes, indexed by prefix and then by the holder that they report. */
   readonly #witnessed = new Map<string, Map<NodeId, Set<NodeId>>>()
 
-  /** Replaces the reports of `witness`. Returns the prefixes that must be judged again. */
+  /** Replaces the reports of the node `witness`. Returns the prefixes that must be re-evaluated. */
   update(
     witness: NodeId,
     change: { before: readonly Witnessed[]; after: readonly Witnessed[] },
@@ -237,7 +245,7 @@ export class Witnesses {
     return [...change.before, ...change.after].map(({ prefix }) => prefix)
   }
 
-  /** A node's report about itself does not count. */
+  /** Counts the nodes that report `holder` as the prefix's holder, excluding the holder itself. */
   count(prefix: Prefix, holder: NodeId): number {
     const published = this.#witnessed.get(prefix.text)?.get(holder)
     return published ? published.size - Number(published.has(holder)) : 0

@@ -123,7 +123,7 @@ export const addressCodes = {
       ),
     check: '`dmesg | tail`',
   }),
-  /** A container of this node and one of `node` have the address. The other one keeps it. */
+  /** A local container and a container on `node` have the same address, and the remote container keeps it. */
   'address-lost': event<{ address: string; node: NodeId; name: string } & Attachment>({
     meaning:
       'After a partition two containers have one address, and the one on this host is cut off.',
@@ -145,7 +145,9 @@ export const addressCodes = {
       ),
     check: 'The column STANDING of `starling ip list`',
   }),
-  /** The subnet now belongs to `name`. Empty if it belongs to nobody. There may be more such subnets. */
+  /**
+   * `name` is the subnet's new holder, or empty if it has none. `prefix` is the first of possibly several lost subnets.
+   */
   'addresses-kept': event<{ addresses: number; prefix: string; name: string }>({
     meaning:
       'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
@@ -155,7 +157,7 @@ export const addressCodes = {
         `${counted(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
       ),
   }),
-  /** In this node's subnet. `node`: the first node whose containers have them. */
+  /** Containers on `node` keep addresses that lie in this node's subnet. */
   'addresses-left': event<{ addresses: number; node: NodeId; name: string }>({
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
     examples: [{ addresses: 2, node, name: otherName }],

@@ -1,11 +1,11 @@
-/** Finds problems that only follow from another one, so that a person can fix the cause. */
+/** Finds problems that are only consequences of another problem, so that the operator can fix the root cause. */
 
 import type { Problem, ProblemCode } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 
 /**
- * Which problems each problem explains. With `same`, only if both concern the same node. Problems that explain the most
- * come first.
+ * Maps each cause (`from`) to the problems that it explains (`to`). With `same`, both must concern the same node. The
+ * broadest causes come first.
  */
 export const follows: readonly {
   readonly from: ProblemCode
@@ -66,7 +66,7 @@ export function causesOf(
   })
 }
 
-/** A seed belongs to the node with the dialled address. */
+/** True if both problems concern the same node. A seed is matched to a node by its address. */
 function areOfOneNode(
   cause: Problem,
   problem: Problem,

@@ -1,4 +1,6 @@
-/** Declares a code: its facts, and the text that a person reads about it. */
+/**
+ * Types and helpers for declaring event and problem codes, each with its fields (facts) and its human-readable text.
+ */
 
 import type { NodeId } from '../records/record.ts'
 
@@ -16,7 +18,7 @@ export interface Description {
 export interface Message<Facts = object> {
   /** What happened, why, and what it affects. */
   readonly meaning: string
-  /** Together these samples contain every fact and every wording. */
+  /** Sample values that together cover every field and every variant of the message. */
   readonly examples: readonly Facts[]
   describe(facts: Facts): Description
 }

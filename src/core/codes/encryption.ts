@@ -22,7 +22,10 @@ type DeviceFailure = Readonly<{
   isProgramMissing?: true
 }>
 
-/** The ports that must let packets in, or 0 for a host that only sends first. `relay`: a name, or empty. */
+/**
+ * Describes an encrypted path that gets no replies. `port` and `ownPort` must be open for inbound packets, and are 0
+ * for a host that only initiates. `relay` is the relay's name, or empty.
+ */
 type EncryptedSilence = Readonly<
   {
     silence: Silence
@@ -31,7 +34,7 @@ type EncryptedSilence = Readonly<
     relay: string
     /** The addresses that were tried. */
     endpoints: readonly string[]
-    /** Where the other agent sees this host, if that is not its `publicAddress`. */
+    /** This host's address as seen by the other agent, if it differs from `publicAddress`. */
     seenAt?: string
   } & PathSubject
 >

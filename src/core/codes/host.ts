@@ -69,7 +69,7 @@ export const hostCodes = {
     describe: ({ name, addresses }) =>
       info(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
   }),
-  /** Ports of the bridge `name`. */
+  /** `ports` are the ports that were reattached to the bridge `name`. */
   'ports-restored': event<{ name: string; ports: readonly string[] }>({
     meaning:
       'Another program took containers off the bridge. The agent put them back within a second.',
@@ -122,7 +122,7 @@ export const hostCodes = {
     check: '`sysctl net.ipv4.ip_forward`',
     fix: '[Set it on the host](../guides/containers.md#prepare-the-host). The agent notices by itself.',
   }),
-  /** `again`: another program had switched it off. */
+  /** `how` is `again` if another program had switched forwarding off. */
   'forwarding-restored': event<{ settings: readonly string[]; how: 'first' | 'again' }>({
     meaning:
       'Normal at the first start on a host. Later: another process had switched forwarding off.',
@@ -225,7 +225,7 @@ export const hostCodes = {
   }),
 }
 
-/** By the fact `part`. A table that is missing here gets a general wording. */
+/** Describes each set of firewall rules, keyed by the message's `part` field. Other parts get a generic description. */
 const rules: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',
@@ -244,7 +244,9 @@ const firewallLosses: Readonly<Record<string, string>> = {
   dns: 'containers resolve no names',
 }
 
-/** The legacy variant needs a raw socket, which the service may not open. */
+/**
+ * Returns advice for permission errors from iptables-legacy, which needs a raw socket that the service may not open.
+ */
 const legacyFix = (error: string): string | undefined =>
   /^ip6?tables.*Permission denied/.test(error)
     ? 'iptables-legacy needs CAP_NET_RAW: see "What the service may do" in docs/guides/install.md'

@@ -19,13 +19,16 @@ import {
   warn,
 } from './code.ts'
 
-/** `nobody-heard`: no other node was discovered on the LAN. */
+/** How this node came to consider itself in sync. `nobody-heard` means that no other node was discovered on the LAN. */
 export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
 
 const copyFix = (where: string): string =>
   `on ${where}, stop the agent, remove its whole state directory and start it again`
 
-/** `by`: names of the nodes that reported it. `successor`: the node that now answers at its address `at`, if known. */
+/**
+ * `by` names the nodes that reported the failure. `successor` is the node that has taken over the failed node's address
+ * `at`, if known.
+ */
 type NodeDown = Readonly<{
   node: NodeId
   name: string
@@ -55,7 +58,10 @@ export const nodeCodes = {
       ),
     check: '`starling status` on a seed',
   }),
-  /** A seed answers, but not as an agent of this cluster. Its nodes may hold the subnets that this one would claim. */
+  /**
+   * A seed accepts TCP but fails the handshake. A cluster may exist there and hold the subnet that this node would
+   * claim.
+   */
   'join-held': problem<{ seeds: readonly string[] }>({
     meaning:
       'A seed accepts TCP, or Kubernetes lists it as a Ready node with starling, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
@@ -192,7 +198,10 @@ export const nodeCodes = {
     check: '`starling peers` says since when',
     fix: 'Start the agent, or bring the host back. If it is [gone for good](../guides/troubleshooting.md#a-node-that-does-not-answer), run `starling evict NODE`.',
   }),
-  /** `names`, and `nodes` in the same order: those that are due for eviction. `living` of the `known` nodes answer. */
+  /**
+   * `names` and `nodes` list the nodes that are due for eviction, in the same order. `living` counts how many of the
+   * `known` nodes respond.
+   */
   'reclaim-held': problem<{
     names: readonly string[]
     nodes: readonly NodeId[]
@@ -214,7 +223,7 @@ export const nodeCodes = {
     examples: [{ node, name }],
     describe: ({ name }) => info(`node ${name} is back`),
   }),
-  /** `by`: names of the nodes that missed this one. */
+  /** `by` names the nodes that reported this node as unreachable. */
   'missed-by-others': event<{ incarnation: number; by: readonly string[] }>({
     meaning:
       'For a moment other nodes did not reach this one, and its routes may have been unreachable.',
@@ -424,7 +433,10 @@ function authorText({
   return known === '' ? authorName : `${authorName} (${known})`
 }
 
-/** Only an id is safe. Hosts behind NAT share addresses, and a name passes to the next node on that host. */
+/**
+ * Formats the eviction command with the node id, the only unambiguous identifier. Hosts behind NAT share addresses, and
+ * a reinstalled host reuses its name.
+ */
 const evict = (node: NodeId): string => `starling evict ${node}`
 
 const down: Readonly<

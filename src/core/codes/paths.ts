@@ -12,14 +12,14 @@ import { event, info, name, node, prefix, problem, warn } from './code.ts'
 const subject = { node, name, prefix }
 const offLink = { prefix, nextHop: '192.0.2.9', origin: node, port: 4790 } as const
 
-/** `port`: that of the tunnel that was tried too, or 0. */
+/** Describes a path that gets no replies. `port` is the UDP port of the tunnel that was also tried, or 0. */
 type PathSilence = Readonly<
   {
     silence: Silence
     port: number
     /** Why no tunnel was tried. */
     lack?: TunnelLack
-    /** The MTU of the underlay, if that is too small for one. */
+    /** The MTU of the underlay, if it is too small for a tunnel. */
     mtu?: number
   } & PathSubject &
     Partial<Nat>

@@ -4,24 +4,24 @@ import { unreachable } from '../step/invariant.ts'
 
 /** Why this host does not install a route that another node announces. */
 export type Refusal =
-  /** It is outside the accept list, or too broad. */
+  /** The prefix is outside the accept list, or too broad. */
   | 'accept-list'
   /** The claim is outside this node's pools, or has another prefix length. */
   | 'other-pool'
-  /** It would take over this host's own addresses or next hops. */
+  /** The route would capture this host's own addresses or next hops. */
   | 'own-address'
-  /** Its node's next hop is an address of this host, which has probably replaced that host. */
+  /** The announcer's next hop is an address of this host, which has probably replaced the announcer's host. */
   | 'same-address'
-  /** It overlaps a local network inside the pool. */
+  /** The prefix overlaps a local network inside the pool. */
   | 'local-network'
-  /** Its node has no next hop of this family. */
+  /** The announcer has no next hop of this address family. */
   | 'no-next-hop'
-  /** It would take over part of another node's subnet. */
+  /** The route would capture part of another node's subnet. */
   | 'inside-subnet'
-  /** It is inside a pool, but not in its announcer's own subnet. */
+  /** The prefix is inside a pool, but not in the announcer's own subnet. */
   | 'inside-pool'
   | 'inside-extra'
-  /** It would take over part of a network of this host's interfaces. */
+  /** The route would capture part of a directly connected network. */
   | 'inside-network'
   /** The limit on routes to announced prefixes is reached. */
   | 'no-room'

@@ -17,8 +17,8 @@ type RefusedRoute = Readonly<{
 }>
 
 /**
- * `by`: the other route as `ip route` prints it. `part`: whether it takes all addresses. `isInPool`: it leads only to
- * addresses of a pool.
+ * Describes a route that overrides ours. `by` is that route as `ip route` prints it. `part` is whether it captures all
+ * or some of our prefix. `isInPool` is true if its destination lies inside a pool.
  */
 type Shadowing = Readonly<{
   name?: string
@@ -143,7 +143,7 @@ export const routeCodes = {
       ),
     check: '`starling routes`',
   }),
-  /** No other node accepts this extra prefix of this node. */
+  /** This node announces an extra prefix that no other node accepts. */
   'announcement-refused': problem<{
     prefix: string
     why: 'inside-subnet' | 'inside-pool' | 'inside-extra'
@@ -177,7 +177,10 @@ export const routeCodes = {
   }),
 }
 
-/** Docker names the bridge of a network after its id, which its commands accept. */
+/**
+ * Returns advice if the route uses a Docker bridge. The bridge's name contains the network id, which Docker's commands
+ * accept.
+ */
 function dockerFix(route = ''): string | undefined {
   const [, link, id] = / dev (docker0|br-([0-9a-f]{12}))$/.exec(route) ?? []
   if (!link) return undefined
@@ -186,10 +189,14 @@ function dockerFix(route = ''): string | undefined {
     : 'set bip in /etc/docker/daemon.json to a network outside the pool, and restart dockerd'
 }
 
-/** Only a route inside a pool may safely be removed. Others may lead to half of the world. */
+/**
+ * Returns advice for a route that overrides ours. Suggests removal only for a route inside a pool, because other routes
+ * may carry unrelated traffic.
+ */
 function shadowFix(note: Shadowing): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
-  // Without a priority, the rule comes before all others. It leaves them the addresses that only a default route has.
+  // Without a priority, the rule is inserted before the others. `suppress_prefixlength 0` lets addresses that match
+  // only a default route fall through to those rules.
   const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
   if (by.startsWith('no route'))
     return `a rule or a route may reject these packets (ip rule, ip route show table all); to skip a rule, run: ${rule}`

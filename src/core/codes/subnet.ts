@@ -85,7 +85,7 @@ export const subnetCodes = {
         'to claim one again, call AllocateSubnet for this node or restart the agent',
       ),
   }),
-  /** `wider`: the pool of twice the size. Empty if there is no private one. */
+  /** `wider` is the enclosing pool of twice the size, or empty if that would not be a private range. */
   'pool-full': problem<FullPool>({
     meaning:
       'Every subnet of the pool is claimed, so this host gets none. It takes the first one that becomes free.',
@@ -133,7 +133,7 @@ export const subnetCodes = {
       ),
     check: '`ip route show root 172.16.0.0/12`',
   }),
-  /** Another node's exclusions. */
+  /** The exclusions of another node cover the whole pool. */
   'exclusions-ignored': problem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
     examples: [{ node, name, pool, via: '10.0.1.73:42232' }],
@@ -144,7 +144,7 @@ export const subnetCodes = {
       ),
     check: '`ip route` and `ip -br address` there',
   }),
-  /** These nodes exclude this node's subnet. */
+  /** `names` lists the nodes that exclude this node's subnet. */
   'exclusions-overridden': problem<{ prefix: string; names: string }>({
     meaning:
       "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",

@@ -1,4 +1,4 @@
-/** The base's codes by topic, in reading order. */
+/** The codes of the agent itself, without those of features, grouped by topic in reading order. */
 
 import { addressCodes } from './addresses.ts'
 import { admissionCodes } from './admission.ts'

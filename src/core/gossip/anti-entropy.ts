@@ -1,4 +1,14 @@
-/** Works out what to send a neighbour so that both end up with the same records, without sending what both have. */
+/**
+ * Builds the messages of anti-entropy, the exchange that gives two peers the same records.
+ *
+ * 1. `probe`: A sends the root digest of its records.
+ * 2. `match` or `buckets`: B confirms the digest, or sends the digest of each bucket.
+ * 3. `summary`: A lists its ids and versions in the buckets that differ.
+ * 4. `delta`: B sends the entries that A lacks and requests those that it lacks itself, which A then sends.
+ *
+ * Each reply depends only on the request and the current records, so an interrupted exchange can simply be repeated.
+ * All messages are bounded in size.
+ */
 
 import type { RecordMap } from '../records/record-map.ts'
 import type { Millis } from '../step/rng.ts'

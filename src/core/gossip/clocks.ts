@@ -12,9 +12,15 @@ const skewMsMax = 5_000
 interface Word {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
-  /** A clock that seems to be behind may be due to a delayed message. It counts only after a second reading. */
+  /**
+   * Whether the reading is trusted. A clock that appears behind needs a second reading, because the message may have
+   * been delayed.
+   */
   readonly counts: boolean
-  /** An answer looks like a question, so this node sends no other before this time. */
+  /**
+   * No clock message is sent to the peer before this time. Requests and replies look the same, so they would otherwise
+   * bounce forever.
+   */
   readonly quietUntil: Millis
 }
 
@@ -24,8 +30,8 @@ export class Clocks {
   #middle: number | undefined
 
   /**
-   * Returns true if this node should send its clock again: as a question to a peer whose clock seems to be behind, or
-   * as the answer to such a question.
+   * Records a peer's clock offset. Returns true if this node should send its own time, either to request a second
+   * reading or to answer such a request.
    */
   read(peer: NodeId, aheadMs: number, now: Millis): boolean {
     const before = this.#words.get(peer)
@@ -41,7 +47,10 @@ export class Clocks {
     return sends
   }
 
-  /** Every reading so far may have been late. That also moves the median, so the fastest clock is the measure. */
+  /**
+   * True if the peer's clock appears to be behind, possibly because of delayed messages. Delays also shift the median,
+   * so the reference is the clock that is furthest ahead.
+   */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#words.values()].map(({ aheadMs }) => aheadMs))
     return (this.#words.get(peer)?.aheadMs ?? fastest) < fastest - skewMsMax
@@ -70,7 +79,10 @@ export class Clocks {
     return this.#middle
   }
 
-  /** With an even number of clocks, takes the middle one that is closer to this host's clock. */
+  /**
+   * Returns the median clock offset. With an even number of clocks, picks the middle value that is closer to this
+   * host's clock.
+   */
   #median(): number {
     const words = [...this.#words.values()].filter(({ counts }) => counts)
     const all = [0, ...words.map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b)

@@ -1,4 +1,11 @@
-/** Anti-entropy: compares records with neighbours and exchanges those that differ. Also compares clocks. */
+/**
+ * Schedules and runs anti-entropy, which repairs whatever gossip has missed. Also compares clocks.
+ *
+ * This node compares digests on each new connection, periodically with a random peer, and soon after a comparison has
+ * brought new entries. It also queries peers whose digest keeps differing from ours, at growing intervals, unless this
+ * node is overloaded. Connected nodes therefore converge on the same records even if gossip is lost. The first
+ * completed exchange puts a joining node in sync. anti-entropy.ts describes the messages.
+ */
 
 import type { Admission } from '../admission/admission.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
@@ -23,8 +30,8 @@ import type { Sponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * While containers come and go, digests are seldom equal. If only lists have changed since they last were, the peer is
- * asked again after `askMs`, and counts as agreeing for `agreesMs`.
+ * Digests rarely match while containers start and stop. If only container lists have changed since the last match, the
+ * peer is queried again after `askMs`, and counts as agreeing for `agreesMs`.
  */
 const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -50,10 +57,10 @@ export class Comparison {
   #sentRoot = ''
   /** Delay before peers that still differ are asked again. */
   #agreementMs = agreementMs
-  /** When each peer last had this node's digest. Any change other than of lists empties it. */
+  /** When each peer's digest last matched ours. Cleared by any record change that affects more than container lists. */
   readonly #agreedAt = new Map<NodeId, Millis>()
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
-  /** More than lists have changed since the digest was last sent. */
+  /** True if something other than container lists has changed since the digest was last sent. */
   #hasNews = false
   readonly #overload = new Overload()
   readonly #skewed = new Set<string>()
@@ -69,7 +76,7 @@ export class Comparison {
     this.#antiEntropyTimer.dueIn(this.#context.config.timing.antiEntropyMs)
   }
 
-  /** Passes on news to the next neighbours, where gossip does not reach. */
+  /** Schedules an early anti-entropy round, to propagate changes that gossip does not carry. */
   spreadSoon(): void {
     this.#antiEntropyTimer.dueIn(spreadMs * (0.5 + this.#context.rng()))
   }
@@ -81,7 +88,7 @@ export class Comparison {
     this.#agreementMs = agreementMs
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
-    // One side starts. A joining node always does, because it waits for the answer.
+    // The node with the lower id starts the comparison. A joining node always starts one, because it needs the reply.
     if (isFirst || !this.#context.isInSync) this.#context.send(peer, probe(records))
   }
 
@@ -111,12 +118,13 @@ export class Comparison {
     for (const peer of peers.differing(records.root)) this.#context.send(peer, probe(records))
   }
 
-  /** Undefined before the first comparison. */
+  /** Returns whether the peer has the same records as this node, or undefined before the first comparison. */
   agrees(peer: NodeId): boolean | undefined {
     const { records, peers, rotation } = this.#world
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
-    // The rotation has its own problem, and the periodic comparison repairs everything else.
+    // Records are expected to differ during a key rotation, which is reported separately. Periodic anti-entropy repairs
+    // any other difference.
     if (rotation.hasOtherKey(peer)) return true
     return root === records.root || this.#differsByLists(peer, despiteLists.agreesMs)
   }
@@ -127,7 +135,7 @@ export class Comparison {
     this.#context.wake('digest')
   }
 
-  /** A change of this node's digest makes what peers reported outdated. */
+  /** If this node's digest has changed, passes it to the transport and schedules a new comparison with the peers. */
   flush(): void {
     const { records, peers } = this.#world
     const { root } = records
@@ -143,7 +151,7 @@ export class Comparison {
     this.#context.emit({ type: 'digest', root })
     if (peers.size === 0) return
     const at = now + agreementMs * (0.75 + rng() / 2)
-    // Lists may change without a pause, so they postpone nothing.
+    // Container lists may change continuously, so their changes must not postpone the comparison.
     if (hasNews) this.#agreementTimer.dueAt(at)
     else this.#agreementTimer.dueBy(at)
   }
@@ -167,7 +175,7 @@ export class Comparison {
     const { records, peers, rotation } = this.#world
     const { self, timing } = this.#context.config
     const { now } = this.#context
-    // Its digest differs because it is behind with the gossip, and comparing would keep it there.
+    // An overloaded node's digest differs because it is behind on gossip. Comparing would only add to its load.
     if (this.#isResting) return this.#agreementTimer.dueAt(this.#overload.until)
     const open = peers
       .differing(records.root)
@@ -178,7 +186,7 @@ export class Comparison {
       if (self < peer || peers.waited(peer)) this.#context.send(peer, probe(records))
     }
     if (open.length === 0) return
-    // The delay doubles so that two nodes that cannot agree do not ask each other forever.
+    // Back off, so that two nodes that cannot agree do not keep querying each other at a high rate.
     this.#agreementTimer.dueIn(this.#agreementMs)
     this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
   }
@@ -197,7 +205,7 @@ export class Comparison {
         return
       }
       case 'match':
-        // This confirms the records at the time of the question: this node has them all, and perhaps more.
+        // The peer matched the digest that we sent, so this node has at least all of the peer's records.
         return joining.enter('peer')
       case 'welcome':
         if (this.#context.isInSync) return
@@ -208,8 +216,8 @@ export class Comparison {
       case 'buckets':
         return this.#answer(peer, answerBuckets(records, message.buckets))
       case 'summary':
-        // A summary never puts this node in sync, because answers to earlier parts may still be on their way. Its own
-        // probe does that.
+        // A summary never puts this node in sync, because replies to earlier parts may still be in flight. This node
+        // relies on its own probe for that.
         return this.#answer(peer, answerSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)
@@ -277,7 +285,7 @@ export class Comparison {
     if (isNews && !this.#isResting) this.spreadSoon()
     if (!last) return
     joining.enter('peer')
-    // Only after news. Otherwise two nodes that cannot agree would compare forever.
+    // Compare again only if the delta changed something. Otherwise two nodes that cannot agree would compare forever.
     if (isNews && want.length === 0 && !this.#isResting) this.#context.send(peer, probe(records))
   }
 

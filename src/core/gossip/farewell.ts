@@ -6,7 +6,7 @@ import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 
 const recipientsMax = 8
-/** Together they stay well within the time that a leave may take. */
+/** The retry schedule, which fits well within the timeout of `leave`. */
 const repeats = { everyMs: 500, timesMax: 4 }
 
 export class Farewell {
@@ -33,7 +33,10 @@ export class Farewell {
     this.#send()
   }
 
-  /** Asks for the tombstone back. `last: false`: a joining peer must not take this for the answer that it waits for. */
+  /**
+   * Sends the tombstone and requests it back as an acknowledgement. `last` is false so that a joining peer does not
+   * mistake this for the end of a response.
+   */
   #send(): void {
     const { self, timing } = this.#context.config
     const entry = this.#tombstone

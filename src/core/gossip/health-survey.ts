@@ -19,13 +19,13 @@ import { type HealthMessage, syncLimits } from '../sync-message.ts'
 
 /** How long to wait for a node that counts as alive. Checking the signatures of a large cluster takes time too. */
 const timeout = { baseMs: 2_000, perNodeMs: 1 }
-/** Minimum time between two queries of this node. Callers that come meanwhile share the next one. */
+/** Minimum interval between this node's queries. Callers that arrive in between share the next query. */
 const spacingMs = 500
 /** Reports are collected for this long, so that few messages carry them. */
 const batchMs = 5
 /** Limit on the queries of all other nodes together. */
 const queryRate = { burst: 32, perMinute: 240 }
-/** Later copies of a query must still be recognized, or they would go round for ever. */
+/** How long a query id is remembered. Late duplicates must be recognized, or they would circulate forever. */
 const rememberMs = 60_000
 
 export interface HealthSurveyDeps {
@@ -96,7 +96,7 @@ export class HealthSurvey {
   #start(): void {
     const { records, peers } = this.#deps
     const { config, now, rng, wallMs } = this.#context
-    // An old report must never pass for the answer to a new query.
+    // The id must be unique, so that an old report cannot be replayed as the answer to a new query.
     const id = `${Math.round(wallMs).toString(36)}-${Math.floor(rng() * 2 ** 52).toString(36)}`
     const others = peers.size > 0 ? records.records() : []
     const awaited = others

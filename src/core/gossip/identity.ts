@@ -1,6 +1,6 @@
 /**
- * Makes sure that only this host uses its identity. A cloned machine has the disk of the original, including the key
- * that identifies the node. One of the two goes on. The other stays up without claims and connections.
+ * Ensures that only one host uses this node's identity. A cloned machine has the original's disk, including the node's
+ * key. One of the two hosts continues as the node. The other keeps running, but without claims or connections.
  */
 
 import { type Address, compareAddresses } from '../ip/address.ts'
@@ -15,16 +15,24 @@ import type { Timer } from '../step/timer.ts'
 import type { Joining } from './joining.ts'
 import type { Publisher } from './publisher.ts'
 
-/** How often to look for the other host: before it is found, and afterwards. */
+/** Intervals between probes for another host with our identity: `soonMs` until it is found, `laterMs` afterwards. */
 const soonMs = 1_000
 const laterMs = 10_000
-/** How many failed attempts prove that nobody is there. A restarting agent is back within seconds. */
+/**
+ * For each kind of failure, how many probes must fail before the other host counts as absent. A restarting agent is
+ * back within seconds.
+ */
 const probesMin = { silent: 2, refused: 5, hung: 5, unknown: 1, displaced: 1 } as const
-/** The same after the other host was found, because it may be rebooting. */
+/**
+ * How many probes must fail if the other host was seen before. The number is higher because the host may be rebooting.
+ */
 const probesAfterwards = 6
-/** A copy keeps asking. One that has been silent for this long is gone. */
+/** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
 const metMs = 3 * laterMs
-/** How many tenures a host must be the node at new addresses before it outranks a host at the old ones. */
+/**
+ * How long a host must run at new addresses before it outranks a host with the same identity at the old addresses, in
+ * multiples of `tenureMs`.
+ */
 const moveTenures = 10
 
 export interface IdentityWorld {
@@ -47,11 +55,11 @@ export class Identity {
   /** The host's last known addresses in this run. */
   #place: readonly Address[] = []
   #probes = 0
-  /** True while this host leaves the identity to the other one. */
+  /** True while this host stays offline because another host has the same identity. */
   isYielding = false
-  /** Undefined until the transport has got the first effect. */
+  /** Undefined until the first `go-online` effect. */
   #isOnline: boolean | undefined
-  /** Copies of this node by address, and when each was last met. */
+  /** Clones of this node by address, and when each was last seen. */
   readonly #copies = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
   constructor(context: Context, world: IdentityWorld, former: NodeRecord | undefined) {
@@ -67,7 +75,10 @@ export class Identity {
     if (!this.#former) this.#goOnline()
   }
 
-  /** A host with new addresses may be a copy, so it stays silent until its old addresses have been checked. */
+  /**
+   * Called when the host's addresses are known. A host with new addresses may be a clone, so it stays offline until it
+   * has probed its old addresses.
+   */
   located({ nextHops }: Uplink): void {
     const { own, joining } = this.#world
     const former = this.#former
@@ -90,11 +101,11 @@ export class Identity {
       return publisher.refute(foreign, 'eviction')
     }
     if (areApart(foreign.nextHops, nextHops)) {
-      // That host is a copy of this one, and gives way once it gets this node's record.
+      // The other host is a clone of this host, and will yield once it receives this node's record.
       if (this.#isCopyOf(foreign) === false) return publisher.refute(foreign, 'twin')
       return this.#probeFor(foreign)
     }
-    // Two agents run on one host.
+    // The record has this host's addresses, so it comes from an earlier run or from a second agent on this host.
     if (!own.isOutbidBy(foreign)) {
       this.#succeed(foreign)
       return publisher.refute(foreign, 'older-self')
@@ -124,12 +135,18 @@ export class Identity {
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
   }
 
-  /** The time that a host spent alone does not count towards its move. */
+  /**
+   * Restarts the timer of a pending address move when the first peer connects, because time without peers does not
+   * count.
+   */
   connected(): void {
     if (this.#world.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
   }
 
-  /** Called when the cluster has long known this host as the node. A host that is alone or stays out gains nothing. */
+  /**
+   * Counts a move to new addresses, once the cluster has known this host there for long enough. If the host is alone or
+   * not ready, the wait restarts.
+   */
   #completeMove(): void {
     const { own, peers } = this.#world
     if (!this.#context.isReady || peers.size === 0) return this.#beginMove()
@@ -155,7 +172,7 @@ export class Identity {
     this.#publishCopies()
   }
 
-  /** Forgets copies that no longer ask. */
+  /** Forgets clones that have stopped probing this host. */
   #forgetCopies(): void {
     const { now } = this.#context
     for (const [text, { at }] of this.#copies) {
@@ -186,7 +203,10 @@ export class Identity {
     this.#moveTimer.dueAt(now + moveTenures * config.timing.tenureMs)
   }
 
-  /** Takes the place of an absent host that outranks this one, as a fresh copy of it would. */
+  /**
+   * Takes over from an absent host that has our identity and a higher move count. Adopts that count, as a fresh clone
+   * of the host would.
+   */
   #succeed({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#world
     if (moves <= own.moves) return
@@ -254,6 +274,6 @@ export class Identity {
 const meet = (a: readonly Address[], b: readonly Address[]): boolean =>
   a.some(({ text }) => b.some((other) => other.text === text))
 
-/** True if both places are known and differ. */
+/** True if both address lists are non-empty and have no address in common. */
 const areApart = (a: readonly Address[], b: readonly Address[]): boolean =>
   a.length > 0 && b.length > 0 && !meet(a, b)

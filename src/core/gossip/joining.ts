@@ -14,11 +14,11 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * Gives newcomers time to join and to become known through others. Without this delay a whole cluster would dial them
- * at once. A node that is still unknown afterwards is in a separate part of the cluster.
+ * Delay before dialling a discovered host that is not a member. A new node joins by itself in this time, so the whole
+ * cluster need not dial it at once. A host that is still unknown afterwards is in a separate partition.
  */
 const seekAfterMs = 5_000
-/** Applies while somebody may still answer. */
+/** Interval at which the join timeout is rechecked while another node may still answer. */
 const recheckMs = 500
 
 export interface JoiningWorld {
@@ -48,10 +48,13 @@ export class Joining {
   #discoversAt: Millis | undefined
   /** This node knew others when it last ran. */
   #remembersOthers = false
-  /** This node has never had a record, and the inventory shows whether a cluster exists. */
+  /** True if this node is new and relies on the orchestrator's inventory to learn whether a cluster exists. */
   #asksInventory = false
   #areSeedsSelf = false
-  /** The timeout was put off for a connected peer. That happens once, so that a mute one cannot hold this node. */
+  /**
+   * True if the join timeout was extended because a peer is connected. It is extended only once, so that a silent peer
+   * cannot block this node.
+   */
   #hasWaitedForPeer = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
@@ -78,7 +81,10 @@ export class Joining {
     if (this.#asksInventory) this.#enterIfFirst()
   }
 
-  /** The first host of a cluster is often the seed of all others. When it returns, it must wait for them. */
+  /**
+   * Called when all seeds turn out to be this node, which is common on a cluster's first host. After a restart, it must
+   * still wait for the nodes that it remembers.
+   */
   seedsAreSelf(): void {
     this.#areSeedsSelf = true
     this.#enterIfFirst()
@@ -91,13 +97,13 @@ export class Joining {
   }
 
   /**
-   * True for a seed that does not answer and is not missed: this node has found its cluster, and no node of it has that
-   * address. A seed that has left looks like that for good. So does a locked-out host, which fails the handshake.
+   * True if a failing seed can be ignored, because this node has found its cluster and no member has the seed's
+   * address. This covers seeds that have left, and hosts that a key rotation has locked out.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#world
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
-    // Discovery and the inventory name only hosts that are there.
+    // Failures of discovered or inventory hosts are not ignored, because those hosts are known to exist.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false
@@ -105,7 +111,10 @@ export class Joining {
     return !addresses.some((address) => isDialledBy(subject, address))
   }
 
-  /** A node that was locked out leaves no tombstone. */
+  /**
+   * True if this node has ever known another node. Also checks key rotations, because a locked-out node leaves no
+   * tombstone.
+   */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#world
     return rotation.wasOnRoster || records.knowsOtherThan(this.#context.config.self)
@@ -174,8 +183,9 @@ export class Joining {
   }
 
   /**
-   * Members are dialled by the nodes that watch them. On an IPv6-only LAN, members are found under link-local
-   * addresses, which records do not contain. Each of those is dialled once and then left alone if it is a member.
+   * Dials the discovered hosts that are not members; members are dialled by the nodes that monitor them. On an
+   * IPv6-only LAN, discovery yields link-local addresses, which records do not contain. Such an address is dialled once
+   * to find out whether it belongs to a member.
    */
   #seek(): void {
     const members = new Set(this.#world.records.records().flatMap(({ addresses }) => addresses))
@@ -187,13 +197,15 @@ export class Joining {
   #review(): void {
     if (!this.#context.isInSync)
       return this.#dial([...this.#neighbours, ...this.#world.inventory.seeds()])
-    // Stops dialling nodes that have gone. A newcomer may still join without help.
+    // Stop dialling hosts that have disappeared. New hosts are not dialled yet, because they may join by themselves.
     const places = new Set([...this.#neighbours, ...this.#strangers()].map(dialable))
     this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
     this.#seekSoon()
   }
 
-  /** Returns hosts that serve containers without being members: they are in a separate part of the cluster. */
+  /**
+   * Returns inventory hosts that serve containers but are not known members, and so must be in a separate partition.
+   */
   #strangers(): Neighbour[] {
     if (!this.#context.config.hasInventory) return []
     return this.#world.inventory.serving(
@@ -228,8 +240,8 @@ export class Joining {
   }
 
   /**
-   * True while a node without seeds should keep waiting: until discovery has run long enough, and while a discovered
-   * node fails the handshake. It never waits longer than for a seed.
+   * True while a node without seeds should keep waiting: discovery has not run long enough, or a discovered node has
+   * not failed its handshake yet. The wait is limited to `joinTimeoutMs`.
    */
   #maySomebodyAnswer(): boolean {
     const { config, now, startedAt } = this.#context
@@ -241,8 +253,9 @@ export class Joining {
   }
 
   /**
-   * Called if nobody answered in time. The node starts alone, unless a seed answers but fails the handshake, or a
-   * listed host serves: then a cluster exists, and this node might claim a subnet that another node has.
+   * Starts alone after nobody has answered in time. Keeps waiting if a seed is reachable but fails the handshake, or if
+   * an inventory host serves containers. A cluster exists in those cases, and this node might claim a subnet that is in
+   * use.
    */
   #enterAlone(): void {
     const { config } = this.#context
@@ -265,6 +278,6 @@ export class Joining {
   }
 }
 
-/** The format that records use. */
+/** Formats the address as a multiaddr, as in records. */
 const dialable = ({ address, port }: Neighbour): string =>
   `/ip${address.includes(':') ? 6 : 4}/${address}/tcp/${port}`

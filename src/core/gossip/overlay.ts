@@ -15,7 +15,10 @@ import type { Joining } from './joining.ts'
 
 /** Expected number of additional random neighbours. They keep the network's diameter small. */
 const chords = 6
-/** Above the full mesh, members change in bursts. The overlay is computed once per burst. */
+/**
+ * In a cluster too large for a full mesh, membership changes are batched for this long before the overlay is
+ * recomputed.
+ */
 const burstMs = 100
 
 /**
@@ -38,14 +41,21 @@ export function neighbours(
 
 const pairHash = (a: NodeId, b: NodeId): number => (a < b ? mixedHash(a + b) : mixedHash(b + a))
 
-/** A newcomer needs its seed until it has neighbours. The delay also avoids reconnecting when nodes come and go. */
+/**
+ * Delay before an unneeded connection is closed. A new node needs its seed until it has neighbours, and the delay
+ * avoids reconnecting when nodes come and go.
+ */
 const releaseMs = 20_000
 /**
- * Handshakes cost more than anything else that a newcomer causes. So new neighbours are dialled once its sponsor has been
- * quiet for `calmMs`, but before their watchers look for them. Up to `promptMax` neighbours are not worth the wait.
+ * Delays the dialling of new neighbours during a join, because handshakes are its most expensive part. Dialling starts
+ * once the sponsor (the peer that relays the join) has been quiet for `calmMs`. It starts after `waitMsMax` at the
+ * latest, ahead of failure detection. There is no delay for up to `promptMax` neighbours.
  */
 const leisure = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
-/** A cluster that is still growing may outgrow the full mesh. Until `calmMs` after a join, only a smaller one is full. */
+/**
+ * For `calmMs` after a join, a full mesh is built only up to `meshMax` nodes, because a growing cluster may soon be too
+ * large for one.
+ */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
 export interface OverlayWorld {
@@ -62,11 +72,11 @@ export class Overlay {
   readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
-  /** Cached, because hashing thousands of ids would stall each draw. */
+  /** Cached, because hashing thousands of ids would stall every recomputation of the overlay. */
   readonly #hashes = new Map<NodeId, number>()
   /** The neighbours that the transport has been given. */
   #drawn: ReadonlySet<NodeId> = new Set()
-  /** The peer that last spoke as a sponsor, while it is connected. */
+  /** The connected peer that last sent a message as a sponsor, that is, while relaying a node's join. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /** Since when new neighbours have been waiting to be dialled. */
   #waitingSince: Millis | undefined
@@ -90,7 +100,7 @@ export class Overlay {
       this.drawIn(this.#world.records.size <= fullMeshMax ? 0 : burstMs)
   }
 
-  /** Above the full mesh, a new connection may be superfluous. */
+  /** Schedules a check whether a new connection is needed, if the cluster is too large for a full mesh. */
   connected(): void {
     if (this.#world.records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
   }
@@ -101,7 +111,7 @@ export class Overlay {
     if (isSponsor || this.#waitingSince !== undefined) this.#timer.dueIn(0)
   }
 
-  /** Called for each message that a peer sends as a sponsor. */
+  /** Called for each message that a peer sends while relaying a node's join. */
   sponsored(peer: NodeId): void {
     this.#sponsor = { peer, at: this.#context.now }
   }
@@ -135,7 +145,10 @@ export class Overlay {
     this.#release(new Set(wanted), living.length)
   }
 
-  /** While a peer is still sending the records, it is too early to know who the neighbours are. */
+  /**
+   * Returns `wanted` without the new neighbours whose dialling is postponed. While a peer is still sending records, the
+   * set of neighbours is not final.
+   */
   #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
     const old = wanted.filter((id) => this.#drawn.has(id) || this.#world.peers.has(id))
@@ -151,7 +164,10 @@ export class Overlay {
     return waits ? old : wanted
   }
 
-  /** The open nodes form one overlay, and each site another. Watchers join them. */
+  /**
+   * Returns the nodes to connect to. Publicly reachable nodes form one overlay, and each site behind NAT forms its own.
+   * The connections used for failure detection link these overlays.
+   */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
     const { sites, watched } = this.#world.liveness
@@ -176,7 +192,10 @@ export class Overlay {
     return [...neighbours(self, alike, { hashOf: this.#hashOf }), ...others.filter(isWanted)]
   }
 
-  /** A node that joined through a hidden neighbour learns about itself only by dialling out. */
+  /**
+   * True if this node is or may be behind NAT. A node that joined through a LAN neighbour behind NAT can find out only
+   * by dialling out.
+   */
   get #mayBeHidden(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
@@ -210,16 +229,16 @@ export class Overlay {
   }
 
   /**
-   * True for a member that neither watches this node nor is watched by it. If a node is missed, this connection may be
-   * the only way for it to find out.
+   * True for a live member that neither monitors this node nor is monitored by it. A node that is reported as down
+   * stays connected, because it may have no other way to learn of the report.
    */
   #isUnneeded(node: NodeId): boolean {
     const record = this.#world.records.record(node)
     const { watched, sites } = this.#world.liveness
-    // The side that can dial knows whether it needs the connection.
+    // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#world.liveness.of(node) !== 'alive') return false
-    // A node watches the next one in the ring after those that it misses, which may be this node.
+    // A node monitors the ring beyond the neighbours that it reports as down, so it may be monitoring this node.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = spanOf(node, this.#world.records.members, (each) => !misses.has(each))
@@ -227,6 +246,6 @@ export class Overlay {
   }
 }
 
-/** Undefined for a node that has ended. */
+/** Returns the node's addresses as a comparable string, or undefined if the node has left or been evicted. */
 const dialledAt = (entry: Entry | undefined): string | undefined =>
   recordIn(entry)?.addresses.join()

@@ -19,7 +19,8 @@ const publishMs = 20
 const witnessMs = 10_000
 const witnessSpreadMs = 500
 /**
- * Minimum time between two answers to evictions. Nodes that received the eviction wait longer than this for the answer.
+ * Minimum interval between refutations of this node's eviction. Other nodes wait longer than this before they apply an
+ * eviction.
  */
 const refuteMs = 1_000
 
@@ -29,10 +30,10 @@ export interface PublisherWorld {
   readonly store: OwnStore
   readonly tenure: Tenure
   readonly lists: Pick<Lists, 'seal'>
-  /** Collects what other parts want in the record. They complete pending changes first. */
+  /** Collects the record's contents from the other components, which first complete their pending changes. */
   contents(): RecordContents
   published(): void
-  /** Passes a record on by comparisons. */
+  /** Schedules an early anti-entropy round to propagate the record. */
   spreadSoon(): void
 }
 
@@ -61,7 +62,7 @@ export class Publisher {
     this.#calmTimer = context.timer('calm-publish', () => this.#publishCalmly())
   }
 
-  /** Publishes a change that is not urgent, such as the end of a report. */
+  /** Schedules the publication of a non-urgent change, such as a withdrawn failure report. */
   publishCalmlyIn(delayMs: Millis): void {
     this.#calmTimer.dueIn(delayMs)
   }
@@ -101,7 +102,7 @@ export class Publisher {
     this.#publishedAt = this.#context.now
   }
 
-  /** Publishes a change that is not urgent. In a large cluster only comparisons spread it. */
+  /** Publishes a non-urgent change. In a large cluster it travels only by anti-entropy, not by gossip. */
   #publishCalmly(): void {
     if (this.#world.records.size <= fullMeshMax) this.#publish()
     else this.#write('comparing')
@@ -114,15 +115,15 @@ export class Publisher {
   }
 
   /**
-   * Publishes what this node knows about contested prefixes. All nodes do that at the same time, so in a large cluster
-   * only comparisons spread it: each node gets each record once, and nobody can make the cluster send more.
+   * Publishes this node's reports on who held contested prefixes. All nodes report at the same time, so a large cluster
+   * uses only anti-entropy. Each node then receives each record once, and an attacker cannot amplify the traffic.
    */
   #bearWitness(): void {
     this.#witnessedAt = this.#context.now
     this.#publishCalmly()
   }
 
-  /** Called when other nodes report this one missing. */
+  /** Called when other nodes report this node as unreachable. Refutes their reports with a higher incarnation. */
   refuteAbsence(by: readonly string[]): void {
     this.own.refuteAbsence()
     const { incarnation } = this.own
@@ -133,7 +134,7 @@ export class Publisher {
   /** Supersedes an entry about this node that it did not write. */
   refute(foreign: Body, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
-    // Gossip does not return to a host with the sender's identity. A twin gets the answer by comparison.
+    // Gossip does not reach a clone that has our identity, so the clone must get the refutation through anti-entropy.
     this.#world.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
@@ -143,7 +144,7 @@ export class Publisher {
     this.#publishTimer.dueAt(this.#refutedAt)
   }
 
-  /** Returns the tombstone. */
+  /** Publishes this node's tombstone and returns it. */
   leave(): Entry {
     const { trust } = this.#world
     const { config } = this.#context

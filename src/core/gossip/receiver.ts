@@ -34,13 +34,15 @@ import type { Identity } from './identity.ts'
 import type { Sponsor } from './sponsor.ts'
 
 /**
- * Limits on the entries that are passed on individually. Changed lists have their own, above the pace that
- * their authors keep, so they neither wait for comparisons nor delay routes.
+ * Rate limits on forwarding entries by gossip. Changes of container lists have a separate limit, higher than the rate
+ * at which nodes publish them. They therefore neither fall back to anti-entropy nor delay route changes.
  */
 const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
-/** Limit on remembered untrusted nodes, so that strangers cannot fill the list. */
+/** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
 const distrustedMax = 64
-/** A node that stays sends its record again with each comparison. */
+/**
+ * How long an untrusted node stays reported. If the node is still around, each anti-entropy round renews the report.
+ */
 const distrustedMs = 600_000
 
 export interface ReceiverWorld {
@@ -62,7 +64,7 @@ export interface ReceiverWorld {
 interface Reception {
   readonly verdict: Verdict
   readonly isNews: boolean
-  /** Other nodes need the entry at once, whether it came by gossip or by comparison. */
+  /** True if the entry must be forwarded immediately, even if it arrived through anti-entropy. */
   readonly isUrgent?: boolean
 }
 
@@ -72,9 +74,9 @@ export class Receiver {
   readonly #credits = { news: new Bucket(rates.news), lists: new Bucket(rates.lists) }
   /** The last eviction that was sent to each connected node. */
   readonly #evictionsSent = new Map<NodeId, string>()
-  /** Each timer ends the report about a node. */
+  /** For each untrusted node, the timer that clears its report. */
   readonly #distrusted = new Map<NodeId, Timer>()
-  /** An entry was ignored for lack of room, and there is still none. */
+  /** True if an entry was ignored because the record map was full, and the map is still full. */
   #isFull = false
 
   constructor(context: Context, world: ReceiverWorld) {
@@ -103,7 +105,7 @@ export class Receiver {
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
-    // The sender may not have switched to the new key yet, so it is not to blame.
+    // Do not penalize the sender, which may not have switched to the new key yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
     const admitted = admit(entry, {
       cluster: this.#context.config.cluster,
@@ -120,7 +122,7 @@ export class Receiver {
       if (distrust === 'token-used') admission.reportTokenUsed(node, body.certificate)
       const known = records.get(node)
       if (!known || supersedes(entry, known)) this.#reportDistrusted(entry, distrust, from)
-      // Other nodes may not know yet what this node knows, so the sender is not to blame.
+      // Do not penalize the sender, which may not know yet that the node is untrusted.
       return { verdict: 'ignore', isNews: false }
     }
     const isRecord = body.kind === 'record'
@@ -143,8 +145,8 @@ export class Receiver {
   }
 
   /**
-   * True if comparing is the cheaper way to spread this much news. In a cluster that is not fully meshed, gossip
-   * delivers each entry several times, a comparison only once.
+   * True if the gossip rate limit is exceeded, so that the entry is left to anti-entropy. Without a full mesh, gossip
+   * delivers each entry several times, whereas anti-entropy delivers it once.
    */
   isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
     if (this.#world.records.size <= fullMeshMax) return false
@@ -167,7 +169,10 @@ export class Receiver {
     this.#context.report(`evicted/${peer}`)
   }
 
-  /** A node that floods must not use up the share of the others. */
+  /**
+   * Like `isBurst`, for changes of container lists. A flooding node's entries are never forwarded, so that they cannot
+   * use up the shared rate limit.
+   */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#world.lists.isFlooding(body.origin)) return this.isBurst('lists', costOf(envelope))
     this.#world.spreadSoon()
@@ -175,9 +180,9 @@ export class Receiver {
   }
 
   /**
-   * Decides whether to forward an entry. In a full mesh its author reaches everybody, and forwarding would only
-   * multiply the traffic. If one connection is broken, a comparison brings the entry. An author that has just started
-   * and has no sponsor here, or an incomplete mesh, does need forwarding.
+   * Decides whether to forward an entry. In a full mesh the author reaches every node directly, and anti-entropy covers
+   * broken connections. Forwarding is needed if the mesh is incomplete, or if the author has just started and this node
+   * is not already relaying its join.
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
     const { records, peers, sponsor } = this.#world
@@ -188,8 +193,7 @@ export class Receiver {
   }
 
   /**
-   * Handles an entry about this node: an eviction, its own farewell, or a record of an earlier run or of a second host
-   * with the same identity.
+   * Handles an entry about this node: an eviction, its own tombstone, or a record from an earlier run or from a clone.
    */
   #receiveOwn(entry: Entry): Reception {
     const { records, admission, identity, farewell } = this.#world
@@ -202,7 +206,7 @@ export class Receiver {
       return { verdict: 'ignore', isNews: false }
     }
     const known = records.get(config.self)
-    // The fences of an eviction hold for everybody, even if the eviction comes late or is refuted.
+    // An eviction raises the fences (reclaim counters) of its prefixes on every node, even if it is late or refuted.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handle(body)
@@ -233,7 +237,7 @@ export class Receiver {
       via,
     })
     if (this.#evictionsSent.get(node) === hash) return
-    // The evicted node must learn of this, so that it can answer nodes that it is not connected to.
+    // Send the eviction to the evicted node, so that its refutation also reaches nodes that are not connected to it.
     this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
@@ -290,9 +294,9 @@ export function admit(entry: Entry, context: AdmissionContext): Judgement {
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // A refuted eviction no longer ends a node. Only its fences are merged.
+  // An eviction that was already refuted cannot remove the node. It is admitted only for its fences (reclaim counters).
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
-  // Other nodes may not see that the node is alive, so the sender is not to blame.
+  // Do not penalize the sender, which may be unable to see that the node is alive.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 
