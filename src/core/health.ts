@@ -8,7 +8,7 @@ import type { AgentView, Convergence } from './view.ts'
 
 export interface HealthReport {
   readonly node: NodeId
-  /** The id of the query that it answers. */
+  /** The id of the query that this report answers. */
   readonly query: string
   readonly convergence: Convergence
   /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
@@ -39,10 +39,16 @@ export interface HealthCodec {
   open(envelope: Uint8Array): HealthReport | undefined
 }
 
-/** A text has at most three bytes for each of its UTF-16 code units, so `reportBytes` always suffices. */
+/**
+ * Size limits of a report. A UTF-16 code unit takes at most three bytes in UTF-8, so the problems always fit into
+ * `reportBytes`.
+ */
 export const healthLimits = { problems: 3, textLength: 400, reportBytes: 8_192 } as const
 
-/** Leaves out that other nodes are down, and what follows from that, because those nodes have their own lines. */
+/**
+ * Builds this node's health report. Omits `node-down` problems and their consequences, because the failed nodes are
+ * listed separately.
+ */
 export function ownHealth(
   view: AgentView,
   describe: HealthCodec['describe'],

@@ -1,6 +1,7 @@
 /**
- * Connects newcomers with the cluster until they have connections of their own: offers each another subnet, passes
- * entries on in both directions, and notifies them when all living nodes have their claims.
+ * Acts as the sponsor of nodes that join through this node, until they have connections of their own. Offers each
+ * newcomer a different subnet, relays entries in both directions, and notifies newcomers once all live nodes have seen
+ * their claims.
  */
 
 import type { Claimant } from '../claims/claimant.ts'
@@ -15,11 +16,13 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { deltas, probe } from './anti-entropy.ts'
 
-/** Enough for a newcomer to put its dials off for as long as it may, and then to make them. */
+/**
+ * How long this node relays entries for a joining peer. Covers the peer's longest dial delay plus the dials themselves.
+ */
 const sponsorMs = 10_000
-/** Minimum time between two rounds of messages, so that a burst of news is passed on once. */
+/** Minimum interval between rounds of messages, so that a burst of updates is relayed as one batch. */
 const passMs = 20
-/** Limit on the news that wait for one peer. Anti-entropy brings the rest. */
+/** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
 const newsMax = 2 * fullMeshMax
 
 export interface SponsorWorld {
@@ -33,15 +36,18 @@ export class Sponsor {
   readonly #context: Context
   readonly #world: SponsorWorld
   readonly #timer: Timer
-  /** The sponsored peers, and until when. */
+  /** The peers that are joining through this node, and when relaying for each ends. */
   readonly #newcomers = new Map<NodeId, Millis>()
   /** The subnets offered to connected newcomers that have claimed none yet. */
   readonly #offers = new Map<NodeId, readonly Prefix[]>()
-  /** For each peer, the nodes whose entries it is still to be sent. */
+  /** For each peer, the nodes whose entries still have to be sent to that peer. */
   readonly #news = new Map<NodeId, Set<NodeId>>()
   /** Peers that have yet to answer a probe. */
   readonly #asked = new Set<NodeId>()
-  /** The digests that peers were last asked about, and that were last sent to newcomers. Each happens once. */
+  /**
+   * The digest for which peers were last polled and, below, the digest last announced as agreed. Neither step is
+   * repeated for the same digest.
+   */
   #polled = ''
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
@@ -56,7 +62,10 @@ export class Sponsor {
     return (this.#newcomers.get(peer) ?? 0) > this.#context.now
   }
 
-  /** Newcomers beyond the limit get no greeting, so they dial their neighbours at once. */
+  /**
+   * Starts relaying for an unknown peer, and offers it subnets. Peers beyond the limit get no `welcome` message, so
+   * they dial their neighbours immediately.
+   */
   connected(peer: NodeId): void {
     const context = this.#context
     const isNew = context.isInSync && !this.#world.records.record(peer)
@@ -79,10 +88,11 @@ export class Sponsor {
     const { config, from, now } = this.#context
     const { claims = [] } = recordIn(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
-    // It belongs to another part of the cluster, where it has connections.
+    // A node whose first record has a confirmed claim comes from another partition, where it already has connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + passMs))
-    // Gossip takes this node's own record to all peers, and above the full mesh those of newcomers too.
+    // Gossip delivers this node's own record to all peers. In a cluster too large for a full mesh, it delivers the
+    // newcomers' records too.
     if (node === config.self) return
     const { records, peers } = this.#world
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshMax
@@ -102,7 +112,7 @@ export class Sponsor {
     const { now } = this.#context
     const { records } = this.#world
     for (const [peer, news] of this.#news) {
-      // Until a newcomer has a record, it is still comparing.
+      // A newcomer without a record is still in its first anti-entropy exchange.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
       for (const delta of deltas(records, { give: [...news], want: [], last: false }, now))
         this.#context.send(peer, { ...delta, isSponsored: true })
@@ -123,8 +133,9 @@ export class Sponsor {
   }
 
   /**
-   * Two rival claims cannot both be agreed: a node that reports the later one already has the earlier one. A sponsor
-   * that has just started waits, because it may not have met the rest of its cluster yet.
+   * Lets tentative claims be confirmed early, once all live nodes report the same digest. Two rival claims cannot both
+   * pass, because a node that reports the later claim already has the earlier claim. Skipped just after startup, when
+   * this node may not know its whole cluster.
    */
   #seekAgreement(): void {
     const { records, peers, liveness, claimant } = this.#world

@@ -18,13 +18,16 @@ import { follower, tableResource } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** Among fewer nodes, the routine tests reach each path soon enough. */
+/**
+ * Traffic is tracked only in clusters of at least this size. In smaller clusters, routine tests reach each path soon
+ * enough.
+ */
 const nodesMin = 5
-/** Every packet is seen by at least one read. */
+/** The polling interval is shorter than the kernel's timeout for activity entries, so no packet is missed. */
 const readMs = (activitySeconds - 1) * 1_000
-/** A start has more urgent work than running nft. */
+/** Delay before traffic tracking starts, because startup has more urgent work than running nft. */
 const startMs = 10_000
-/** Minimum time between two updates for announced prefixes. Subnets need none. */
+/** Minimum interval between table updates for announced prefixes. Changes of subnets need no update. */
 const followMs = 30_000
 
 interface ActivityWorld {
@@ -91,7 +94,10 @@ export class PathActivity {
     this.#countRead(undefined)
   }
 
-  /** A single read may find the table missing just before the reconciler restores it. */
+  /**
+   * Reports a failure only if it repeats, because a single read may find the table missing just before the reconciler
+   * restores it.
+   */
   #countRead(error: string | undefined): void {
     this.#failedReads = error === undefined ? 0 : this.#failedReads + 1
     this.#context.report(

@@ -20,16 +20,16 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Resource } from './reconciler.ts'
 
-/** Time for another program that removed a port to attach it to another bridge. */
+/** Delay before a removed port is reattached, in case another program is moving it to a different bridge. */
 const strayMs = 1_000
-/** Limits the list if the bridge with the old addresses never returns. */
+/** Limit on remembered gateway addresses, which would otherwise accumulate if their bridge never reappears. */
 const gatewaysMax = 16
 
 interface BridgeWorld {
   readonly store: OwnStore
   readonly host: Host
   readonly recheck: Timer
-  /** True while a gateway would let containers send packets that no rule stops yet. */
+  /** True while the bridge must not get a gateway address, because required firewall rules are not in place yet. */
   isHeld(): boolean
 }
 
@@ -43,11 +43,17 @@ export class Bridge implements Resource<BridgeState> {
   readonly #world: BridgeWorld
   #wanted: readonly LinkAddress[] = []
   #answers = noAnswers
-  /** The addresses that the bridge answers for. Undefined if that is unknown. */
+  /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #answered: BridgeAnswers | undefined
-  /** Dumps do not show this setting, so it is pending until it has been written. */
+  /**
+   * Whether bridged packets traverse the firewall. Kernel dumps do not show this setting, so it stays pending until
+   * written.
+   */
   #filter: { readonly isFiltered: boolean; isPending: boolean } | undefined
-  /** The link that this run configured. Any other may lack settings that dumps do not show. */
+  /**
+   * The ifindex of the bridge that this run configured. A bridge with another index may lack settings that kernel dumps
+   * do not show.
+   */
   #taken = 0
   /** Ports that another program removed from the bridge, by interface index. */
   readonly #strays = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
@@ -61,7 +67,10 @@ export class Bridge implements Resource<BridgeState> {
     this.#answered = kept.length + awarded.length > 0 ? undefined : noAnswers
   }
 
-  /** `kept`: lost subnets whose addresses containers still use. Only their gateway address stays on the bridge. */
+  /**
+   * Sets the bridge's gateway addresses. `kept` lists lost subnets that containers still use; their gateways remain as
+   * host addresses, without a subnet route.
+   */
   serve({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
     const { bridge: link } = this.#context.config
     if (!link) return

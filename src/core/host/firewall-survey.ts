@@ -1,4 +1,7 @@
-/** The resource that reads other programs' firewall rules while there are other hosts or a feature serves containers. It writes nothing. */
+/**
+ * Checks whether other programs' firewall rules block our traffic. This resource is read-only, and is active while
+ * there are other hosts or a feature serves containers.
+ */
 
 import type { Family } from '../ip/address.ts'
 import type {
@@ -16,7 +19,7 @@ import { follower } from './firewall.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** The time that `--open-forward` gets to undo a drop before it is reported. */
+/** How long `--open-forward` has to unblock dropped traffic before the problem is reported. */
 const openingMs = 3_000
 
 export interface InboundSurvey {
@@ -28,9 +31,9 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
-  /** Set by a feature that containers reach at an address of this host. */
+  /** Set by a feature that runs a server on this host for containers to use. */
   inbound: InboundSurvey | undefined
-  /** The rules then apply between this host's own containers too. */
+  /** True if the firewall also applies to traffic between this host's own containers. */
   isBridgeFiltered = false
   readonly #context: Context
   readonly #router: Router
@@ -61,7 +64,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     const own = [passages, inbound]
     const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, inbound))
     this.#wasDesired ||= survey !== undefined
-    // An earlier run leaves nothing to sweep.
+    // This resource writes nothing, so there are no leftovers of an earlier run to remove.
     return this.#wasDesired ? survey : 'undecided'
   }
 
@@ -97,7 +100,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
       ...(tunnel && senders.some(({ address }) => address.family === family)
         ? [{ family, port: tunnel.port }]
         : []),
-      // WireGuard follows a peer to the other family.
+      // Check both families, because a WireGuard peer may roam from one to the other.
       ...(encryption && paths.encrypted.size > 0 ? [{ family, port: encryption.offer.port }] : []),
     ])
     const kinds = new Set(reachable.map((prefix) => paths.of(prefix)?.current?.kind))

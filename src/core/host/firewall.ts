@@ -15,12 +15,12 @@ import { isOwnBridge } from '../text/device-names.ts'
 import type { Resource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** Minimum time between two updates that only follow other nodes, since a thousand may join at once. */
+/** Minimum interval between firewall updates caused by other nodes, since a thousand nodes may join at once. */
 const firewallFollowMs = 1_000
 
 export interface FirewallWorld {
   readonly router: Router
-  /** Makes the reconciler ask again what is desired. */
+  /** A timer that makes the reconciler recompute the desired state. */
   readonly recheck: Timer
   readonly survey: { untracked(port: number): Family[] }
   /** The subnets in which this host's containers have addresses. */
@@ -31,8 +31,9 @@ export interface FirewallWorld {
 }
 
 /**
- * Only nodes know a route back to a container, so only prefixes that nodes have count as inside. A whole pool or accept
- * list would not do, because it may include the LAN.
+ * Creates the resource that masquerades traffic leaving the cluster. Only nodes have a route back to a container, so
+ * only prefixes held by nodes are exempt. Exempting a whole pool or accept list would be wrong, because it may include
+ * the LAN.
  */
 export function masqueradeResource(
   context: Context,
@@ -47,8 +48,8 @@ export function masqueradeResource(
     if (!isInSync && sources.length === 0) return 'undecided'
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
-    // Stored records count, so that containers get out before a peer answers. They may lack the latest nodes, to which
-    // the routes of the last run still lead.
+    // Use the stored records, so that containers have outbound access before any peer answers. Those records may lack
+    // recent nodes, so also include the previous run's routes.
     const compute = () => ({
       sources,
       inside: outermost([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
@@ -74,7 +75,7 @@ export function openingResource(context: Context, router: Router): Resource<Reso
   )
 }
 
-/** The device on which this host may relay. */
+/** Returns the name of the WireGuard device if this host may act as a relay. */
 export const relayOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
@@ -113,7 +114,7 @@ export function guardResource(
   })
 }
 
-/** `desired` returns undefined if the table must not exist. */
+/** Creates a resource for an nftables table. `desired` returns undefined if the table must not exist. */
 export const tableResource = <State>(
   context: Context,
   table: Table<State>,
@@ -151,7 +152,10 @@ interface Inputs {
   readonly revision: number
 }
 
-/** Caches a value. It follows this host's own state at once, and other nodes every `followMs` or when a command waits. */
+/**
+ * Caches a computed value. Changes of local state (`own`) recompute it immediately. Changes by other nodes (`revision`)
+ * recompute it at most every `followMs`, unless a command is waiting.
+ */
 export function follower<T>(
   context: Context,
   recheck: Timer,
@@ -163,7 +167,8 @@ export function follower<T>(
     const isDue = context.isKernelAwaited || context.now >= (last?.until ?? 0)
     if (!last || !isEqual(inputs.own, last.own) || (isStale && isDue)) {
       const fresh = compute()
-      // The reconciler compares the value in every step, which is free only for the same object.
+      // Keep the old object if nothing changed. The reconciler compares the value in every step, and identical objects
+      // compare instantly.
       const value = last && isEqual(last.value, fresh) ? last.value : fresh
       last = { ...inputs, value, until: context.now + followMs }
     } else if (isStale) recheck.dueBy(last.until)

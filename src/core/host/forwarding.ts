@@ -1,4 +1,4 @@
-/** The resource that switches on IP forwarding. The host's settings stay as they are until it forwards for others. */
+/** The resource that enables IP forwarding. The host's settings are left alone until it has traffic to forward. */
 
 import type { Family } from '../ip/address.ts'
 import type { Forwarding, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
@@ -10,9 +10,9 @@ const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forward
 
 export class ForwardingSwitch implements Resource<Forwarding> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
-  /** The interfaces that routed traffic passes through. Undefined until there is any. */
+  /** The interfaces that routed traffic passes through. Undefined until this host has traffic to forward. */
   links: readonly string[] | undefined
-  /** The families in which this run has found forwarding off for the whole host. */
+  /** The address families for which this run had to enable forwarding globally. */
   switchedOn: readonly Family[] = []
   readonly #context: Context
   #how: 'first' | 'again' = 'first'

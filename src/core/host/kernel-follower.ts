@@ -1,4 +1,6 @@
-/** Applies the kernel's dumps, notifications and answers, and has the router judge again the routes that they affect. */
+/**
+ * Applies kernel dumps, notifications and lookup results to the router's state, and re-evaluates the affected routes.
+ */
 
 import { address } from '../ip/address.ts'
 import { isSubnet } from '../ip/pool.ts'
@@ -21,7 +23,7 @@ export class KernelFollower {
     seeksLinks: () => this.#router.nextHops.anyOffLink(),
     anyObstacle: () => this.#router.kernel.anyObstacle,
   }
-  /** A link or an address has changed since all prefixes were last judged. */
+  /** True if a link or an address has changed since all prefixes were last evaluated. */
   #isOutdated = false
 
   constructor(context: Context, router: Router, staleness: Staleness) {
@@ -35,7 +37,7 @@ export class KernelFollower {
     this.#router.kernel.needDump()
   }
 
-  /** Marks one of this part's assumptions as stale. Those of other parts are ignored. */
+  /** Schedules a refresh of the cached kernel state that `belief` names. Ignores state that other components own. */
   ask(belief: Belief): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (belief === 'fib') kernel.needDump()
@@ -51,10 +53,13 @@ export class KernelFollower {
     if (belief === 'usage') checks.markAllStale()
   }
 
-  /** Judges only what the dump shows to be different, unless it is the first. */
+  /**
+   * Applies a kernel dump. The first dump evaluates all routes; later dumps re-evaluate only the routes that may have
+   * changed.
+   */
   dumped(dump: KernelDump, which: 'first' | 'later'): void {
     const { rib, kernel, wanted, writer, host, paths } = this.#router
-    // A dump may overtake a notification, which then seems to change nothing.
+    // Derive changes from the dump too. It may overtake a notification, which would then appear to change nothing.
     if (which === 'later') for (const change of host.changesTo(dump)) this.#raise(change)
     host.replace(dump)
     this.#findSubnets()
@@ -99,7 +104,8 @@ export class KernelFollower {
         else removed += 1
         checks.markStaleAround(change.key.prefix)
       }
-      // Compares again, since things may have changed. Failed writes wait for news.
+      // Compare the route again, since the desired state may have changed meanwhile. Failed writes are retried only
+      // after another change.
       writer.mark(change.key)
     }
     if (added + removed > 0) {
@@ -114,7 +120,8 @@ export class KernelFollower {
   lookedUp(answers: readonly NextHopAnswer[]): void {
     const { rib, nextHops, host } = this.#router
     const links = nextHops.links()
-    // A prefix that is routed into WireGuard looks like a LAN, and may hold the next hop of its own node.
+    // Ignore lookups that resolve to our own tunnel devices. A prefix routed into WireGuard looks on-link, and may
+    // contain its node's next hop.
     const moved = answers.flatMap(({ question, ifindex }) => {
       const isOwn = ifindex !== undefined && this.#router.isDevice(host.nameOf(ifindex))
       return nextHops.answer({ question, ifindex: isOwn ? undefined : ifindex })
@@ -124,7 +131,10 @@ export class KernelFollower {
     if (!isEqual(links, nextHops.links())) this.#staleness.raise('next-hop-moved')
   }
 
-  /** Tests route single addresses that no container has, several times a minute. */
+  /**
+   * True for a temporary route used by a path test. Tests add such host routes several times a minute, for addresses
+   * that no container has.
+   */
   #isForTests({ family, first, last }: Prefix): boolean {
     const around = first === last ? this.#router.rib.covering(address(family, first)) : []
     return around.some(

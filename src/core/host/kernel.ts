@@ -16,7 +16,7 @@ import { Router } from './router.ts'
 import { Staleness } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
-/** Number of changes to assume when notifications were lost. More than a quiet kernel has. */
+/** The number of changes to assume when notifications were lost. It is high enough to count as heavy churn. */
 const lostChanges = 1_000
 
 type HostKernelDeps = Omit<HostResourcesDeps, 'router' | 'staleness' | 'wake' | 'requestDump'>
@@ -68,7 +68,7 @@ export class HostKernel {
     )
   }
 
-  /** Nothing is due or in progress, or it has failed. */
+  /** True if every kernel change has either completed or failed. */
   get isSettled(): boolean {
     return this.#isKnown && this.router.settled && this.resources.reconciler.isSettled
   }
@@ -97,13 +97,17 @@ export class HostKernel {
     this.#resyncTimer.dueIn(this.#context.config.timing.resyncMs)
   }
 
-  /** Not part of the periodic check, because a large table takes a second to write. */
+  /**
+   * Rewrites all firewall tables. This is not part of the periodic resync, because a large table takes a second to
+   * write.
+   */
   resyncFirewall(): void {
     this.resources.reconciler.resyncFirewall()
   }
 
   /**
-   * Called in sync, from when outdated routes may be removed. Those of an earlier run go once the kernel has been read.
+   * Allows stale routes to be removed, once this node is in sync. An earlier run's stale routes are removed as soon as
+   * the kernel has been read.
    */
   allowRemovals(): void {
     this.router.mode = 'active'
@@ -132,13 +136,13 @@ export class HostKernel {
     this.#context.wake('kernel')
   }
 
-  /** Handles a change of a record, which may have other next hops. */
+  /** Handles a changed record, whose next hops or announced prefixes may have changed. */
   changed({ node, before, after }: RecordChange): void {
     if (node === this.#context.config.self) {
       const [was = [], is = []] = [before, after].map((entry) => recordIn(entry)?.extras)
       if (is.length > 0 && textOf(is) !== textOf(was)) this.resources.checkForwarding()
       if (textOf(is) !== textOf(was)) this.router.checks.ownPrefixesChanged()
-      // The firewall admits packets to announced prefixes.
+      // The firewall rules depend on this node's announced prefixes.
       return this.#context.wake('host')
     }
     const hops = {
@@ -193,7 +197,7 @@ export class HostKernel {
     }
   }
 
-  /** Writes routes, and requests what is needed for that. */
+  /** Writes pending routes, and requests the dumps and lookups that they need. */
   flush(): void {
     // Before the first dump nothing can be reconciled.
     if (!this.#isKnown) return this.router.askDump()
@@ -206,7 +210,7 @@ export class HostKernel {
     this.#context.wake('host')
   }
 
-  /** Keeps the bridge and the firewall up to date, and checks stale assumptions. */
+  /** Reconciles the bridge and the firewall, and refreshes stale cached kernel state. */
   flushHost(): void {
     if (!this.#isKnown) return
     this.#checkStale()
@@ -235,7 +239,7 @@ export class HostKernel {
     this.exclusions.update()
   }
 
-  /** Retries writes that failed for no known reason, less and less often. */
+  /** Handles the results of route writes. Writes that failed for an unknown reason are retried with backoff. */
   #applied(results: readonly RouteResult[]): void {
     this.#follower.applied(results)
     if (results.some(({ outcome }) => outcome === 'failed' || outcome === 'forbidden')) {

@@ -18,7 +18,9 @@ interface KillSwitchWorld extends FirewallWorld {
   mayHaveContainers(): boolean
 }
 
-/** A host that stops encrypting is cut off for this long. */
+/**
+ * Minimum interval between updates caused by other nodes. A host that stops encrypting is cut off for up to this long.
+ */
 const followMs = 250
 
 export function killSwitchResource(context: Context, world: KillSwitchWorld): Resource {
@@ -30,10 +32,11 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
     if (!encryption || !device) return undefined
     const { isRequired } = world.own.wireguard
     const pools = isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
-    // Without starling's routes, only the default route is left for the containers' packets.
+    // Keep the rules after a purge if encryption is required. Without our routes, containers' packets would take the
+    // default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
-    // Stored records count, so the rules stand before the first peer answers.
+    // Do not wait for sync: the stored records suffice to install the rules before the first peer answers.
     const sources = outermost([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
@@ -47,7 +50,8 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
     deliveries = [...sources, ...announced].flatMap((prefix) => {
       const isOnBridge = bridge !== '' && sources.some((one) => contains(one, prefix))
       const holders = router.locals.linksOf(prefix)
-      // A LAN that has lost its address must not leave the packets to the default route.
+      // If a LAN interface has lost its address, keep its previous rule, so that the packets do not leak via the
+      // default route.
       if (!isOnBridge && holders.length === 0)
         return deliveries.filter((one) => one.prefix.text === prefix.text)
       if (isOnBridge && !sources.includes(prefix)) return []
@@ -57,7 +61,7 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.offer
-    // A hidden host opens no port, so its firewall must recognize replies.
+    // A host behind NAT opens no inbound port, so its firewall needs connection tracking to accept replies.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
     const compute = (): KillSwitch => {
       const secret = router.announced.all().flatMap((selected) => {

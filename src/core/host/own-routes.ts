@@ -10,14 +10,14 @@ import { samplesOf } from './usage.ts'
 
 export interface OwnRoutesWorld {
   readonly locals: LocalNetworks
-  /** Its subnets and announced prefixes. */
+  /** Returns this host's subnets and announced prefixes. */
   prefixes(): readonly Prefix[]
   /** True for an address that has a route of its own. */
   isApart(address: Address): boolean
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** No route has this metric, so its answers differ from those about owned routes. */
+/** A marker that distinguishes these lookups from lookups of starling's routes. No real route has this metric. */
 const metric = -1
 
 export class OwnRoutes {
@@ -32,7 +32,10 @@ export class OwnRoutes {
     this.#world = world
   }
 
-  /** Leaves out prefixes behind a router, because only the operator knows the way to those. */
+  /**
+   * Returns the route lookups to perform. Skips prefixes behind a router, because only the operator knows the right
+   * route to them.
+   */
   ask(): UsageQuestion[] {
     if (!this.isStale) return []
     this.isStale = false
@@ -48,7 +51,7 @@ export class OwnRoutes {
     return questions
   }
 
-  /** Returns false if the answer is about an owned route. */
+  /** Handles a lookup result. Returns false if the lookup was not requested by this class. */
   take(answer: UsageAnswer): boolean {
     const { key } = answer.question
     if (key.metric !== metric) return false
@@ -57,7 +60,10 @@ export class OwnRoutes {
     return true
   }
 
-  /** The kernel may pass over the route of an interface without a carrier, as on a bridge without containers. */
+  /**
+   * Returns the problem that a lookup shows, if any. Tolerates that the kernel may skip the route of an interface
+   * without a carrier, such as an empty bridge.
+   */
   #problemOf({ question, use }: UsageAnswer): Problem | undefined {
     const { prefix } = question.key
     const { locals, poolOf } = this.#world

@@ -1,4 +1,4 @@
-/** Checks whether this host's own routes, rules and devices are ready for the probes of a candidate. */
+/** Checks whether this host's routes, firewall rules and devices are ready for probing a candidate path. */
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
@@ -26,7 +26,7 @@ export function readinessOf(
   if (!subnet || !own) return 'unready'
   const isCaptured =
     candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
-  // A host keeps the gateway of a lost subnet for its remaining containers.
+  // The remote gateway address may also be local, if this host lost that subnet and still has containers in it.
   const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
   if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)

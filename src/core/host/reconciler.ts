@@ -1,6 +1,11 @@
 /**
- * Keeps all kernel state except routes as desired: observes, compares, applies and backs off. A failure makes a
- * resource unknown, and nothing is removed because something is unknown.
+ * Keeps all kernel state other than routes (the resources) in its desired state.
+ *
+ * Each flush compares every resource's desired state with its last observed state, and asks an adapter to apply any
+ * difference. A resource has at most one request in flight. It is created after the resources that it `needs`, and
+ * removed before them. Failures are retried with backoff, as are changes that another program immediately undoes. A
+ * failure makes the state unknown unless the adapter saw that the resource is absent, and an unknown state never causes
+ * a removal.
  */
 
 import type {
@@ -28,7 +33,10 @@ export interface Resource<T = unknown> {
   /** Set if the resource is an nftables table. */
   readonly table?: Table
   readonly backoff: Backoff
-  /** These are created first and removed last. If one is seen to be absent, this resource is removed. */
+  /**
+   * The resources that this resource depends on. They are created before it and removed after it. If a dependency is
+   * found to be absent, this resource is removed.
+   */
   readonly needs?: readonly string[]
   /** No container gets an address until this run has written the resource. */
   readonly withholdsAddresses?: boolean
@@ -36,13 +44,22 @@ export interface Resource<T = unknown> {
   readonly spacingMs?: Millis
   /** Interval between checks, for state that can change without a notification. */
   readonly recheckMs?: Millis
-  /** `undecided` leaves the last decision in force, or the kernel as an earlier run left it. */
+  /**
+   * Returns the desired state. `undecided` keeps the previous desired state or, if there is none, leaves the kernel
+   * untouched.
+   */
   desired(): T | 'undecided'
-  /** For state that dumps show: compares the kernel itself. Otherwise the last answer counts. */
+  /**
+   * Compares the desired state with the latest kernel dump. Without this method, the last applied state is assumed to
+   * hold.
+   */
   isInKernel?(desired: T, observed: Observed<T>): boolean
-  /** True if the part that dumps show is known to be right already, which saves the dump. */
+  /** True if the known kernel state already matches `desired`, so that no dump is needed after a write. */
   isShown?(desired: T): boolean
-  /** Called with each outcome. If `isInKernel` exists, a success waits for the dump that shows it. */
+  /**
+   * Called with the outcome of each request. If `isInKernel` is defined, a success is delivered only after the next
+   * kernel dump.
+   */
   applied?(desired: T, outcome: ResourceOutcome): void
   problem(failure: ResourceFailure): Problem | undefined
 }
@@ -52,13 +69,13 @@ interface Slot {
   resource: Resource
   desired: unknown
   observed: Observed<unknown>
-  /** The request in progress. With an `outcome` it waits for a dump. */
+  /** The request in progress. If `outcome` is set, the request has finished and awaits a kernel dump. */
   pending?: { readonly desired: unknown; outcome?: ResourceOutcome } | undefined
-  /** When to apply it again although nothing is known to differ. */
+  /** When to reapply the resource even if no difference is known. */
   dirtyAt: Millis
   readyAt: Millis
   failures: number
-  /** False while this run only sweeps what an earlier one may have left. */
+  /** False if this run has never wanted the resource, and only removes any leftovers of an earlier run. */
   wasDesired: boolean
   wasPresent: boolean
   /** The next request is for `starling resync`. */
@@ -72,7 +89,7 @@ export class Reconciler {
   readonly #timer: Timer
   readonly #slots: readonly Slot[]
 
-  /** `timer` leads to another `flush`. */
+  /** `timer` must trigger another `flush` when it fires. */
   constructor(context: Context, timer: Timer, resources: Readonly<Record<string, Resource>>) {
     this.#context = context
     this.#timer = timer
@@ -90,7 +107,7 @@ export class Reconciler {
     }))
   }
 
-  /** True if each resource is as desired, has failed, or waits for one that has. */
+  /** True if every resource is in its desired state, has failed, or is waiting for a failed dependency. */
   get isSettled(): boolean {
     const isDone = (slot: Slot) =>
       slot.failures > 0 || this.#dueAt(slot) === never || this.isMet(slot.name)
@@ -125,7 +142,7 @@ export class Reconciler {
     this.markDirty('survey')
     this.markDirty('transit')
     const rules = this.#slots.filter(({ name, resource }) => resource.table || name === 'opening')
-    // A saved rule set that is restored may also bring back parts that are off.
+    // Recheck disabled tables too, because restoring a saved ruleset may have brought them back.
     if (rules.some(({ desired }) => typeof desired === 'object'))
       for (const { name } of rules) this.markDirty(name)
   }
@@ -152,7 +169,7 @@ export class Reconciler {
     }
   }
 
-  /** Returns true if only a dump shows the result. */
+  /** Handles an adapter's reply. Returns true if a kernel dump is needed to verify the result. */
   answered(name: string, outcome: ResourceOutcome): boolean {
     const slot = this.#slot(name)
     if (!slot.pending) return false
@@ -210,7 +227,7 @@ export class Reconciler {
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     slot.wasPresent ||= slot.observed.state === 'present'
     resource.applied?.(value, outcome)
-    // The outcome may have shortened the interval.
+    // `applied` may have shortened `recheckMs`.
     if (value)
       slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
     this.#context.report(
@@ -220,7 +237,7 @@ export class Reconciler {
     if (error && !wasDesired && slot.failures === 0) {
       this.#context.note({ code: 'sweep-failed', resource: name, error })
     }
-    // A change that another program undoes at once is repeated as slowly as one that fails.
+    // If another program immediately undoes the change, back off as for a failure.
     slot.failures = error || !matches(slot, value) ? slot.failures + 1 : 0
     if (slot.failures === 0) return
     slot.dirtyAt = 0

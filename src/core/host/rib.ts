@@ -55,7 +55,7 @@ export class Rib {
     }
   }
 
-  /** Judges everything announced for `prefix` again. Returns false if no route is wanted. */
+  /** Re-evaluates all announcements for `prefix`. Returns false if no route is wanted. */
   select(prefix: Prefix): boolean {
     const before = limitedKind(this.#selected.get(prefix.text))
     if (before) this.#routed[before] -= 1
@@ -113,19 +113,22 @@ export class Rib {
   }
 }
 
-/** Returns the kind of a route that nodes could announce in any number. */
+/** Returns the route's kind if it counts towards the route limit. Claimed subnets do not count. */
 const limitedKind = (selected: Selected | undefined): 'extra' | 'kept' | undefined =>
   selected && selected.kind !== 'claim' && 'hop' in selected.outcome ? selected.kind : undefined
 
 export const isLeftOut = ({ outcome }: Selected): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
-/** A node without a usable next hop is still permitted. */
+/** True if policy allows the route, even if its node has no usable next hop. */
 export const isPermitted = (selected: Selected | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
-/** True if more than records and the host decide: a refusal depends on other routes, a path across NAT on connections. */
+/**
+ * True if the outcome can change even though the records and interfaces have not. A refusal depends on other routes,
+ * and a path across NAT depends on connections.
+ */
 export const isVolatile = ({ outcome }: Selected, here: Underlay | undefined): boolean =>
   !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
 
@@ -160,7 +163,7 @@ export interface RoutePolicy {
   guards(prefix: Prefix): boolean
   /** True if `prefix` is part of a larger local network inside the pool. */
   isLocal(prefix: Prefix): boolean
-  /** True if it is in a network of this host's interfaces, inside the pools or not. */
+  /** True if `prefix` lies in a directly connected network, whether inside the pools or not. */
   isInNetwork(prefix: Prefix): boolean
   isOwnAddress(address: Address): boolean
   readonly hasBridge: boolean
@@ -193,8 +196,8 @@ interface Holder {
 }
 
 /**
- * A claim takes precedence over a kept address, and that over an extra prefix. If several nodes announce the same extra
- * prefix, the lowest id among the permitted and living ones wins.
+ * Returns the node to route the prefix to. A confirmed claim comes first, then an address kept from a lost subnet, then
+ * an extra prefix. Among several valid announcers of an extra prefix, the live node with the lowest id wins.
  */
 function holderOf(announced: Announcements, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced
@@ -235,13 +238,14 @@ function judge(
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // An earlier identity of this host leaves only a subnet, which must be unreachable from here too.
+  // Refuse a next hop that is our own address, unless its node is gone. That node is an earlier identity of this host,
+  // and its subnet needs an unreachable route here too.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isGone, record }
 }
 
-/** Checks that the prefix is permitted and takes nothing that this host uses. */
+/** Returns a refusal if the prefix is not permitted, or would capture addresses that this host uses. */
 function faultOf(prefix: Prefix, kind: Selected['kind'], policy: RoutePolicy): Refusal | undefined {
   const { pools, accept } = policy
   switch (kind) {
@@ -251,7 +255,8 @@ function faultOf(prefix: Prefix, kind: Selected['kind'], policy: RoutePolicy): R
       return policy.guards(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // Also inside this host's own subnet, since this node decides who has the addresses there.
+      // Such a host route is allowed even inside this host's own subnet, because this node assigned the address to the
+      // other node.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
@@ -262,7 +267,7 @@ function faultOf(prefix: Prefix, kind: Selected['kind'], policy: RoutePolicy): R
   }
 }
 
-/** `held`: until in-sync, routes are only added. `purged`: all our routes must go. */
+/** `held`: routes are only added, until this node is in sync. `purged`: all our routes must be removed. */
 export type RouterMode = 'held' | 'active' | 'purged'
 
 /** The metric of routes that reject packets to unclaimed addresses. Every other route to the pool takes precedence. */
@@ -336,7 +341,7 @@ export class WantedFib {
     return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
   }
 
-  /** Explains a next hop behind a router to which no working tunnel leads. */
+  /** Explains why a prefix is unreachable, if its next hop is behind a router and no tunnel to it works. */
   offLink = (prefix: Prefix): OffLink | undefined => {
     const { rib, paths } = this.#sources
     const outcome = rib.get(prefix)?.outcome
@@ -344,7 +349,7 @@ export class WantedFib {
     if (!path || !outcome || !('hop' in outcome) || path.current?.kind === 'direct')
       return undefined
     const nextHop = outcome.hop.address.text
-    // Wrapped packets must not match the route that wraps them.
+    // The tunnel endpoint must not lie inside the prefix, or encapsulated packets would loop.
     if (path.current && holds(prefix, path.current.far)) return { nextHop, lack: 'no-address' }
     const found = offLinkOf(path, paths.here)
     return found && { nextHop, ...found }
@@ -359,7 +364,7 @@ export class WantedFib {
     return path.isUndecided || (lacksDevice && path.wrapReason !== 'behind-router')
   }
 
-  /** False for a metric from earlier settings. */
+  /** True if the key has the configured metric, and not a metric left over from earlier settings. */
   #isCurrent({ prefix, metric }: RouteKey): boolean {
     return metric === this.#config.metric[prefix.family]
   }

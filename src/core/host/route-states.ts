@@ -48,7 +48,7 @@ export class RouteStates {
     this.#world = world
   }
 
-  /** The owned routes that nobody announces or that have an earlier metric. */
+  /** Our routes in the kernel that nobody announces, or that have an outdated metric. */
   get leftovers(): KernelRoute[] {
     const { kernel, wanted } = this.#router
     return [...kernel.fib.allOwned()].filter((route) => !wanted.isSelected(route))
@@ -70,20 +70,21 @@ export class RouteStates {
       if (!wanted.isSelected(route)) yield leftoverView(route)
   }
 
-  /** The routes that may have a problem. A status need not check the thousands of others. */
+  /** The routes that may have a problem, so that a status query can skip the thousands of healthy routes. */
   get #open(): Selected[] {
     const texts = new Set([...this.#unused, ...this.#changed])
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
 
-  /** True if the kernel uses every route that is not refused, and has no other. */
+  /** True if the kernel uses every route that is not refused, and has no stale routes of ours. */
   get areInUse(): boolean {
     const areUsed = this.#open.every((selected) => {
       const state = this.of(selected)
       if (state === 'refused') return true
       if (!this.#isChecked(selected)) return false
       const bypass = this.#bypass(selected.prefix)
-      // More specific routes rightly take their part of a prefix. That is reported, but is no fault.
+      // A more specific route may legitimately capture part of a prefix. That is reported, but our route still counts
+      // as in use.
       return state === 'installed' || (bypass?.type === 'shadowed' && bypass.part === 'some')
     })
     return areUsed && this.leftovers.length === 0
@@ -94,7 +95,7 @@ export class RouteStates {
     this.#changed.add(text)
   }
 
-  /** Notes each route once when it enters a bad state. */
+  /** Logs each route once when it enters a bad state. */
   noteNews(): void {
     const { rib } = this.#router
     const full = rib.problem
@@ -139,7 +140,8 @@ export class RouteStates {
   #problem(selected: Selected): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // A node may keep thousands of addresses. The route to its subnet already reports a problem with the next hop.
+    // A node may keep thousands of single addresses from a lost subnet. Do not report each: the route to its subnet
+    // already reports next-hop problems.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {
@@ -239,7 +241,7 @@ export class RouteStates {
   }
 }
 
-/** Describes an owned route that nobody announces, or one with an earlier metric. */
+/** Describes a stale route of ours: nobody announces it, or its metric is outdated. */
 const leftoverView = (kernel: KernelRoute): RouteView => ({
   prefix: kernel.prefix,
   origin: undefined,

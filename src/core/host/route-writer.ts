@@ -47,9 +47,9 @@ export class RouteWriter {
     const changes: RouteChange[] = []
     const removals = this.#wanted.mode === 'held' ? 'held' : 'allowed'
     for (const [text, key] of this.#dirty) {
-      // Its result will mark the key as dirty again.
+      // The result of the write in flight will mark the key as dirty again.
       if (this.#kernel.isInFlight(key)) continue
-      // The key stays dirty. The write that it waits for comes now or has yet to be answered.
+      // Leave the key dirty until the replacement route has been written.
       if (removals === 'allowed' && this.#isServing(key)) continue
       this.#dirty.delete(text)
       const wanted = this.#wanted.of(key)
@@ -63,7 +63,7 @@ export class RouteWriter {
     return changes
   }
 
-  /** True for a route with an earlier metric that must stay until the wanted one exists. */
+  /** True for a route with an outdated metric that must remain until its replacement is installed. */
   #isServing(key: RouteKey): boolean {
     const { fib } = this.#kernel
     const current = this.#wanted.keyOf(key.prefix)

@@ -36,13 +36,13 @@ export class Router {
   readonly wanted: WantedFib
   readonly writer: RouteWriter
   readonly states: RouteStates
-  /** Increases whenever a prefix is judged. */
+  /** Increases whenever a prefix is evaluated. */
   selections = 0
-  /** Undefined until the kernel has reported which interface it is. */
+  /** The uplink's interface index. Undefined until the kernel has reported it. */
   uplink: number | undefined
   readonly #context: Context
   readonly #config: CoreConfig
-  /** Prefixes to judge again, because the host has changed. */
+  /** Prefixes to re-evaluate because the host's state has changed. */
   readonly #backlog: Backlog<Prefix>
   #reachableRevision = 0
   #nextHopsRevision = 0
@@ -97,18 +97,21 @@ export class Router {
     this.states = new RouteStates(context, this, world)
   }
 
-  /** Nothing is wanted, due or in progress: every route is as it should be or is known to be impossible. */
+  /** True if no work is pending: every route is either correct or known to be impossible to install. */
   get settled(): boolean {
     return this.writer.isSettled && this.#backlog.isIdle
   }
 
-  /** Sets where tunnels start, and the link of link-local next hops without an IPv4 next hop beside them. */
+  /**
+   * Sets the uplink and the local tunnel endpoints. Link-local next hops are assumed to be on the uplink unless their
+   * node also has an IPv4 next hop.
+   */
   relocate(ifindex: number, here: Underlay): void {
     this.uplink = ifindex
     this.nextHops.uplink = ifindex
     if (isEqual(here, this.paths.here)) return
     this.paths.here = here
-    // At once, because a guard for only some of the paths would cut off the others.
+    // Re-evaluate all prefixes in one go. A tunnel firewall built from only some of the paths would block the others.
     this.reselect(this.rib.prefixes())
   }
 
@@ -177,7 +180,8 @@ export class Router {
   }
 
   /**
-   * Called when the next hops of a record changed. Judges routes again that may lose their network to a new next hop.
+   * Called when a record's next hops have changed. Re-evaluates the routes that cover those addresses, because a route
+   * must not capture a next hop.
    */
   nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1
@@ -222,7 +226,7 @@ export class Router {
     this.#touch(prefix)
   }
 
-  /** Judges them in batches. */
+  /** Schedules the prefixes for re-evaluation in batches. */
   reselectSoon(prefixes: readonly Prefix[]): void {
     this.#backlog.add(prefixes)
   }
@@ -245,14 +249,14 @@ export class Router {
 
   #touch(prefix: Prefix): void {
     this.writer.mark(this.wanted.keyOf(prefix))
-    // Only the kernel knows which paths worked before this agent started.
+    // Wait for the first kernel dump, which shows the paths that worked before this agent started.
     if (!this.#context.isMet('kernel')) return
     const { outcome, kind } = this.rib.get(prefix) ?? {}
     const isReached = outcome && 'hop' in outcome && !outcome.isGone
     this.paths.put(prefix, isReached ? { ...outcome, isSubnet: kind === 'claim' } : undefined)
   }
 
-  /** Routes that exist for this host's own purposes. */
+  /** Marks for reconciliation the routes that no node announces: fallback routes and routes for path tests. */
   markUnannounced(): void {
     for (const key of this.wanted.fallbacks) this.writer.mark(key)
     for (const prefix of this.paths.testRoutes) this.writer.mark(this.wanted.keyOf(prefix))

@@ -7,38 +7,44 @@ import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
-/** An assumption about the kernel. One request checks each. */
+/** A piece of cached kernel state, which can be refreshed with one request. */
 export type Belief =
   | 'fib'
   /** The link that leads to each next hop. Checked by looking up all of them. */
   | 'next-hops'
-  /** That the kernel uses our routes. Checked by looking up an address in each. */
+  /** Whether the kernel uses our routes. Checked by looking up an address in each route. */
   | 'usage'
-  /** The same for the routes that are marked, because they or routes inside them are new. */
+  /** Like `usage`, but only for routes that are new or that contain a new route. */
   | 'marked-usage'
   | 'uplink'
   | 'forwarding'
 
-/** A kernel change, by its effect on the assumptions. */
+/** Classifies a kernel change by the cached state that it invalidates. */
 export type Cause =
   | Exclude<KernelChange['type'], `route-${string}` | `link-${string}` | `address-${string}`>
-  /** An owned route. The notification itself is enough to reconcile it. */
+  /** One of our routes changed. The notification has enough information to reconcile it. */
   | 'owned-route'
   /** Another program's route inside a pool, or one that blocks ours. */
   | 'alien-route'
-  /** A link with next hops, the bridge or alien routes on it, or one that may lead to a missing next hop. */
+  /**
+   * A relevant link appeared: the bridge, a link with next hops or other programs' routes, or a link that may lead to a
+   * missing next hop.
+   */
   | 'link-came'
   | 'link-went'
   | 'address-came'
   | 'address-went'
-  /** The obstacle in a route's way may have disappeared without a notification. */
+  /** Whatever blocked a route may have disappeared without a notification. */
   | 'obstacle-may-be-gone'
   /** This agent's own writes succeeded. */
   | 'written'
   | 'dumped'
-  /** A route needs no write, but must be checked: one from an earlier run, or one to this host's own prefix. */
+  /**
+   * A route needs checking although it was not written: it is left from an earlier run, or leads to this host's own
+   * prefix.
+   */
   | 'route-found'
-  /** The routes use other interfaces. */
+  /** The set of interfaces that lead to next hops has changed. */
   | 'next-hop-moved'
   /** The kernel does not use a route that should exist. */
   | 'route-missing'
@@ -46,9 +52,9 @@ export type Cause =
   | 'unknown'
 
 /**
- * Removals lead to a dump, because the kernel silently removes dependent routes: a link's IPv4 routes, also when the
- * interface loses its last address, and the routes that use a nexthop object. `causes.ts` assigns changes to causes.
- * The monitor subscribes to everything listed here.
+ * The cached state that each cause invalidates. Removals require a dump, because the kernel silently drops dependent
+ * routes: IPv4 routes when their link goes down or loses its last address, and routes whose nexthop object is deleted.
+ * `causesOf` maps changes to causes. The netlink monitor subscribes to everything listed here.
  */
 export const staleBeliefs: Readonly<Record<Cause, readonly Belief[]>> = {
   'owned-route': ['usage'],
@@ -113,7 +119,7 @@ export class Staleness {
     return due
   }
 
-  /** Called when something is checked for another reason. */
+  /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
   settle(belief: Belief): void {
     this.#standing.delete(belief)
     this.#askedAt.set(belief, this.#context.now)
@@ -137,9 +143,9 @@ export class Staleness {
 
 export interface Situation {
   link(ifindex: number): Link | undefined
-  /** True if next hops, the container bridge or alien routes are on it. */
+  /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   matters(link: Link): boolean
-  /** True if a next hop is on no link, so that a new one may lead to it. */
+  /** True if some next hop is not on-link, so that a new link may make it reachable. */
   seeksLinks(): boolean
   /** True if a route was refused or is blocked. */
   anyObstacle(): boolean
@@ -168,13 +174,19 @@ export function causesOf(change: KernelChange, situation: Situation): Cause[] {
   }
 }
 
-/** Every container's link has a link-local address. Most of them do not matter here. */
+/**
+ * True if the address can affect routing. Ignores link-local addresses on irrelevant links, since every container's
+ * link has one.
+ */
 export function concerns({ address, ifindex }: HostAddress, situation: Situation): boolean {
   const link = situation.link(ifindex)
   return !isLinkLocal(address) || (link !== undefined && situation.matters(link))
 }
 
-/** Most links belong to containers. They matter only if next hops or routes are on them, or may be. */
+/**
+ * Classifies a link change. Most links belong to containers, so a link is ignored unless it has, or may get, next hops
+ * or routes.
+ */
 function causesOfLink(link: Link, situation: Situation): Cause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []

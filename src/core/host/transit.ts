@@ -1,4 +1,4 @@
-/** The resource that keeps a host with Docker from routing for strangers, although starling has switched forwarding on. */
+/** The resource that stops a Docker host from forwarding unrelated traffic after starling has enabled IP forwarding. */
 
 import { hostPrefix, outermost, type Prefix } from '../ip/prefix.ts'
 import type { Transit } from '../kernel/resources.ts'
@@ -39,7 +39,7 @@ export function transitResource(
   })
 }
 
-/** Other hosts send from their own addresses as well as from the prefixes that are routed to them. */
+/** Returns all source prefixes of cluster traffic: the routed prefixes, plus the other hosts' own addresses. */
 export const clusterPrefixes = (
   routed: readonly Prefix[],
   others: readonly NodeRecord[],

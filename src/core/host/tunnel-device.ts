@@ -1,4 +1,4 @@
-/** The resource for the one interface that wraps packets for hosts behind routers. */
+/** The resource for the single tunnel interface, which encapsulates packets for hosts behind routers. */
 
 import { gatewayOf } from '../ip/pool.ts'
 import type { Resources, TunnelState } from '../kernel/resources.ts'
@@ -10,7 +10,7 @@ import type { Millis } from '../step/rng.ts'
 import type { FirewallWorld } from './firewall.ts'
 import { isObserved, type Resource } from './reconciler.ts'
 
-/** How long the device stays unused, so that a flapping host does not make it come and go. */
+/** How long an unused device is kept, so that a flapping host does not cause it to be recreated repeatedly. */
 const lingerMs = 5_000
 
 export function tunnelResource(
@@ -35,7 +35,7 @@ export function tunnelResource(
       if (!router.knowsPaths) return 'undecided'
       if (paths.needsDevice) {
         const mtu = paths.deviceMtu
-        // The kernel switches IPv6 off on a smaller device.
+        // The kernel disables IPv6 on a device whose MTU is below the minimum.
         const subnets = paths.subnets.filter(({ family }) => mtu >= mtuMin[family])
         return {
           port: tunnel.port,

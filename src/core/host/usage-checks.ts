@@ -1,4 +1,4 @@
-/** Asks the kernel whether it uses the routes that it has. */
+/** Verifies through route lookups that the kernel actually uses the installed routes. */
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, hostPrefix, type Prefix } from '../ip/prefix.ts'
@@ -68,7 +68,10 @@ export class UsageChecks {
     for (const key of kernel.fib.allOwned()) if (!wanted.isFallback(key)) this.usage.markStale(key)
   }
 
-  /** Called for an announced route. One from an earlier run needs no write, and so would go unchecked. */
+  /**
+   * Schedules a check of an announced route that is already installed. A route left by an earlier run needs no write,
+   * and would otherwise never be checked.
+   */
   selected(key: RouteKey): void {
     if (!this.#world.kernel.fib.owned(key) || this.usage.isKnown(key)) return
     this.usage.markStale(key)
@@ -84,7 +87,10 @@ export class UsageChecks {
     this.#world.staleness.raise('route-found')
   }
 
-  /** A route affects only those around it, and that of its own prefix, which it may hide by an earlier metric. */
+  /**
+   * Schedules checks of the routes that a change to `prefix` can affect: the covering routes, and the route to the same
+   * prefix, which an outdated metric may shadow.
+   */
   markStaleAround(prefix: Prefix): void {
     for (const around of [
       prefix,
@@ -109,7 +115,7 @@ export class UsageChecks {
       if (this.#ownRoutes.take(given)) continue
       const answer = this.#asWanted(given)
       const key = keyText(answer.question.key)
-      // The kernel may have silently removed our route. A dump checks that, and then the question is asked again.
+      // The kernel may have silently removed our route. Request a dump, after which the lookup is repeated.
       if (!isMissing(answer)) this.#missed.delete(key)
       else if (!asked.has(key)) {
         this.#missed.add(key)
@@ -121,7 +127,10 @@ export class UsageChecks {
     if (answers.length >= batchSize) this.ask()
   }
 
-  /** The kernel does not report which route rejects a packet, and a bridge without containers has no carrier. */
+  /**
+   * Attributes two ambiguous results to our own route. EHOSTUNREACH is expected for an unreachable route, and a dead
+   * route is expected on a bridge without containers.
+   */
   #asWanted(answer: UsageAnswer): UsageAnswer {
     const { question, use } = answer
     if (use.type === 'ours') return answer
@@ -135,7 +144,7 @@ export class UsageChecks {
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#world
     for (const alien of kernel.aliensWithin(prefix)) {
-      // In IPv6, the kept gateway of a lost subnet has a route of its own.
+      // Skip the host route that IPv6 creates for the gateway address that we keep from a lost subnet.
       if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
       yield { prefix: alien.prefix, text: routeText(alien, host.nameOf) }
     }

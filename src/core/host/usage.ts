@@ -1,4 +1,4 @@
-/** Knows which route the kernel uses for each routed prefix, as far as it was asked. */
+/** Caches lookup results that show which route the kernel uses for each routed prefix. */
 
 import { type Address, address } from '../ip/address.ts'
 import { contains, holds, type Prefix } from '../ip/prefix.ts'
@@ -9,7 +9,7 @@ import { batchSize } from '../step/backlog.ts'
 /** Why some packets to a prefix do not take our route. */
 export type Bypass =
   | { readonly type: 'dead' }
-  /** `part`: another route takes all tested addresses, or some. */
+  /** Another route overrides ours. `part` is whether it captures all or only some of the tested addresses. */
   | {
       readonly type: 'shadowed'
       readonly by: string
@@ -30,12 +30,12 @@ interface Insider {
 
 interface UsageSurroundings {
   readonly table: number | undefined
-  /** Returns the known alien routes inside a prefix. */
+  /** Returns the known routes of other programs inside a prefix. */
   aliensWithin(prefix: Prefix): Iterable<Insider>
   isApart(address: Address): boolean
-  /** Called when something else is known about the use of a route. */
+  /** Called when the lookup results for a route have changed. */
   changed(prefix: Prefix): void
-  /** Returns the pool that holds the prefix. All alien routes are known there. */
+  /** Returns the pool that contains the prefix. Inside a pool, all routes of other programs are known. */
   poolOf(prefix: Prefix): string | undefined
 }
 
@@ -44,7 +44,7 @@ const insidersMax = 4
 
 export class Usage {
   readonly #surroundings: UsageSurroundings
-  /** The latest answers by key and destination. Undefined while a question is pending. */
+  /** The latest lookup results by route key and destination. Undefined while the first lookup is pending. */
   readonly #answers = new Map<string, Map<string, UsageAnswer['use'] | undefined>>()
   readonly #due = new Map<string, RouteKey>()
 
@@ -109,7 +109,10 @@ export class Usage {
     return { type: 'shadowed', ...taker, part, ...(pool && { pool }), ...(table && { table }) }
   }
 
-  /** Chooses test addresses: some that no known route takes, and one inside each alien route. */
+  /**
+   * Chooses the addresses to look up: some that no other known route captures, and one inside each more specific route
+   * of another program.
+   */
   #destinations(prefix: Prefix): Address[] {
     const { aliensWithin, isApart, poolOf } = this.#surroundings
     const insiders: Prefix[] = []
@@ -122,7 +125,8 @@ export class Usage {
       if (insiders.some((inside) => holds(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
-      // Outside the pools alien routes are unknown, so several addresses are sampled.
+      // Inside a pool one sample is enough. Elsewhere other programs' routes are unknown, so several addresses are
+      // sampled.
       if (poolOf(prefix)) break
     }
     if (found.length === 0) found.push(firstSample(prefix))
@@ -133,7 +137,10 @@ export class Usage {
     return found
   }
 
-  /** The kernel does not name a route that rejects packets, but it may be known here. */
+  /**
+   * Describes the route that captures `destination`. The kernel does not name a route that rejects packets, so the
+   * known routes are searched for it.
+   */
   #takerOf(
     prefix: Prefix,
     [destination, use]: [string, UsageAnswer['use'] | undefined],
@@ -148,7 +155,10 @@ export class Usage {
   }
 }
 
-/** True if there is no route with that key. The kernel silently drops routes when their link or address goes. */
+/**
+ * True if the lookup suggests that our route is missing. The kernel silently drops routes when their link or address is
+ * removed.
+ */
 export const isMissing = ({ question, use }: UsageAnswer): boolean => {
   if (use.type === 'none') return true
   const { prefix } = question.key

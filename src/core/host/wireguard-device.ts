@@ -46,18 +46,18 @@ export function wireguardResource(
   }
   return {
     backoff: { minMs: 250, maxMs: 10_000 },
-    // The kernel reports no change of a peer.
+    // Poll, because the kernel sends no notifications about WireGuard peers.
     get recheckMs() {
       return handshakes.readInMs ?? recheckMs
     },
     desired() {
       if (!encryption || router.mode === 'purged') return undefined
       const { here, subnets, encryptedRevision: revision } = paths
-      // Stored records may lack peers that the device has.
+      // Wait until in sync, because the stored records may lack peers that the device already has.
       if (!here || !router.knowsPaths) return 'undecided'
       return follow({ own: [here, subnets], revision }, () => ({
         port: encryption.offer.port,
-        // The kernel switches IPv6 off on a smaller device.
+        // The kernel disables IPv6 on a device whose MTU is below the minimum.
         mtu: Math.max(mtuMin[6], (here.paths?.mtu || 1_500) - wireguardOverhead),
         gateways: subnets.map(gatewayOf),
         trialAddresses: subnets.map(trialAddressOf),
@@ -95,7 +95,10 @@ export function peerKeyOf(
     .wireguard?.publicKey
 }
 
-/** A host keeps its peer while a relay carries its traffic, so that a trial finds a session. */
+/**
+ * Returns the desired WireGuard peers. A host remains a peer even while its traffic is relayed, so that a test of the
+ * direct path finds a session.
+ */
 function peersOf(
   { paths, announced }: Router,
   handshakes: Handshakes,

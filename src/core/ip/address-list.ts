@@ -29,7 +29,7 @@ export function packAddresses(
   return { prefix, packed: Uint8Array.from(bytes) }
 }
 
-/** Expects a well-formed list. */
+/** Yields the addresses of a packed list, which must be well formed. */
 export function* addressesIn({ prefix, packed }: AddressList): Generator<Address> {
   for (const value of valuesIn(prefix, packed)) {
     if (value === undefined) return

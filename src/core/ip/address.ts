@@ -1,6 +1,7 @@
 /** One IPv4 or IPv6 address: parsed strictly, printed canonically (RFC 5952), compared as an integer. */
 
-// The package's index also builds objects for all special-purpose ranges, which would add 12 ms to every start.
+// Import ip-num's modules directly. Its index builds objects for all special-purpose ranges, which would add 12 ms to
+// every start.
 import { dottedDecimalNotationToBinaryString } from 'ip-num/dist/src/BinaryUtils.js'
 import { expandIPv6Number } from 'ip-num/dist/src/IPv6Utils.js'
 import { Validator } from 'ip-num/dist/src/Validator.js'
@@ -74,7 +75,7 @@ export function isPrivate(a: Address): boolean {
   return privateV4.some(([first, length]) => a.value >> BigInt(32 - length) === first)
 }
 
-/** Pairs of a prefix's leading bits and their number. */
+/** Each entry holds a prefix's network bits and its length. */
 const privateV4: readonly (readonly [bigint, number])[] = [
   [127n, 8],
   [10n, 8],

@@ -3,8 +3,9 @@
 import { contains, overlaps, type Prefix, parsePrefix, prefix } from './prefix.ts'
 
 /**
- * None touches the defaults of Docker (172.17 to 172.31, 192.168), Swarm (10.0), k3s (10.42), podman (10.88) or
- * kubeadm (10.96). Google Cloud uses 10.128.0.0/9 without routes that show it, so that half comes later.
+ * Candidate pools, in order of preference. They avoid the defaults of Docker (172.17 to 172.31, 192.168), Swarm (10.0),
+ * k3s (10.42), podman (10.88) and kubeadm (10.96). Pools in 10.128.0.0/9 come later, because Google Cloud uses that
+ * range without visible routes.
  */
 const candidates: readonly Prefix[] = [
   ...[48, 112, 64, 16, 224, 208, 192, 176, 160, 144].map((second) => `10.${second}.0.0/12`),
@@ -12,11 +13,14 @@ const candidates: readonly Prefix[] = [
   '198.18.0.0/15',
 ].flatMap((text) => parsePrefix(text) ?? [])
 
-/** A prefix broader than /8 is a default route, or a VPN's half of one. */
+/**
+ * True if `used` overlaps the pool. Ignores prefixes broader than /8, which are default routes or a VPN's split default
+ * routes.
+ */
 export const clashesWith = (pool: Prefix, used: Prefix): boolean =>
   used.length >= 8 && overlaps(used, pool)
 
-/** Returns undefined if all are in use. */
+/** Returns the first candidate pool that overlaps no `used` prefix, or undefined. */
 export const clearPool = (
   used: readonly Prefix[],
   preferred: readonly Prefix[] = [],

@@ -3,7 +3,7 @@
 import { Validator } from 'ip-num/dist/src/Validator.js'
 import { type Address, address, bitsOf, type Family, parseAddress } from './address.ts'
 
-/** A prefix without its text, which takes more memory than the rest. */
+/** A prefix without its string form, which takes more memory than all other fields. */
 export interface Range {
   readonly family: Family
   readonly first: bigint

@@ -1,4 +1,7 @@
-/** Tracks the kernel's routes, and finds the fewest changes that make them right. Never touches an alien route. */
+/**
+ * Tracks the kernel's routes, and computes the fewest changes that produce the desired routes. Never touches an alien
+ * route, that is, a route of another program.
+ */
 
 import type { Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
@@ -6,7 +9,7 @@ import { isEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } from './route.ts'
 
-/** Why a write failed. `alien`: the key is taken, and only a dump shows by what. */
+/** A failed route write. `alien` means that a route with the same key exists, which only a dump can identify. */
 export interface Failure {
   readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
@@ -16,7 +19,8 @@ export interface Failure {
 }
 
 /**
- * How often a write is repeated if the key is taken but no dump shows a route. After that it waits for the next change.
+ * How often a write is attempted if the kernel returns EEXIST but dumps show no such route. Further attempts wait for
+ * the next change.
  */
 const blockedTriesMax = 3
 
@@ -53,7 +57,7 @@ export class KernelRoutes {
     this.#inFlight.add(keyText(key))
   }
 
-  /** Only one dump runs at a time. */
+  /** Requests a dump. If a dump is in progress, the next one starts after it. */
   needDump(): void {
     if (this.#dump === 'idle') this.#dump = 'wanted'
     else if (this.#dump === 'under-way') this.#dump = 'outdated'
@@ -66,7 +70,10 @@ export class KernelRoutes {
     return true
   }
 
-  /** Returns the keys to compare again: those that differ from what was known, and those that could not be written. */
+  /**
+   * Applies a dump. Returns the keys to reconcile: routes that differ from the cached state, and routes whose writes
+   * had failed.
+   */
   dumped(routes: readonly KernelRoute[]): { keys: RouteKey[]; hasOtherAliens: boolean } {
     const before = this.#fib
     const after = FibView.of(routes)
@@ -86,7 +93,7 @@ export class KernelRoutes {
     this.#dump = this.#dump === 'outdated' ? 'wanted' : 'idle'
   }
 
-  /** A check that the operator requests retries everything. */
+  /** Resets the retry counters, so that a resync retries every route. */
   forgetTries(): void {
     this.#blockedTries.clear()
   }
@@ -111,7 +118,8 @@ export class KernelRoutes {
     const before = this.#fib.owned(route)
     if (type === 'route-removed') this.#fib.drop(route)
     else {
-      // The alien route replaced ours or was added behind it. The notification looks the same, so only a dump shows which.
+      // The other program's route either replaced ours or was appended after it. The notifications look the same, so a
+      // dump is needed.
       if (before && !route.owned && route.otherTable === undefined) {
         this.#fib.drop(before)
         this.needDump()
@@ -156,7 +164,7 @@ export class KernelRoutes {
     }
   }
 
-  /** A key that the kernel reports as taken, although no route is visible, is not retried forever. */
+  /** Marks writes as failed if they keep returning EEXIST although no route is visible. */
   giveUpBlocked(isWanted: (key: RouteKey) => boolean): void {
     for (const [text, { key, tries }] of this.#blockedTries) {
       if (!isWanted(key) || this.#fib.alien(key) || this.#fib.owned(key))
@@ -166,7 +174,7 @@ export class KernelRoutes {
     }
   }
 
-  /** Yields more specific alien routes inside `prefix`. The kernel prefers them. */
+  /** Yields other programs' routes inside `prefix`, which the kernel prefers because they are more specific. */
   *aliensWithin(prefix: Prefix): Generator<KernelRoute> {
     for (const alien of this.#fib.aliensOverlapping(prefix)) {
       if (alien.prefix.length > prefix.length) yield alien
@@ -176,7 +184,7 @@ export class KernelRoutes {
 
 export class FibView {
   readonly #owned = new Map<string, KernelRoute>()
-  /** By prefix. Several may differ only in table or metric. */
+  /** Other programs' routes, by prefix. One prefix may have routes in several tables or with several metrics. */
   readonly #aliens = new PrefixTrie<Map<string, KernelRoute>>()
 
   static of(routes: Iterable<KernelRoute>): FibView {
@@ -218,7 +226,7 @@ export class FibView {
     return this.#owned.values()
   }
 
-  /** Returns the alien route with exactly this key in the agent's own table. */
+  /** Returns another program's route with exactly this key, in the table that the agent writes to. */
   alien({ prefix, metric }: RouteKey): KernelRoute | undefined {
     return this.#aliens.get(prefix)?.get(alienText({ metric }))
   }
@@ -232,7 +240,10 @@ export class FibView {
   }
 }
 
-/** Leaves out the kernel's default metric, because building and hashing a new string costs more than a lookup. */
+/**
+ * Returns a map key for the route. The default metric is omitted, because building and hashing a new string costs more
+ * than the lookup.
+ */
 export const keyText = ({ prefix, metric }: RouteKey): string =>
   metric === (prefix.family === 4 ? 0 : 1_024) ? prefix.text : `${prefix.text}#${metric}`
 
@@ -248,7 +259,7 @@ export interface ReconcileOptions {
   readonly removals: 'allowed' | 'held'
 }
 
-/** Returns the changes that make one key right. An undefined `wanted` means that we should have no route there. */
+/** Returns the changes that reconcile one route key. If `wanted` is undefined, our route is removed. */
 export function reconcileKey(
   key: RouteKey,
   wanted: Wanted | undefined,
@@ -274,12 +285,15 @@ export function reconcileKey(
   return changes
 }
 
-/** Covers the moment between a removal and its add with a route of the next metric, so that no packet is lost. */
+/**
+ * Adds a temporary route with the next higher metric while a route is removed and re-added, so that no packet is lost.
+ */
 export function withoutGap(changes: RouteChange[], before: RouteTarget | undefined): RouteChange[] {
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
-  // Between two plain routes the next hop has moved, and the old one carries nothing.
+  // A change between two plain routes needs no temporary route: the next hop has moved, so the old route carries no
+  // traffic.
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)

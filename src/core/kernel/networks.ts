@@ -40,7 +40,7 @@ export class Host {
     return this.#byName.get(name)
   }
 
-  /** Returns the notifications that would lead to the links and addresses of the dump. */
+  /** Returns the changes that turn the cached links and addresses into those of the dump. */
   changesTo({ links, addresses }: KernelDump): KernelChange[] {
     const placeOf = ({ ifindex, address }: HostAddress) => `${address.text}%${ifindex}`
     const indexes = new Set(links.map(({ ifindex }) => ifindex))
@@ -115,7 +115,7 @@ export class Host {
     return this.#addresses.get(hostPrefix(address))?.has(ifindex) === true
   }
 
-  /** Leaves out those of tunnel devices, which only repeat what the bridge has. */
+  /** Returns the host's addresses, except those of tunnel devices, which duplicate the bridge's addresses. */
   addresses(): readonly HostAddress[] {
     this.#listed ??= [...this.#addresses.values()]
       .flatMap((holders) => [...holders.values()])
@@ -123,7 +123,10 @@ export class Host {
     return this.#listed
   }
 
-  /** Also leaves out link-local IPv6 addresses, of which every container's port has one. So it stays the same list while they come and go. */
+  /**
+   * Like `addresses`, but without link-local IPv6 addresses, which every container port has. The array therefore keeps
+   * its identity while containers start and stop.
+   */
   routableAddresses(): readonly HostAddress[] {
     this.#routable ??= this.addresses().filter(isRoutable)
     return this.#routable
@@ -131,7 +134,7 @@ export class Host {
 
   nameOf = (ifindex: number): string => this.#links.get(ifindex)?.name ?? `if${ifindex}`
 
-  /** Another link may already have taken the name. */
+  /** Removes the link from the name index, unless another link has already taken its name. */
   #forgetName(ifindex: number): void {
     const name = this.nameOf(ifindex)
     if (this.#byName.get(name)?.ifindex === ifindex) this.#byName.delete(name)
@@ -162,7 +165,7 @@ export class LocalNetworks {
     })
   }
 
-  /** The same, if any container is attached. */
+  /** Equal to `subnets` if any container is attached to the bridge, and empty otherwise. */
   get served(): Prefix[] {
     return this.#bridge()?.carrier ? this.subnets : []
   }
@@ -181,9 +184,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `inner` is part of a larger alien route inside a pool, so that a route to it would take over part of that
-   * network. A smaller alien route keeps its part by longest match. One with the same prefix is reported as a conflict
-   * of route keys.
+   * True if another program has a broader route inside a pool, part of which a route to `inner` would capture. More
+   * specific routes are safe through longest-prefix match, and equal prefixes are reported as route conflicts.
    */
   surrounds(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {
@@ -217,7 +219,10 @@ export class LocalNetworks {
     return found && routeText(found, this.#host.nameOf)
   }
 
-  /** True if this agent gave the bridge this network. If another node has it now, it will soon be removed. */
+  /**
+   * True if this agent put the network on the bridge. If another node has taken over the prefix, the agent will soon
+   * remove it.
+   */
   isLeaving(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length, owned } of this.#host.addresses()) {
@@ -232,7 +237,10 @@ export class LocalNetworks {
     return this.isInNetwork(hostPrefix(address))
   }
 
-  /** True if `inner` is part of such a network. One with the same prefix is handled as a conflict of route keys. */
+  /**
+   * True if `inner` lies strictly inside the network of an interface other than the bridge. An equal prefix is handled
+   * as a route conflict.
+   */
   isInNetwork(inner: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length } of this.#host.addresses()) {
@@ -252,7 +260,10 @@ export class LocalNetworks {
     })
   }
 
-  /** The interfaces to which the operator routes parts of the prefix without a rule. Known only inside the pools. */
+  /**
+   * Returns the interfaces of other programs' routes to parts of `outer`, ignoring policy routing tables. Such routes
+   * are known only inside the pools.
+   */
   linksWithin(outer: Prefix): Link[] {
     return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {
       const isPart = prefix.length > outer.length && (otherTable ?? mainTable) === mainTable

@@ -5,7 +5,7 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { BridgeAnswers, HostAddress, LinkAddress } from './route.ts'
 import type { Table } from './tables/table.ts'
 
-/** The desired state of each resource that is no table. Undefined means that it must not exist. */
+/** The desired state of each resource other than nftables tables. Undefined means that the resource must not exist. */
 export interface Resources {
   readonly bridge: BridgeState
   readonly forwarding: Forwarding
@@ -45,7 +45,7 @@ export interface ResourceOutcome {
   readonly isProgramMissing?: boolean
   /** The parts that were off or gone, and that the adapter put back. */
   readonly restored?: readonly string[]
-  /** A table that filtered the bridge was there, and is gone. */
+  /** Set if the adapter removed a table that filtered bridge traffic. */
   readonly wasRemoved?: true
   readonly findings?: SurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
@@ -62,26 +62,34 @@ export interface PeerCounter {
   readonly bytes: number
 }
 
-/** The bridge has no other addresses with our protocol number. With an empty name only `former` matters. */
+/**
+ * The desired state of the bridge. Any other addresses with our protocol number are removed. If `name` is empty, only
+ * `former` applies.
+ */
 export interface BridgeState {
   readonly name: string
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
-  /** Addresses that this agent added on any link, and that must go. */
+  /** Addresses that this agent added to any link, and that must be removed. */
   readonly former: readonly LinkAddress[]
   readonly answers: BridgeAnswers
   /** Indexes of the ports that are known to have left the bridge. All such ports are put back. */
   readonly strays?: readonly number[]
-  /** Whether packets between its ports pass the host's firewall. Absent to leave that as it is. */
+  /**
+   * Whether packets between the bridge's ports traverse the host's firewall. If absent, the setting is left unchanged.
+   */
   readonly isFiltered?: boolean
 }
 
-/** Forwarding is on, globally and for the interfaces in `links`. */
+/** Requests IP forwarding, both globally and on the interfaces in `links`. */
 export interface Forwarding {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
 }
 
-/** A host with Docker forwards the cluster's packets, and otherwise only what it would forward without starling. */
+/**
+ * Restricts forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without
+ * starling.
+ */
 export interface Transit {
   readonly pools: readonly Prefix[]
   /** The families in which this run of the agent has switched forwarding on. */
@@ -93,9 +101,9 @@ export interface Transit {
 /** The packets that this host forwards for the cluster. */
 export interface OwnTraffic {
   readonly bridge: string
-  /** The device on which this host relays. */
+  /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay: string | undefined
-  /** True with `openForward`. */
+  /** True if the `openForward` setting is on. */
   readonly opens: boolean
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
@@ -106,13 +114,16 @@ export interface OwnTraffic {
 export interface TunnelState {
   readonly port: number
   readonly mtu: number
-  /** MASQUERADE takes an address of the device, and other hosts admit only addresses of this node's subnets. */
+  /**
+   * The gateway addresses to put on the device. MASQUERADE picks its source from the device, and other hosts accept
+   * only sources in this node's subnets.
+   */
   readonly gateways: readonly Address[]
-  /** Probes of a candidate travel between these. The kernel must never choose them as a source. */
+  /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */
   readonly trialAddresses: readonly Address[]
 }
 
-/** The adapter has the private key. */
+/** The desired state of the WireGuard device, without the private key, which only the adapter has. */
 export interface WireguardState extends TunnelState {
   readonly peers: readonly WireguardPeer[]
 }
@@ -121,21 +132,21 @@ export interface WireguardPeer {
   /** In base64. */
   readonly publicKey: string
   readonly allowed: readonly Prefix[]
-  /** Best first. Empty if the peer must send first. */
+  /** The peer's endpoints, best first. Empty if the peer must initiate the connection. */
   readonly endpoints: readonly { readonly address: Address; readonly port: number }[]
-  /** 0 for none. */
+  /** 0 disables keepalives. */
   readonly keepaliveSeconds: number
   /** Increases with each test that the peer fails. */
   readonly failures: number
 }
 
-/** The traffic for which other programs' firewall rules are read. */
+/** The traffic to check against other programs' firewall rules. */
 export interface Survey {
   readonly pools: readonly Prefix[]
   readonly bridge: string
   /** The interfaces that carry the bridge's packets to other hosts. */
   readonly links: readonly string[]
-  /** The device on which this host relays. */
+  /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly OuterPackets[]
   readonly inbound?: readonly Inbound[]
@@ -169,7 +180,7 @@ export interface Blockage {
   readonly bridge?: string
   readonly link: string
   readonly rule: string
-  /** True if `--open-forward` would let them pass. */
+  /** True if `--open-forward` would unblock the traffic. */
   readonly isOpenable: boolean
 }
 
@@ -178,7 +189,7 @@ export interface Opening {
   /** Packets that enter and leave by this device pass too. */
   readonly relay?: string
   readonly bridge: string
-  /** Set if the bridge is the operator's. On a host with Docker, it is then opened only for these addresses. */
+  /** Set if the operator supplied the bridge. On a Docker host, the firewall is then opened only for these prefixes. */
   readonly pools?: readonly Prefix[]
   readonly families: readonly (4 | 6)[]
 }

@@ -10,7 +10,7 @@ export interface RouteKey {
   readonly metric: number
 }
 
-/** `mtu` is locked, so the kernel applies it to forwarded packets too. */
+/** Where a route sends its packets. Any `mtu` is locked, so that the kernel applies it to forwarded packets too. */
 export type RouteTarget =
   | {
       readonly type: 'via'
@@ -20,8 +20,8 @@ export type RouteTarget =
     }
   | { readonly type: 'unreachable' }
   /**
-   * Packets are wrapped and sent from one host's address to another's. `source`: the address that the host itself sends
-   * from. The other end drops all others.
+   * Packets are encapsulated and sent from `near` to `far`. `source` is the source address for the host's own packets,
+   * because the far end drops the host's other addresses.
    */
   | {
       readonly type: 'tunnel'
@@ -39,16 +39,19 @@ export type RouteTarget =
       readonly source: Address | undefined
       readonly mtu: number
     }
-  /** Directly on the link. Alien routes of this kind have the type `other`. */
+  /** Directly on the link. Other programs' on-link routes have the type `other`. */
   | { readonly type: 'on-link'; readonly ifindex: number }
-  /** Any other kind of alien route, such as on-link, multipath or blackhole. `text` is what `ip route` prints. */
+  /**
+   * Any other kind of route from another program, such as on-link, multipath or blackhole. `text` is what `ip route`
+   * prints.
+   */
   | {
       readonly type: 'other'
       readonly ifindex: number | undefined
       readonly text: string
       /**
-       * Set if there are several. IPv6 merges routes with the same key from different programs and reports them as one
-       * route of the first owner.
+       * Set if the route has several next hops. IPv6 merges routes with the same key, even from different programs, and
+       * attributes the result to the first program.
        */
       readonly nextHops?: readonly Address[]
     }
@@ -60,16 +63,16 @@ export type WrapReason =
   | 'behind-router'
   /** The host has no next hop of the prefix's family. */
   | 'other-family'
-  /** This host's settings require it. */
+  /** This host's settings require the tunnel. */
   | 'always'
-  /** The other host's settings require it. */
+  /** The other host's settings require the tunnel. */
   | 'always-there'
   /** Packets do not pass without the tunnel. */
   | 'direct-silent'
   /** Both hosts offer WireGuard. */
   | 'encrypted'
 
-/** Limit on routers between the ends of a tunnel. */
+/** The TTL of encapsulated packets. */
 export const tunnelTtl = 64
 
 export interface KernelRoute extends RouteKey {
@@ -165,11 +168,11 @@ export interface NextHopQuestion {
 
 export interface NextHopAnswer {
   readonly question: NextHopQuestion
-  /** The interface that it is on. Undefined if it is not on-link. */
+  /** The interface that leads to the next hop. Undefined if the next hop is not on-link. */
   readonly ifindex: number | undefined
 }
 
-/** Asks which route a packet to `destination`, an address in `key.prefix`, would take. */
+/** The id of the kernel's main routing table. */
 export const mainTable = 254
 
 export interface UsageQuestion {
@@ -179,7 +182,7 @@ export interface UsageQuestion {
 
 export interface UsageAnswer {
   readonly question: UsageQuestion
-  readonly use: /** The owned route with this key. */
+  readonly use: /** The kernel uses our route. */
     | { readonly type: 'ours' }
     | { readonly type: 'dead' }
     /** Another route. `route` is what `ip route` prints. */
@@ -188,7 +191,7 @@ export interface UsageAnswer {
         readonly route: string
         readonly prefix: Prefix
         readonly otherTable: number | undefined
-        /** Its interface, if it has exactly one. */
+        /** The route's interface, if it has exactly one. */
         readonly ifindex?: number | undefined
       }
     /** No route, or one that rejects packets. `error` is the kernel's name for it. */
@@ -208,7 +211,7 @@ export interface NeighbourQuestion {
   readonly from: Address
 }
 
-/** Addresses are in neither list if the answer is unknown. */
+/** The results of ARP or NDP probes. An address with an unknown result is in neither list. */
 export interface NeighbourAnswers {
   readonly silent: readonly Address[]
   readonly answering: readonly Address[]
@@ -220,13 +223,13 @@ export interface BridgeScan {
   readonly silentPorts: readonly number[]
 }
 
-/** Addresses that the bridge answers for, because packets to them pass through this host. */
+/** The bridge's proxy ARP and proxy NDP settings, for addresses that are routed through this host. */
 export interface BridgeAnswers {
   /** Answer ARP for everything that is routed over another link. */
   readonly arp: boolean
-  /** IPv6 addresses, ascending. */
+  /** The IPv6 addresses to proxy, in ascending order. */
   readonly neighbours: readonly Address[]
-  /** The bridge may still answer for other addresses, from an earlier run or before it was down. */
+  /** True if the bridge may have stale proxy entries, from an earlier run or from before it went down. */
   readonly afresh?: boolean
 }
 
