@@ -1,4 +1,4 @@
-/** The types of notes, problems and failures. They follow from the declarations of their codes. */
+/** The types of notes (log events), problems and failures, derived from the declarations of their codes. */
 
 import type { failures } from './codes/failures.ts'
 import type { baseTopics } from './codes/topics.ts'

@@ -1,4 +1,7 @@
-/** Creates the parts of an agent, floor by floor. A lower part reaches a higher one only by a function given here. */
+/**
+ * Creates the agent's components (parts), layer by layer. A lower layer calls a higher layer only through a callback
+ * passed here.
+ */
 
 import { Addresses } from './addresses/addresses.ts'
 import { Admission } from './admission/admission.ts'
@@ -48,7 +51,10 @@ export interface AgentConfig extends CoreConfig {
   readonly offChecks?: readonly OffCheck[]
 }
 
-/** Calls that concern many parts, in an order that the agent fixes. */
+/**
+ * Callbacks that involve many components. The agent implements them, because it defines the order in which components
+ * run.
+ */
 interface Order {
   changed(change: RecordChange): void
   entered(): void
@@ -92,7 +98,7 @@ export function createParts(
   })
   const known = { records, cache, lists, peers, trust, own, store }
 
-  // All nodes finish a rotation or a stage at about the same time.
+  // Add jitter, because all nodes finish a key rotation or a staged setting at about the same time.
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 

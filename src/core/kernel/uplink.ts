@@ -2,7 +2,7 @@
 
 import type { Address } from '../ip/address.ts'
 
-/** Without next hops if none was found. */
+/** The interface that leads to other hosts. `nextHops` is empty if no such interface was found. */
 export interface Uplink {
   readonly ifindex: number
   readonly name: string

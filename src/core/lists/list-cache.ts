@@ -6,9 +6,12 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
-/** The stored record repeats this node's changes of the last two seconds, so a crash loses none. */
+/**
+ * Delay before this node's own lists are stored. A crash loses nothing, because the stored record repeats the last two
+ * seconds of changes.
+ */
 const ownDelayMs = 1_000
-/** Containers come and go all the time in a large cluster. */
+/** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */
 const othersDelayMs = 60_000
 /** Limits the disk's load. A small file counts as `charactersMin`. */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }
@@ -74,7 +77,7 @@ export class ListCache {
     if (this.#writing) return
     let next: { node: NodeId; at: Millis } | undefined
     for (const [node, dueAt] of this.#dueAt) {
-      // This node's own lists remember services that no other node may know.
+      // This node's own lists skip the rate limit, because they may hold services that no other node knows.
       const at = node === config.self ? dueAt : Math.max(dueAt, this.#restsUntil)
       if (!next || at < next.at) next = { node, at }
     }

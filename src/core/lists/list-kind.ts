@@ -4,11 +4,11 @@ import { type Extension, extensionOf, type ListHead, type NodeRecord } from '../
 import { fittingLines, linesOf } from './pages.ts'
 
 /**
- * Agents before 0.3.0 know no pages. They carry a list as one text in the record, under the same name, and cut it at
- * `bytesMax`.
+ * Converts a list to and from its legacy form. Agents before 0.3.0 do not support pages. They carry each list as a
+ * single string in the record, truncated at `bytesMax`.
  */
 export interface ListKind extends Extension {
-  /** Expects the lines in the order in which the feature has set them. */
+  /** Builds the legacy string. `lines` must be in the order in which the feature set them. */
   toText(lines: readonly string[]): ListText
   fromText(text: string): readonly string[]
 }
@@ -19,7 +19,7 @@ export interface ListText {
   readonly leftOut: number
 }
 
-/** A list whose text is its first lines. */
+/** A list whose legacy string is simply as many leading lines as fit. */
 export const plainKind = (field: Extension): ListKind => ({
   ...field,
   toText(lines) {
@@ -29,7 +29,7 @@ export const plainKind = (field: Extension): ListKind => ({
   fromText: linesOf,
 })
 
-/** True if the node publishes the list, in either form. */
+/** True if the node publishes the list, either as pages or as a legacy string. */
 export const hasList = (record: NodeRecord | undefined, list: Extension): boolean =>
   record?.lists?.some(({ name }) => name === list.name) || extensionOf(record, list) !== undefined
 

@@ -1,8 +1,10 @@
 /**
- * Carries the lists in which nodes describe their containers: names, members of projects, Pods and services.
+ * Replicates the lists in which nodes describe their containers: names, project members, Pods and services.
  *
- * A feature sets the lines of this node's list, and is told how the lists of other nodes change. Every node stores and
- * serves all lists, whether it has the feature or not. Routes never wait for a list.
+ * A feature sets the lines of this node's list, and is notified when other nodes' lists change. A node's signed record
+ * carries each list's root hash and latest changes. A node that has missed a change fetches the differing pages from
+ * any peer, and uses them only once they match the root. Peers therefore cannot forge or mix lists. Every node stores
+ * and serves all lists, even for features that it has disabled. Routes never wait for a list.
  */
 
 import type { StoredLists, StoredState } from '../effect.ts'
@@ -46,18 +48,23 @@ export interface ListsDeps {
 interface Follower {
   readonly name: string
   readonly listener: (change: ListChange) => void
-  /** The lists as the listener knows them. */
+  /** The version of each node's list that was last passed to the listener. */
   readonly shown: Map<NodeId, PagedList>
   readonly stale: Set<NodeId>
 }
 
-/** Features read this many characters in a few milliseconds. */
+/** Characters passed to a feature per batch, which takes it a few milliseconds to process. */
 const batchSize = 131_072
-/** After a start, the first pages wait for the routes, but not for one that cannot be written. */
+/**
+ * After startup, fetching pages waits until the routes are installed. The wait is limited, in case a route cannot be
+ * written.
+ */
 const routesFirst = { withinMs: 3_000, everyMs: 10 }
-/** A list that no peer has sent for this long is not waited for. Its node may have died before passing it on. */
+/** How long to wait for a missing list. Its node may have died before any peer received the list. */
 const awaitedMs = 5_000
-/** How long the last whole list is preferred to a text that may be cut. */
+/**
+ * How long to keep the last complete list before falling back to the record's legacy string, which may be truncated.
+ */
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
@@ -74,7 +81,7 @@ export class Lists {
   readonly #timer: Timer
   /** When this node began to fetch pages. */
   #startedAt: Millis | undefined
-  /** Follows the lists that were missing when the records came in sync. */
+  /** Tracks the lists that were still missing when the initial exchange of records finished. */
   #joining: { readonly at: Millis; progressAt: Millis; awaited: MissingList[] } | undefined
   #isInSync = false
 
@@ -94,7 +101,8 @@ export class Lists {
     }
     const replicas = new Replicas(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
-    // If an agent that knows no pages has run since, the texts in the stored records are newer.
+    // Skip the stored pages if the last run was an older agent without page support. The strings in its stored records
+    // are newer.
     const former = recordIn(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
@@ -116,7 +124,7 @@ export class Lists {
     return this.#isInSync
   }
 
-  /** The longest that pacing holds back the end of a container, however busy the cluster is. */
+  /** The longest that rate limiting can delay the announcement of a stopped container, however busy the cluster is. */
   get stopDelayMsMax(): Millis {
     return spacingMsMax(this.#deps.records.size)
   }
@@ -127,7 +135,10 @@ export class Lists {
     return this.#own.open(kind)
   }
 
-  /** Reports all lists of other nodes with this name, and then their changes. A list that ends becomes empty. */
+  /**
+   * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
+   * as empty.
+   */
   follow({ name }: ListKind, listener: Follower['listener']): void {
     const follower = { name, listener, shown: new Map(), stale: new Set(this.#replicas.nodes) }
     this.#followers.push(follower)
@@ -141,16 +152,16 @@ export class Lists {
     return hasList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
   }
 
-  // For the base
+  // For the rest of the core
 
-  /** True while a list is on its way to the features. */
+  /** True while some list is still being fetched or has not been passed to the features. */
   get isPending(): boolean {
     const isAwaited = (missing: MissingList) =>
       missing.since + awaitedMs > this.#context.now && !this.#replicas.isStandingIn(missing)
     return !this.#isInSync || this.#hasBacklog || [...this.#replicas.missing].some(isAwaited)
   }
 
-  /** True if the node changes its lists faster than any agent would. */
+  /** True if the node changes its lists faster than a correct agent would. */
   isFlooding(node: NodeId): boolean {
     return this.#pacing.isExcessive(node)
   }
@@ -173,7 +184,8 @@ export class Lists {
     if (node === config.self) return
     if (after && isListChange(change)) this.#pacing.received(node, costOf(after.envelope), now)
     if (!recordIn(after)) this.#pacing.forget(node)
-    // A joining node gets all records from one peer, and should not get all pages there too.
+    // Do not prefer the sender while joining. All records then come from one peer, which should not have to serve all
+    // pages too.
     this.#replicas.review(node, this.#context.isInSync ? from : undefined)
     const isNewSource = recordIn(after)?.lists && !recordIn(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
@@ -209,7 +221,10 @@ export class Lists {
     else if (!this.#isInSync) this.#reviewSync()
   }
 
-  /** Only living nodes count, because nothing can be done about the last change of a dead one. */
+  /**
+   * Reports lists that have been missing for too long. Dead nodes are skipped, because their last change cannot be
+   * recovered.
+   */
   problems(): Problem[] {
     const { records, isAlive } = this.#deps
     const late = [...this.#replicas.missing].filter(
@@ -237,7 +252,10 @@ export class Lists {
     this.#cache.changed(node)
   }
 
-  /** A list that was made from a text is stored with the record. */
+  /**
+   * Returns the node's lists that need storing. A list parsed from a legacy string is already stored as part of the
+   * record.
+   */
   #toStore(node: NodeId): StoredLists['lists'] {
     const fetched = [...this.#replicas.of(node)].flatMap(([name, { list, text }]) =>
       text === undefined ? [[name, list] as const] : [],
@@ -267,7 +285,8 @@ export class Lists {
     if (!isInSync) return false
     const isFirst = !this.#joining
     this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
-    // The routes of the records that have just come are not requested yet.
+    // On the first call, routes for the records that just arrived have not been requested yet, so assume that they are
+    // pending.
     const isRouting = isFirst || this.#deps.isRouting()
     if (
       this.#replicas.missing.size > 0 &&

@@ -1,4 +1,4 @@
-/** One list of this node: the lines that a feature has set, and the version of them that the record names. */
+/** One list of this node: the lines that a feature has set, and the version that was last published. */
 
 import type { ExtensionValue, ListHead } from '../records/record.ts'
 import { difference } from '../step/difference.ts'
@@ -21,11 +21,11 @@ import {
   withLines,
 } from './pages.ts'
 
-/** A record repeats the changes of this long ago, so that a node that has missed one need not ask for pages. */
+/** How long a change is repeated in later records, so that a node that missed a record need not fetch pages. */
 const repeatedMs = 2_000
 const repeatedBytesMax = 1_024
 
-/** The present line of a key, or undefined if it has none. */
+/** A recent change. `line` is the key's current line, or undefined if it was removed. */
 interface Recent {
   readonly line: string | undefined
   readonly at: Millis
@@ -41,14 +41,14 @@ export class OwnList {
   /** The number of lines that the pages have no room for. */
   #overflow = 0
   #text: ListText | undefined
-  /** By key, oldest first. */
+  /** Recent changes by key, oldest first. */
   readonly #recent = new Map<string, Recent>()
-  /** The items that the last record's text lacks. 0 if no node needs a text. */
+  /** The number of items that did not fit into the legacy string for older agents. 0 if no node needs that string. */
   leftOutOfText = 0
-  /** Set by a feature to which an empty list means something. Otherwise the record names only a list with lines. */
+  /** Set by a feature for which an empty list is meaningful. Otherwise empty lists are omitted from the record. */
   isShownEmpty = false
 
-  /** `stored`: the list of the last run, which stands until the feature sets one. */
+  /** `stored` is the previous run's list, which is used until the feature calls `set`. */
   constructor(
     kind: ListKind,
     stored: PagedList,
@@ -78,14 +78,14 @@ export class OwnList {
     return this.isShownEmpty || this.#current.size > 0
   }
 
-  /** The number of items that some other node does not get. */
+  /** The number of items that some nodes do not receive because of size limits. */
   get leftOut(): number {
     return Math.max(this.#overflow, this.leftOutOfText)
   }
 
   /**
-   * Replaces all lines, whose keys must differ. The most important come first. Lines that keep their order cost next to
-   * nothing. Returns the change, whose urgency the caller must then report by `publish`.
+   * Replaces all lines and returns the difference. Keys must be unique, and the most important lines come first.
+   * Unchanged lines are cheap if they keep their order. The caller must then call `publish`.
    */
   set(lines: readonly string[]): LineChange {
     const before = this.#current
@@ -103,12 +103,12 @@ export class OwnList {
     return change
   }
 
-  /** Asks for a record, if there is anything new. */
+  /** Requests a new record if the list has unpublished changes. */
   publish(urgency: Urgency): void {
     if (this.isPending) this.#changed(urgency)
   }
 
-  /** Returns the field of the next record, and counts the present lines as published. */
+  /** Returns the root hash and recent changes for the next record, and marks the current lines as published. */
   takeHead(now: Millis): ListHead {
     const { added, removed } = changedLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
@@ -143,7 +143,7 @@ export class OwnList {
     return [this.kind.name, this.text.text]
   }
 
-  /** The number of items in a list whose whole text is left out. */
+  /** The number of items that older agents miss if the legacy string is omitted entirely. */
   get items(): number {
     return this.#lines.length
   }

@@ -1,4 +1,4 @@
-/** Puts this node's lists into its record, and asks for a record when they have changed. */
+/** Adds this node's lists to its record, and requests a new record when they change. */
 
 import type { StoredState } from '../effect.ts'
 import {
@@ -18,13 +18,13 @@ import { costOf, type Pacing, type Urgency } from './pacing.ts'
 import { emptyList, linesOf, type PagedList, withChange, withLines } from './pages.ts'
 import { headOf } from './replicas.ts'
 
-/** A container's changes often come in several steps. */
+/** Changes are batched for this long, because one container often causes several in a row. */
 const gatherMs = 10
 
 export interface OwnListsDeps {
   readonly records: RecordMap
   readonly pacing: Pacing
-  /** Called when the record names other lists than before. */
+  /** Called when a record with changed lists has been signed. */
   published(): void
 }
 
@@ -34,7 +34,7 @@ export class OwnLists {
   readonly #timer: Timer
   /** The most important first. */
   readonly #lists: OwnList[] = []
-  /** The nodes whose agents know no pages. */
+  /** The nodes that run an older agent without support for pages. */
   readonly #older = new Set<NodeId>()
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false
@@ -62,7 +62,10 @@ export class OwnLists {
     return list
   }
 
-  /** Texts are added as soon as an older agent appears. They go with the next record that is published anyway. */
+  /**
+   * Tracks older agents, which need lists as plain strings in the record. The strings are added as soon as such an
+   * agent appears. Once none remains, they are dropped from the next regular record.
+   */
   recordChanged({ node, after }: RecordChange): void {
     if (node === this.#context.config.self) return
     const record = recordIn(after)
@@ -73,8 +76,8 @@ export class OwnLists {
   }
 
   /**
-   * Signs the record with the lists. Other nodes would refuse all of a record that is too long, so first the changes give
-   * way, and then the texts of the less important lists.
+   * Adds the lists to the record and signs it. Other nodes reject an oversized record, so it is shrunk if necessary:
+   * first the recent changes are dropped, then the legacy strings of the least important lists.
    */
   seal(record: NodeRecord): Entry {
     const { config, now } = this.#context
@@ -122,7 +125,10 @@ export class OwnLists {
     if (this.#lists.some(({ isPending }) => isPending)) this.#context.wake('record')
   }
 
-  /** The record is stored more often than the lists. An older agent may have run since they were. */
+  /**
+   * Restores the previous run's list. The stored record may be newer than the stored pages, or come from an older
+   * agent, so its changes or its legacy string are applied.
+   */
   #restored(kind: ListKind): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#former

@@ -11,27 +11,30 @@ import { Bucket } from '../step/bucket.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
 /**
- * `stop`: other hosts lose connections until they know. `start`: they lack something new. `cleanup`: they keep something
- * that does no harm.
+ * How urgent a list change is. `stop`: connections from other hosts fail until they learn of it. `start`: other hosts
+ * are missing something new. `cleanup`: other hosts have harmless stale data.
  */
 export type Urgency = 'stop' | 'start' | 'cleanup'
 
-/** How many changes pass at once. */
+/** The burst size for each urgency: how many changes may be published without delay. */
 const bursts: Readonly<Record<Urgency, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
-/** In records a second, for the whole cluster. Nodes forward somewhat more than `most`. */
+/** Cluster-wide load thresholds, in records per second. The limit on forwarding is somewhat above `most`. */
 const load = { calm: 25, most: 50 }
 /** The load is an exponentially weighted average with this time constant. */
 const averageMs = 2_000
 /** A longer record counts as several. */
 const bytesPerRecord = 6_000
-/** The changes of one node that count as load and are forwarded. Honest nodes stay below that. */
+/** Per-node limit on the changes that are forwarded and counted as load. Correct agents stay below it. */
 const allowance = { burst: 48, perMinute: 16 * 60 }
 
 export const costOf = (envelope: Uint8Array): number =>
   Math.max(1, envelope.length / bytesPerRecord)
 
-/** A little more than a node's share of the limit, for a record of the usual length. */
+/**
+ * The interval between a node's publications at full load, for records of normal size. It keeps each node slightly
+ * below its share of the limit.
+ */
 export const spacingMsMax = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)
 
@@ -39,9 +42,12 @@ export class Pacing {
   readonly #rng: Rng
   readonly #origins = new Map<NodeId, { readonly bucket: Bucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }
-  /** The state at the last publication. One token returns in each `spacingMs`. */
+  /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
-  /** Isolation holds a reused address back for a fixed time, so a long record must not delay a stop beyond this. */
+  /**
+   * The longest delay for announcing a stopped container, even after a large record. Network isolation relies on it,
+   * because it blocks a reused address only for a fixed time.
+   */
   #stopWaitMsMax: Millis = spacingMsMin
 
   constructor(rng: Rng) {
@@ -68,7 +74,8 @@ export class Pacing {
   dueAt(urgency: Urgency): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
-    // No change waits for a long run of stops to be paid off. At half the pace, the bucket still fills.
+    // Wait for at most two tokens, so that a long run of stops cannot starve other changes. At half the rate, the
+    // bucket still refills.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }
@@ -82,7 +89,7 @@ export class Pacing {
     const shareMs = spacingMsMax(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Stops that outrun the pace leave no debt, which would grow without end.
+    // Never go below zero, or stops that exceed the rate would build up unbounded debt.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopWaitMsMax = Math.max(calmMs, spacingMsMax(nodes))

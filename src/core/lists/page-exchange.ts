@@ -21,11 +21,11 @@ type Request = Extract<ListMessage, { type: 'want-pages' }>
 type Answer = Extract<ListMessage, { type: 'pages' }>
 
 const requestsMax = 8
-/** It grows while a peer does not answer, so that even an overloaded one is heard. */
+/** The request timeout. It grows while a peer does not answer, so that even an overloaded peer can reply in time. */
 const timeouts = { minMs: 1_000, maxMs: 8_000 }
 /** The first retries are quick, because the peer is usually fetching the same pages. */
 const retries = { minMs: 25, maxMs: 30_000 }
-/** In bytes for each peer. Both stay below the rate at which a connection is read, so that heartbeats never wait. */
+/** Per-peer byte rates. Both are below the connection's read limit, so that heartbeats are never delayed. */
 const rates = {
   asking: { burst: 16 * 2 ** 20, perMinute: 15 * 2 ** 20 },
   answering: { burst: 20 * 2 ** 20, perMinute: 20 * 2 ** 20 },
@@ -36,9 +36,9 @@ const overheadBytes = { list: 128, page: 8 }
 interface Partner {
   readonly asking: Bucket
   readonly answering: Bucket
-  /** The next request waits until then. */
+  /** The earliest time for the next request to this peer. */
   restsUntil: Millis
-  /** Requests in a row that it has not answered in time. */
+  /** The number of consecutive requests to this peer that timed out. */
   timeouts: number
   request?:
     | { readonly id: number; readonly wants: MissingList[]; readonly until: Millis }
@@ -49,7 +49,7 @@ export interface PageExchangeDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly replicas: Replicas
-  /** Returns a list, this node's included, if it is the one that the record names. */
+  /** Returns the list of any node, including this node, if our copy matches the root hash in that node's record. */
   whole(node: NodeId, name: string): PagedList | undefined
 }
 
@@ -66,13 +66,13 @@ export class PageExchange {
     this.#timer = context.timer('pages', () => context.wake('lists'))
   }
 
-  /** The connected nodes whose agents know pages. */
+  /** The responsive peers whose agents support pages. */
   get sources(): NodeId[] {
     const { peers, records } = this.#deps
     return peers.ids().filter((peer) => peers.isResponsive(peer) && records.record(peer)?.lists)
   }
 
-  /** A new source may have what the others lack. */
+  /** Retries all missing lists immediately. Called for a new peer, which may have pages that the other peers lack. */
   retryAll(): void {
     for (const missing of this.#deps.replicas.missing) {
       if (!Number.isFinite(missing.dueAt) || missing.isRefused) continue
@@ -179,13 +179,14 @@ export class PageExchange {
       this.#deps.replicas.addPages(missing, lists[at] ?? [])
       const isUnfinished = isCut && at >= lists.length - 1 && !missing.isRefused
       if (isUnfinished) missing.cuts += 1
-      // A peer that never finishes must not keep the list from being asked for elsewhere.
+      // Continue a truncated reply immediately, but only so many times. Otherwise a peer that never finishes would
+      // prevent us from trying other peers.
       if (isUnfinished && missing.cuts % listLimits.pages > 0) missing.dueAt = now
       else this.#failed(missing)
     }
   }
 
-  /** Does no harm to a list that is no longer missing. */
+  /** Schedules a retry with backoff. Harmless if the list has arrived in the meantime. */
   #failed(missing: MissingList): void {
     const { now, rng } = this.#context
     missing.failures += 1
@@ -235,7 +236,10 @@ const bytesIn = ({ lists }: Answer): number =>
       lists.length * overheadBytes.list,
     )
 
-/** Every other attempt goes to any peer, in case the likely one fails. */
+/**
+ * Returns the peer that most likely has the pages. Returns undefined on every second attempt, so that other peers are
+ * tried too.
+ */
 function likelySource(
   { node, source, failures }: MissingList,
   sources: readonly NodeId[],

@@ -17,16 +17,16 @@ export const listLimits = {
   pageLines: 256,
   /** Limit on the change that a record carries for one list. */
   changeBytes: 16_384,
-  /** Even requests with the hashes of all pages fit into one message. */
+  /** Lists per request. This many fit into one message even with the hashes of all their pages. */
   wants: 24,
 } as const
 
 export interface PagedList {
-  /** Empty for an empty list. */
+  /** The root hash, or an empty string for an empty list. */
   readonly root: string
   /** The lines of each page, sorted and joined by line feeds. */
   readonly pages: readonly string[]
-  /** Empty for an empty page. */
+  /** The hash of each page, or an empty string for an empty page. */
   readonly hashes: readonly string[]
   /** The number of characters in all pages. */
   readonly size: number
@@ -35,9 +35,9 @@ export interface PagedList {
 export type Page = readonly [index: number, text: string]
 
 export interface LineChange {
-  /** Each replaces the line that has the same key. */
+  /** Lines to add. Each replaces any existing line with the same key. */
   readonly added: readonly string[]
-  /** Whole lines, or only their keys. */
+  /** Lines to remove, given in full or by key. */
   readonly removed: readonly string[]
 }
 
@@ -54,7 +54,7 @@ export const linesOf = (text: string): string[] => (text === '' ? [] : text.spli
 
 export const allLines = ({ pages }: PagedList): string[] => pages.flatMap(linesOf)
 
-/** Returns the same list if no page differs. */
+/** Replaces pages of a list. Returns the same object if no page differs. */
 export function withPages(list: PagedList, replaced: Iterable<Page>, hash: HashText): PagedList {
   const pages = [...list.pages]
   const hashes = [...list.hashes]
@@ -72,7 +72,7 @@ export function withPages(list: PagedList, replaced: Iterable<Page>, hash: HashT
   return size === 0 ? emptyList : { root: hash(hashes.join()), pages, hashes, size }
 }
 
-/** A full page leaves out its last lines. */
+/** Applies a change to a list. If a page overflows, its last lines are dropped. */
 export function withChange(list: PagedList, change: LineChange, hash: HashText): PagedList {
   const touched = new Map<number, Map<string, string>>()
   const pageFor = (key: string): Map<string, string> => {
@@ -104,7 +104,7 @@ export function changedPages(before: PagedList, after: PagedList): number[] {
   return indexes
 }
 
-/** The number of characters that a reader of the change must look at. */
+/** Returns the size of the changed pages, in characters. */
 export const changedSize = (before: PagedList, after: PagedList): number =>
   changedPages(before, after).reduce(
     (sum, index) =>
@@ -112,7 +112,9 @@ export const changedSize = (before: PagedList, after: PagedList): number =>
     0,
   )
 
-/** A line that was replaced is among both the removed and the added ones. */
+/**
+ * Returns the lines that differ. For a replaced line, the old version is in `removed` and the new version in `added`.
+ */
 export function changedLines(before: PagedList, after: PagedList): LineChange {
   const added: string[] = []
   const removed: string[] = []

@@ -1,9 +1,9 @@
 /**
- * Holds the lists of the other nodes.
+ * Holds replicas of the other nodes' lists.
  *
- * A record names each of its node's lists by the root, and carries the latest changes. They usually turn the replica into
- * the named list. If not, the list is missing, and its pages must be fetched. Pages go into a draft, which replaces the
- * replica only once it has the signed root. So a replica is always a whole list that its node has published.
+ * A record contains each list's root hash and latest changes. Applying those changes to the replica usually yields that
+ * root. If not, the list is marked as missing and its pages are fetched into a draft. The draft replaces the replica
+ * only once it matches the signed root, so a partly fetched list is never used.
  */
 
 import { extensionOf, type ListHead, type NodeId, type NodeRecord } from '../records/record.ts'
@@ -23,19 +23,25 @@ import {
   withPages,
 } from './pages.ts'
 
-/** A node with no more characters than this is exempt from the limit on all lists, so that large lists crowd out no small ones. */
+/**
+ * A node whose lists total at most this many characters is exempt from the global size limit, so that large lists
+ * cannot crowd out small lists.
+ */
 const smallSize = 36_864
 /** Limit on what one node can make the others fetch, in characters. */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
-/** The same for the changes in its records, because one short line makes the features read a whole page again. */
+/**
+ * Limit on the processing that one node's record changes can cause, in characters. One short line makes the features
+ * reread a whole page.
+ */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
-/** A change that alters nothing may still touch every page, which costs about this share of reading them. */
+/** The minimum cost of a change, as a share of the list's size. Even a change without effect may touch every page. */
 const touchedShare = 1 / 16
 const draftsMax = 32
 
 export interface Replica {
   readonly list: PagedList
-  /** The text for older agents from which it was made, if its pages were not available. */
+  /** The legacy string from which the list was parsed, if its pages were not available. */
   readonly text?: string
 }
 
@@ -48,9 +54,9 @@ export interface MissingList {
   /** When to ask next. Infinite while a request is under way. */
   dueAt: Millis
   failures: number
-  /** The number of answers that had no room for all of it. */
+  /** The number of replies for this list that were truncated. */
   cuts: number
-  /** True if the list was complete, but there was no room for it. */
+  /** True if the list was received completely but exceeded the size limit. */
   isRefused: boolean
 }
 
@@ -93,7 +99,7 @@ export class Replicas {
     return this.#byNode.get(node)?.replicas ?? none
   }
 
-  /** Returns the list only if it is the one that the node's record names. */
+  /** Returns the list only if it matches the root hash in the node's record. */
   whole(node: NodeId, name: string): PagedList | undefined {
     const list = this.of(node).get(name)?.list
     return list && list.root === headOf(this.#deps.records.record(node), name)?.root
@@ -106,7 +112,7 @@ export class Replicas {
     return missing !== undefined && !this.isStandingIn(missing)
   }
 
-  /** True if the features use the record's text meanwhile. */
+  /** True if the record's legacy string is being used until the pages arrive. */
   isStandingIn({ node, name }: MissingList): boolean {
     return this.of(node).get(name)?.text !== undefined && this.#textOf(node, name) !== undefined
   }
@@ -132,7 +138,10 @@ export class Replicas {
     if (!record) this.#byNode.delete(node)
   }
 
-  /** The list that a request must describe, so that the answer has only the pages that differ. */
+  /**
+   * Returns the pages that we have so far. A request sends their hashes, so that the reply contains only differing
+   * pages.
+   */
   draftOf(missing: MissingList): PagedList {
     return this.#drafts.get(missing) ?? this.of(missing.node).get(missing.name)?.list ?? emptyList
   }
@@ -152,7 +161,7 @@ export class Replicas {
     if (head) this.#completeDraft(missing, head)
   }
 
-  /** Gives up the last whole list for the record's text, which is newer but may be cut. */
+  /** Replaces the replica with the record's legacy string, which is newer but may be truncated. */
   useText({ node, name }: Pick<MissingList, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)
     const kind = this.#deps.kinds.get(name)
@@ -174,7 +183,7 @@ export class Replicas {
     const replica = this.of(node).get(name)
     const { missing: byName, applied } = this.#listsOf(node)
     const { now } = this.#context
-    // The pages of a node that changes too much are fetched later.
+    // If the node exceeds its rate limit, ignore the changes in its record. Its pages are fetched later.
     const usable = applied.owe(0, now) > 0 ? withoutChange(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)
@@ -189,13 +198,17 @@ export class Replicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useText(missing)
-    // Behind an older agent, asking is in vain however often the record changes.
+    // Keep the backoff. If the node is reachable only through an older agent, requests fail however often the record
+    // changes.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)
   }
 
-  /** The pages may come from a peer that is a few changes behind. */
+  /**
+   * Returns the list that matches `head.root`, or undefined. Applies the record's recent changes if needed, because the
+   * pages may come from a peer that is slightly behind.
+   */
   #completed(list: PagedList, head: ListHead): PagedList | undefined {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
@@ -218,7 +231,7 @@ export class Replicas {
     return !missing.isRefused
   }
 
-  /** Returns false if there is no room. */
+  /** Installs a verified list. Returns false if it exceeds the size limit. */
   #take(node: NodeId, name: string, list: PagedList): boolean {
     if (!this.#hasRoom(node, name, list)) return false
     const replica = this.of(node).get(name)

@@ -1,13 +1,13 @@
 /**
- * Finds the pages on which a word stands, in the lists of all nodes. The pages are then searched as texts, because
- * objects for a million lines would take ten times the memory.
+ * Finds the pages that contain a word, across the lists of all nodes. Callers then search those pages as strings,
+ * because objects for a million lines would take ten times the memory.
  */
 
 import type { NodeId } from '../records/record.ts'
 import { fnv1a } from '../text/fnv1a.ts'
 import { changedPages, emptyList, listLimits, type PagedList } from './pages.ts'
 
-/** The slot of a node and the index of a page, as one integer, which V8 stores without an object. */
+/** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
 export type Place = number
 
 export interface PlacedPage {
@@ -15,7 +15,7 @@ export interface PlacedPage {
   readonly text: string
 }
 
-/** A map that grows stops the agent for a time that is proportional to its size. */
+/** The index is sharded, because resizing a map blocks the agent for a time proportional to the map's size. */
 const shardCount = 64
 
 export class WordIndex {
@@ -23,7 +23,9 @@ export class WordIndex {
   readonly #slots = new Map<NodeId, number>()
   readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
   readonly #freeSlots: number[] = []
-  /** By the hash of a word. The word itself would keep an outdated page in memory, of which it is a slice. */
+  /**
+   * Keyed by the word's hash. The word itself is a slice of its page, and as a key would keep outdated pages in memory.
+   */
   readonly #shards: Map<number, Place | Place[]>[] = []
 
   constructor(wordsIn: (page: string) => readonly string[]) {
@@ -38,7 +40,10 @@ export class WordIndex {
     return this.#lists[this.#slots.get(node) ?? -1]?.list ?? emptyList
   }
 
-  /** An empty list removes the node. Returns the places that have changed, which may afterwards be another node's. */
+  /**
+   * Updates a node's list; an empty list removes the node. Returns the ids of the changed pages, which may later be
+   * reused for another node.
+   */
   update(node: NodeId, after: PagedList): Place[] {
     const before = this.listOf(node)
     if (after.root === before.root) return []
@@ -56,7 +61,7 @@ export class WordIndex {
     })
   }
 
-  /** Returns every page that has the word, and rarely another. */
+  /** Returns every page that contains the word, plus rare false positives from hash collisions. */
   placesOf(word: string): readonly Place[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []
@@ -98,5 +103,5 @@ export class WordIndex {
   }
 }
 
-/** Cut to an integer that V8 stores without an object. */
+/** A 31-bit hash, which V8 stores unboxed. */
 const hashOf = (word: string): number => fnv1a(word) >> 1

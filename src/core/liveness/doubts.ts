@@ -1,6 +1,7 @@
 /**
- * Decides which reports may be about an outage that this node shared. Hosts that return together receive the reports
- * about each other before the refutations, so such a host keeps its routes until a dial from here finds silence.
+ * Identifies failure reports that may be stale because they date from an outage that also affected this node. Hosts
+ * that recover together receive the reports about each other before the refutations. A host with such a report
+ * therefore keeps its routes until a dial from this node fails.
  */
 
 import { type NodeId, recordIn } from '../records/record.ts'
@@ -9,16 +10,19 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 
-/** For this long after its return, a node may still receive reports from its absence. Busy agents need about a minute. */
+/**
+ * For this long after reconnecting, a node may still receive reports written during its absence. Busy agents take about
+ * a minute.
+ */
 const returnMs = 120_000
 
 export class Doubts {
   readonly #context: Context
   readonly #judge: (node: NodeId) => void
   readonly #timer: Timer
-  /** The nodes that this one knew when it returned, and has not found silent since. */
+  /** The nodes that were known when this node reconnected, and that have not failed a dial since. */
   #known = new Set<NodeId>()
-  /** For each of them, the incarnation about which there is a report of unknown age. */
+  /** For nodes in `#known`, the incarnation that has a failure report of unknown age. */
   readonly #reported = new Map<NodeId, number>()
 
   constructor(context: Context, judge: (node: NodeId) => void) {
@@ -47,7 +51,7 @@ export class Doubts {
     const old = recordIn(before)
     const record = recordIn(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // What gossip adds to the version before it was found just now.
+    // If gossip delivers the very next version of a record, its new reports are fresh.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reported.get(node) ?? 0)

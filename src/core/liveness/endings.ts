@@ -1,7 +1,10 @@
 /**
- * Ends other nodes: those that an operator evicts, and those that are gone for good. A restarting agent is away for
- * seconds, and may be connected to other nodes only. An eviction is therefore published at once, so that its node can
- * answer, but takes effect later.
+ * Evicts other nodes, either at the operator's request or because they are gone for good.
+ *
+ * Once a host has been down or displaced for long enough, the next live node on the ring evicts it, provided that most
+ * nodes are alive. A host that the orchestrator has deleted needs no majority. The eviction is published immediately
+ * but takes effect later, so that a node that is merely restarting, or connected only to other nodes, can refute it. An
+ * eviction is never applied to a responsive peer.
  */
 
 import type { Trust } from '../admission/trust.ts'
@@ -26,13 +29,16 @@ import type { Inventory } from './inventory.ts'
 import type { LivenessJudge, Missed } from './liveness.ts'
 import { isDown } from './observations.ts'
 
-/** The watchers of a node find out within seconds whether it is gone. */
+/**
+ * How long to postpone the eviction of a node that is not reported as down. The nodes that monitor it find out within
+ * seconds.
+ */
 const postponeMs = 5_000
-/** Delay before a node is ended whose host was set up again, in case its watchers are wrong. */
+/** Delay before evicting a node whose host was reinstalled, in case the reports are wrong. */
 const replacedMs = 5_000
-/** The share of the tenure in which a node can answer if only this one has lost contact. */
+/** The minimum time that a node gets to refute its eviction, as a share of `tenureMs`. */
 const answerShare = 1 / 6
-/** How often a node in a minority looks for the others, and any node checks whether it has to end another one. */
+/** Interval at which overdue evictions are reconsidered, for example while this node is in a minority. */
 const againMs = 10_000
 
 export interface EndingsWorld {
@@ -44,7 +50,7 @@ export interface EndingsWorld {
   readonly cache: RecordCache
 }
 
-/** An eviction that its node may still answer. */
+/** An eviction that the evicted node may still refute. */
 interface PendingEviction {
   readonly carried: Carried
   readonly from: NodeId | undefined
@@ -57,7 +63,7 @@ export class Endings {
   readonly #reclaimTimer: Timer
   readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
-  /** Nodes that will be ended unless they answer. */
+  /** Nodes that will be evicted unless they refute the eviction. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
   constructor(context: Context, world: EndingsWorld) {
@@ -72,8 +78,8 @@ export class Endings {
   }
 
   /**
-   * Returns how long the node still has to answer: the tenure, counted from when contact was lost. Before the first
-   * comparison everything known may be outdated, so there is no delay.
+   * Returns how long the node still has to refute an eviction: normally `tenureMs` from when contact was lost. Returns
+   * 0 until this node is in sync, because its own knowledge may be outdated.
    */
   delayFor(node: NodeId): Millis {
     const { records, peers, liveness } = this.#world
@@ -81,11 +87,11 @@ export class Endings {
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * answerShare
-    // Nobody is left who could answer.
+    // The host was reinstalled, so the old node cannot refute anything.
     if (this.#isReplaced(node)) return answerMs
     const missedAt = isDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
-    // In a cluster that is not fully meshed, a connection may have been closed on purpose. Only the watchers' reports
-    // count then.
+    // Without a full mesh, a connection may have been closed on purpose, so only failure reports show when contact was
+    // lost.
     const lostAt = records.size <= fullMeshMax ? peers.lostAt(node) : missedAt
     return Math.max(answerMs, (lostAt ?? now) + tenureMs - now)
   }
@@ -98,7 +104,9 @@ export class Endings {
     return this.delayFor(body.origin) > 0
   }
 
-  /** Gives the node time to answer. Returns true if the eviction is new and must be passed on. */
+  /**
+   * Holds back an eviction so that the node can refute it. Returns true if the eviction is new and must be forwarded.
+   */
   wait(carried: Carried, from: NodeId | undefined): boolean {
     const { records, peers } = this.#world
     const { now } = this.#context
@@ -126,18 +134,18 @@ export class Endings {
       via,
       ...own,
     } as const
-    // A host that was set up again or deleted is no loss worth a report.
+    // Do not report the eviction of a host that was reinstalled or deleted.
     const isExpected = this.#isReplaced(node) || this.#world.inventory.deletedAt(node) !== undefined
     this.#context.report(`evicting/${node}`, !isExpected && problem)
     return true
   }
 
-  /** Called when the node answered or has already been ended. */
+  /** Cancels a pending eviction, because the node has refuted it or has already been removed. */
   answered(node: NodeId): void {
     this.#settle(node)
   }
 
-  /** Applies the evictions that were not answered in time. */
+  /** Applies the evictions that were not refuted in time. */
   #endDue(): void {
     const { records, peers, trust } = this.#world
     const { now, wallMs } = this.#context
@@ -146,7 +154,7 @@ export class Endings {
       if (dueAt > now) continue
       const distrust = trust.refuses(carried.entry.body, carried.remainMs, wallMs)
       if (from && !distrust && !peers.isResponsive(node) && !this.#isMissed(node)) {
-        // Its watchers have not missed it yet, or it still answers them. An operator on this host takes precedence.
+        // The node is not reported as down yet, so postpone. Evictions issued on this host skip this check.
         this.#set(node, { ...pending, dueAt: now + postponeMs })
         continue
       }
@@ -159,7 +167,10 @@ export class Endings {
     this.#schedule()
   }
 
-  /** A holder that missed the eviction of its rival would lose its subnet once the witnesses fall silent. */
+  /**
+   * Sends the eviction to holders of subnets that the evicted node contested. A holder that missed it would lose its
+   * subnet once other nodes withdraw their supporting reports.
+   */
   #sendToHolders(carried: Carried): void {
     const { records, peers } = this.#world
     const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
@@ -180,15 +191,15 @@ export class Endings {
   }
 
   /**
-   * Evicts nodes that have been gone long enough. Only the living node next to them on the ring does that, and never in
-   * a minority. The inventory's word on a deleted host replaces the majority.
+   * Evicts nodes that have been gone long enough. Only the next live node on the ring does so, and only if most nodes
+   * are alive. A host deleted from the orchestrator's inventory needs no majority.
    */
   #reclaim(): void {
     const { peers, records, liveness, trust, inventory } = this.#world
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
-    // A purged node is about to be removed from the cluster itself.
+    // A purged node evicts nobody, because it is about to be removed from the cluster itself.
     const { deleted = [], overdue = [] } = Object.groupBy(
       isReady && phase === 'in-sync' ? this.#overdue() : [],
       ({ body }) => (inventory.deletedAt(body.origin) === undefined ? 'overdue' : 'deleted'),
@@ -223,16 +234,15 @@ export class Endings {
   }
 
   /**
-   * Returns how long a node must still be gone before it is ended. Uses the monotonic clock, because a correction of
-   * the wall clock could turn a minute into a day. A host that still answers may run containers, so only an operator
-   * can end it.
+   * Returns the time until a failed node may be evicted. Uses the monotonic clock, because a wall clock correction
+   * could turn a minute into a day. A host that still responds may run containers, so only an operator can evict it.
    */
   #leftMs([node, { state, since }]: readonly [NodeId, Missed]): Millis {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#world.inventory.deletedAt(node)
     if (deletedAt !== undefined && isDown(state)) {
-      // The nodes take turns, because an agent that was restarting has missed the deletion.
+      // The nodes take turns, because the first in line may have been restarting and missed the deletion.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
     }
     if (state === 'displaced') {
@@ -243,14 +253,14 @@ export class Endings {
     return state === 'host-down' ? since + reclaimMs - now : Number.POSITIVE_INFINITY
   }
 
-  /** True if the host was set up again: a node with the same name answers at its address. */
+  /** True if the host was reinstalled: a different node with the same name answers at its address. */
   #isReplaced(node: NodeId): boolean {
     const { records, liveness } = this.#world
     const record = liveness.of(node) === 'displaced' ? records.record(node) : undefined
     return record !== undefined && records.successorOf(record)?.record.name === record.name
   }
 
-  /** Counts the living nodes on the ring between that node and this one. */
+  /** Counts the live nodes on the ring between `node` and this node. */
   #turnAfter(node: NodeId): number {
     const { records, liveness } = this.#world
     const { members } = records
@@ -264,13 +274,15 @@ export class Endings {
     return turn
   }
 
-  /** Counts all known nodes except those that another one has replaced. */
+  /**
+   * Counts live and known nodes for the majority check. Nodes whose address another node has taken over are excluded.
+   */
   #census(): { readonly living: number; readonly known: number } {
     const { records, liveness } = this.#world
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isDown(liveness.of(node)))
-    // Only open nodes bring news of other sites.
+    // The state of other NAT sites is known only while some publicly reachable node is alive.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length
@@ -278,13 +290,13 @@ export class Endings {
   }
 
   /**
-   * True if the node's watchers miss it, or this node and the one that ends it. Also true if this node cannot know, as
-   * before in-sync.
+   * True if the cluster or this node considers the node down. Also true if this node cannot know, for example before it
+   * is in sync.
    */
   #isMissed(node: NodeId): boolean {
     const { records, liveness } = this.#world
     if (!this.#context.isInSync || !records.record(node)) return true
-    // Watchers withdraw their reports soon after an eviction, and a hidden node cannot be dialled instead.
+    // Failure reports are withdrawn soon after an eviction, and a node behind NAT cannot be dialled to check.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isDown(liveness.of(node)) || liveness.misses(node)
   }

@@ -1,4 +1,4 @@
-/** The hosts that an orchestrator lists. They are hints: only records make members and routes. */
+/** The hosts that an orchestrator lists. They are only hints: membership and routes come from signed records. */
 
 import type { ListedHost, Neighbour } from '../event.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
@@ -15,11 +15,14 @@ export class Inventory {
   readonly #records: RecordMap
   /** Called when the orchestrator has deleted hosts. */
   readonly #deleted: () => void
-  /** By name, ascending. Undefined until the first list. */
+  /** The hosts, keyed and sorted by name. Undefined until the first list arrives. */
   #hosts: ReadonlyMap<string, ListedHost> | undefined
   #addresses: ReadonlySet<string> = new Set()
   #subnets: ReadonlySet<string> = new Set()
-  /** Members that were listed and no longer are. One that never was may be a host outside the orchestrator. */
+  /**
+   * When each member was removed from the inventory. Members that were never listed are not included, because they may
+   * run outside the orchestrator.
+   */
   #deletedAt: ReadonlyMap<NodeId, Millis> = new Map()
 
   constructor(context: Context, records: RecordMap, deleted: () => void) {
@@ -66,14 +69,19 @@ export class Inventory {
     return this.#hosts?.get(this.#context.config.name)?.subnets.find((each) => isSubnet(pool, each))
   }
 
-  /** Returns the hosts to join through. In a new cluster all nodes choose the same, so that they meet. */
+  /**
+   * Returns the hosts to join through. In a new cluster all nodes choose the same hosts, so that they find each other.
+   */
   seeds(): Neighbour[] {
     const serving = this.serving()
     if (serving.length > 0) return serving
     return this.#first([...this.#others('ready'), ...this.#others('unready')])
   }
 
-  /** Returns a few hosts that serve. Each node starts after its own name, which spreads the load. */
+  /**
+   * Returns a few hosts that already serve containers. To spread the load, each node picks the hosts that follow its
+   * own name.
+   */
   serving(except: ReadonlySet<string> = new Set()): Neighbour[] {
     const hosts = this.#others('serving').filter(({ name }) => !except.has(name))
     const before = hosts.filter(({ name }) => name < this.#context.config.name)

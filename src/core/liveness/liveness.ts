@@ -1,6 +1,10 @@
 /**
- * Combines this node's findings with other nodes' reports to judge which nodes are alive, and updates routes and
- * connections.
+ * Decides which nodes are alive, and updates routes and connections accordingly.
+ *
+ * `Watch` probes this node's ring neighbours, and its failure reports are published in this node's record.
+ * `Observations` combines the reports of all nodes into a state for each node. A host that is reported as gone stays
+ * `suspect`, and keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is
+ * reported itself, it raises its incarnation, which cancels all reports about it.
  */
 
 import { isLinkLocal } from '../ip/address.ts'
@@ -31,18 +35,21 @@ import { type ProbeAnswer, Watch } from './watch.ts'
 
 /** A deadline this late means that the process was not running. */
 const pauseMs = 1_000
-/** Time, in multiples of `watchMs`, before the watchers of a silent node miss it. */
+/** The minimum silence before a node can be reported as down, in multiples of `watchMs`. */
 const freshShare = 2
 /**
- * After routes were turned, the state is stored within this time, so that agents that are killed together still know
- * of it when they restart.
+ * When a liveness change alters routes, the records are stored within this time. Agents that are killed together then
+ * still know of the change after a restart.
  */
 const rememberMs = 100
-/** Withdrawing a report is not urgent, because no route depends on it. */
+/** Delay before a failure report is withdrawn. This is not urgent, because no route depends on it. */
 const retractMs = 4_000
-/** The hosts of a site change their records together, and those of a rack fail together. */
+/**
+ * Delay that batches recomputations of the overlay. The hosts of a site change their records together, and the hosts of
+ * a rack fail together.
+ */
 const redrawMs = 100
-/** Minimum time between two answers to nodes that miss this one: initially, and after repeated reports. */
+/** Backoff between refutations of failure reports about this node. */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
 export interface LivenessWorld {
@@ -50,22 +57,22 @@ export interface LivenessWorld {
   readonly peers: Peers
   readonly own: OwnRecord
   readonly cache: RecordCache
-  /** More nodes to dial, because others report them gone for good. */
+  /** Returns the nodes whose eviction is pending, which are probed too. */
   ending(): Iterable<NodeId>
   /** Called with prefixes whose routes may have to change. */
   reselect(prefixes: readonly Prefix[]): void
-  /** Publishes an answer to the nodes with these names, which miss this one. */
+  /** Publishes a refutation of failure reports about this node. `by` names the reporters. */
   refuteAbsence(by: readonly string[]): void
-  /** Called once for a node that others reach and this one does not. */
+  /** Called once for a node that other nodes can reach but this node cannot. */
   unreachable(node: NodeId): void
-  /** Asks for another choice of peers. */
+  /** Schedules a recomputation of the peers to connect to. */
   redrawIn(delayMs: Millis): void
-  /** Asks for a record without the reports that have ended. */
+  /** Schedules a new record without the withdrawn failure reports. */
   retractIn(delayMs: Millis): void
   reclaimSoon(): void
 }
 
-/** A node that is not simply alive, and since when. */
+/** The state of a node that is suspect or down, and when that state began. */
 export interface Missed {
   readonly state: Liveness
   readonly since: Millis
@@ -81,14 +88,14 @@ export class LivenessJudge {
   readonly #suspectTimer: Timer
   readonly #refuteTimer: Timer
   readonly #missed = new Map<NodeId, Missed>()
-  /** Nodes that others miss although they have sent this one a message recently. */
+  /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
   readonly #doubts: Doubts
   /** Nodes that keep their routes only because the reports may be outdated. This node dials them itself. */
   readonly #doubted = new Set<NodeId>()
-  /** When this node last answered reports about itself. */
+  /** When this node last refuted failure reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
-  /** Answers since the last calm minute. */
+  /** The number of refutations since the last minute without any. */
   #answers = 0
 
   constructor(context: Context, world: LivenessWorld) {
@@ -128,7 +135,7 @@ export class LivenessJudge {
     return this.#missed.get(node)?.state ?? 'alive'
   }
 
-  /** All nodes that are not simply alive. */
+  /** All nodes that are suspect or down. */
   get missed(): ReadonlyMap<NodeId, Missed> {
     return this.#missed
   }
@@ -141,7 +148,10 @@ export class LivenessJudge {
     return this.#watch.span
   }
 
-  /** True if the node is asked for heartbeats. A connected node is not dialled, so only they show that it has died. */
+  /**
+   * True if the node is monitored with frequent heartbeats. A connected node is not dialled, so only heartbeats reveal
+   * its failure.
+   */
   isAsked(node: NodeId): boolean {
     return this.#watch.nearest.has(node) || this.#doubted.has(node)
   }
@@ -150,7 +160,7 @@ export class LivenessJudge {
     return this.#watch.misses(node)
   }
 
-  /** Names of the nodes that miss this one, in ascending order. */
+  /** Returns the sorted names of the nodes that report `node` as down. */
   missersOf(node: NodeId): string[] {
     return this.#observations
       .about(node)
@@ -162,7 +172,7 @@ export class LivenessJudge {
     this.#watch.restored(observed)
   }
 
-  /** Stored reports may be long outdated, so the time that a node has been missing starts here. */
+  /** Restarts the downtime of every failed node, because stored reports may be long outdated. */
   enteredSync(): void {
     const since = this.#context.now
     for (const [node, { state }] of this.#missed) this.#missed.set(node, { state, since })
@@ -194,8 +204,8 @@ export class LivenessJudge {
     if (peers.size === 0) this.#doubts.returned(records.members)
     peers.connected(peer, address, now)
     this.#watch.received()
-    // A node that had lost all connections and missed the others was itself missed. It answers without waiting for the
-    // reports.
+    // This node was cut off and reported others as down, so they will have reported it too. Refute without waiting for
+    // their reports.
     if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
     this.#companyChanged()
   }
@@ -235,7 +245,7 @@ export class LivenessJudge {
     if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
 
-  /** A handshake that timed out may have waited for this process. */
+  /** Called on CPU starvation. A handshake timeout may then be this process's own fault. */
   starved(): void {
     this.#watch.starved(this.#context.now)
   }
@@ -258,12 +268,12 @@ export class LivenessJudge {
     this.#watchTimer.dueAt(this.#watch.nextDeadline())
   }
 
-  /** Answers nodes that miss this one. Their reports apply only to its present incarnation. */
+  /** Refutes any failure reports about this node's current incarnation. */
   #refute(): void {
     if (this.#observations.about(this.#context.config.self).length > 0) this.#answer()
   }
 
-  /** Judges again the nodes that were kept alive only because they had just sent this node a message. */
+  /** Re-evaluates the nodes that counted as alive only because they had just sent this node a message. */
   #judgeSuspects(): void {
     const nodes = [...this.#suspects]
     this.#suspects.clear()
@@ -277,14 +287,18 @@ export class LivenessJudge {
   }
 
   /**
-   * Called when this node gets its first connection or loses its last. Without any, it trusts only its own findings.
+   * Re-evaluates the nodes that we report as down after a connection change. A node without connections trusts only its
+   * own observations.
    */
   #companyChanged(): void {
     this.#judgeAll(this.#watch.observed.map(({ node }) => node))
     this.#context.wake('liveness')
   }
 
-  /** One outside address may hide equal networks, so only a node of the same name displaces a hidden one. */
+  /**
+   * True if the probe of a node behind NAT reached an unrelated node. Networks behind one public address may reuse
+   * private addresses, so only a node with the same name counts as a replacement.
+   */
   #isStranger(node: NodeId, { type }: ProbeAnswer): boolean {
     const { records } = this.#world
     const record = records.record(node)
@@ -346,9 +360,9 @@ export class LivenessJudge {
   }
 
   /**
-   * True if this node got a message from the other one more recently than those who miss it can have. When a split network is whole
-   * again, each half receives the other half's reports about nodes that it never lost. Those reports are ignored until
-   * they are refuted.
+   * True if the node sent us a message too recently for the failure reports to be current. When a partition heals, each
+   * side receives the other side's reports about nodes that it never lost. Those reports are ignored while the
+   * refutation is on its way.
    */
   #isFresh(node: NodeId): boolean {
     const { peers } = this.#world
@@ -365,12 +379,15 @@ export class LivenessJudge {
     return canDial && this.#doubts.has(origin, version.incarnation)
   }
 
-  /** Answers a majority at once, and repeated single reports less and less often. */
+  /**
+   * Schedules a refutation of reports about this node: promptly if there are several, and with backoff if there is only
+   * one.
+   */
   #judgeSelf(): void {
     const { config, now } = this.#context
     const words = this.#observations.about(config.self).length
     if (words === 0) return
-    // Two reports turn routes away. A single one costs only a message per answer.
+    // Two reports make our routes unreachable, so they are urgent. A single report affects no route.
     const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
     this.#refuteTimer.dueIn(Math.max(0, this.#answeredAt + spacingMs - now))
   }

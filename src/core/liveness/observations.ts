@@ -1,19 +1,23 @@
 /**
- * Collects nodes' reports about the nodes that they watch, and derives which nodes are alive. Depends only on the
- * records.
+ * Derives each node's liveness from the failure reports in all records.
+ *
+ * A report counts only if it names the current incarnations of both its subject and its author, and the author is not
+ * reported as down itself. One report normally makes a node suspect, and two mark it as failed. The majority of the
+ * reporters that can dial the node decides the kind of failure. Nodes with the same records reach the same result,
+ * except that a node without connections trusts its own reports.
  */
 
 import type { Failing, NodeId, Observed } from '../records/record.ts'
 import type { Sites } from '../records/sites.ts'
 
-/** `suspect`: only one node has reported it, which is not enough. */
+/** `suspect` means that the node is reported as down, but the evidence is not sufficient yet. */
 export type Liveness = 'alive' | 'suspect' | Failing
 
-/** Nothing answers there, so its prefixes are not routed. */
+/** True if the node's host is down or was replaced, so that its prefixes are unreachable. */
 export const isGone = (liveness: Liveness): boolean =>
   liveness === 'host-down' || liveness === 'displaced'
 
-/** No agent answers. */
+/** True if the node's agent does not respond, whether or not its host does. */
 export const isDown = (liveness: Liveness): boolean => isGone(liveness) || liveness === 'agent-down'
 
 export interface LivenessReport {
@@ -38,8 +42,8 @@ export class Observations {
   }
 
   /**
-   * Replaces the reports of `author`; must be called whenever its entry changed. Returns all nodes whose state may
-   * change: the author, the nodes in its reports, and the nodes in theirs.
+   * Replaces the reports of `author`, and must be called whenever its entry changes. Returns the nodes whose state may
+   * change: the author, the nodes that it reports, and the nodes that those report.
    */
   update(author: NodeId, after: readonly Observed[]): Set<NodeId> {
     const touched = new Set([author])
@@ -80,9 +84,9 @@ export class Observations {
   }
 
   /**
-   * Returns the reports that count. A node that is itself missed has no vote: after a network split each side misses
-   * the other, and neither is right once they are connected again. A node that has refuted this must check again before
-   * it votes. Until the other side has refuted too, its earlier reports still cancel the other side's votes.
+   * Returns the reports that count as votes. A reporter that is itself reported as down has no vote, because after a
+   * partition both sides wrongly report each other. A reporter that has refuted such reports must probe again before it
+   * votes. Its older reports still cancel the other side's votes until that side refutes them.
    */
   votes(node: NodeId): LivenessReport[] {
     return this.about(node).filter(
@@ -91,14 +95,17 @@ export class Observations {
     )
   }
 
-  /** `loner`: a node without connections, which trusts its own findings. */
+  /**
+   * Returns the node's liveness. `loner` is this node's id if it has no connections, in which case its own report
+   * decides.
+   */
   state(node: NodeId, loner?: NodeId): Liveness {
     const own = loner && this.about(node).find(({ author }) => author === loner)
     if (own) return own.observed.state
     const votes = this.votes(node)
     if (votes.length === 0) return 'alive'
     if (!this.#isQuorum(node, votes)) return 'suspect'
-    // Only a node that can dial the host knows more than that its agent is away.
+    // Only reporters that can dial the host can distinguish a host failure from an agent failure.
     const dials = votes.filter(({ author }) => this.#sites.canDial(node, author))
     const share = (...states: readonly Failing[]) =>
       dials.filter(({ observed }) => states.includes(observed.state)).length /
@@ -111,7 +118,10 @@ export class Observations {
     return this.#isQuorum(node, this.about(node))
   }
 
-  /** The only open node may be the only one that a hidden node can connect to. */
+  /**
+   * True if there are enough reports. For a node behind NAT, a report from the cluster's only public node suffices,
+   * because that may be its only peer.
+   */
   #isQuorum(node: NodeId, reports: readonly LivenessReport[]): boolean {
     const sites = this.#sites
     if (reports.length >= quorum) return true

@@ -1,4 +1,12 @@
-/** Watches the neighbours on the ring: dials silent ones and reports what it finds. */
+/**
+ * Detects failures of this node's neighbours on the ring of node ids.
+ *
+ * This node watches the nearest live nodes on each side, and all failed nodes in between. It dials a watched node that
+ * is not responsive, and the result shows whether the agent is down, the host is down, or another node has the address.
+ * Two matching results produce a failure report; a connection that fell silent counts as one result for a dead host. A
+ * report is withdrawn when the node returns or refutes it. After a start or a suspension, nothing is reported until
+ * this node has received something, so it does not blame others for its own outage.
+ */
 
 import { type Failing, type NodeId, type Observed, recordLimits } from '../records/record.ts'
 import { spanOf } from '../records/ring.ts'
@@ -9,7 +17,7 @@ import type { Millis, Rng } from '../step/rng.ts'
 
 export type ProbeAnswer =
   | { readonly type: 'connected' }
-  /** The host answers that nobody listens on the port. */
+  /** The host refused the connection, so no agent is listening. */
   | { readonly type: 'refused' }
   /** The host accepts the connection, but no agent answers. */
   | { readonly type: 'hung' }
@@ -34,25 +42,25 @@ export interface WatchWorld {
   isOverdue(node: NodeId): boolean
   /** Undefined if the node has no live record. */
   incarnationOf(node: NodeId): number | undefined
-  /** More nodes to dial, because others report them gone. */
+  /** Returns further nodes to probe, because other nodes report them as gone. */
   ending(): Iterable<NodeId>
-  /** The number of other nodes that miss its present incarnation. */
+  /** Counts the other nodes that report the node's current incarnation as down. */
   missedBy(node: NodeId): number
   incarnation(): number
-  /** Called once for a node that others reach and this one does not. */
+  /** Called once for a node that other nodes can reach but this node cannot. */
   unreachable(node: NodeId): void
 }
 
 interface Target {
-  /** When this node began to miss it. */
+  /** When the target was first found unresponsive. */
   readonly since: Millis
   dueAt: Millis
   probing: boolean
   failures: number
-  /** The result of the last attempts, and how many in a row gave it. */
+  /** The failure that the latest probes showed. `evidence` counts how many in a row showed it. */
   failing: Failing | undefined
   evidence: number
-  /** The connection fell silent. That already counts as half of the evidence for a silent host. */
+  /** True if an existing connection fell silent, which counts as one failed probe towards `host-down`. */
   readonly wasSilent: boolean
   readonly canDial: boolean
 }
@@ -62,34 +70,41 @@ interface Detour {
   readonly count: number
 }
 
-/** How many attempts must agree. */
+/** How many probes must show the same failure before it is reported. */
 const evidenceMin = 2
 /** Time for a node to connect before it is dialled from here. */
 const graceMs = 5_000
 /**
- * If neighbours are lost, the next node on the ring may be gone too, and is dialled after this shorter time. The number
- * of such early attempts is limited and grows slowly, so that a thousand made-up nodes cannot make this one dial them
- * all at once.
+ * A shorter grace period for a node beyond lost ring neighbours, which may have failed with them. `haste` rate-limits
+ * these early probes, so that a thousand fake nodes cannot trigger a burst of dials.
  */
 const gapGraceMs = 500
 const haste = { burst: 8, perMinute: 12 }
-/** A restarting agent is back within this time. Waiting costs nothing, because its routes stay. */
+/**
+ * Delay before an agent failure is confirmed by a second probe. A restarting agent is back by then, and its routes
+ * remain either way.
+ */
 const restartMs = 1_000
-/** A node that cannot be dialled gets the time for one more dial of its own. */
+/**
+ * The grace period for a node behind NAT, which cannot be dialled. It is long enough for that node to redial us once.
+ */
 const hiddenMs = dialBackoff.maxMs + 2_000
 const silentAgainMs = 100
 const probesMax = 16
 /** A returned node refutes reports at once. If it does not within this time, the report is withdrawn. */
 const refutationMs = 10_000
-/** Other nodes may not have ended the missing node yet, and need the report to do so. */
+/**
+ * How long a failure report is kept after its node was evicted here. Other nodes may still need the report to apply the
+ * eviction.
+ */
 const endedMs = 120_000
-/** A node that refuted a report is reachable for others. This node waits before it reports the same again. */
+/** Backoff before reporting a node again after it has refuted our report, which shows that other nodes can reach it. */
 const detourBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
-/** How many other nodes must report it before a node that no longer watches it withdraws its own report. */
+/** This node withdraws its report about a node outside its watched range once this many other nodes report it. */
 const successors = 3
 /**
- * Every node must process a report and its refutation, which makes further agents slow. So each refutation counts for
- * `eachMs`, and while more than one does, an agent that merely hangs is reported only after `patienceMs`.
+ * Damps reports in an overloaded cluster, where every report and refutation slows further agents. Each refutation is
+ * remembered for `eachMs`. While more than one is remembered, a hung agent is reported only after `patienceMs`.
  */
 const unrest = { eachMs: 10_000, patienceMs: 60_000 }
 
@@ -99,7 +114,7 @@ export class Watch {
   readonly #targets = new Map<NodeId, Target>()
   readonly #observed = new Map<NodeId, Observed>()
   readonly #detours = new Map<NodeId, Detour>()
-  /** When to withdraw reports about nodes that have returned or were ended. */
+  /** When to withdraw the reports about nodes that have returned, left or been evicted. */
   readonly #retractAt = new Map<NodeId, Millis>()
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
@@ -125,8 +140,8 @@ export class Watch {
   }
 
   /**
-   * The first living node on each side, and the missing ones before it. They are asked for heartbeats. Each node is
-   * thus asked by two others, which is enough. The other watched nodes are asked only once somebody is missing.
+   * The nodes monitored with frequent heartbeats: the first live node on each side, and any failed nodes before it.
+   * Every node thus has two monitors. Other watched nodes get such heartbeats only after a failure.
    */
   get nearest(): ReadonlySet<NodeId> {
     return this.#nearest
@@ -140,8 +155,8 @@ export class Watch {
   }
 
   /**
-   * Returns whether a report must be published since the last call. `retracted`: one is only withdrawn, which is not
-   * urgent.
+   * Returns how our failure reports have changed since the last call. `retracted` means that reports were only
+   * withdrawn, which is not urgent.
    */
   takeNews(): 'reported' | 'retracted' | undefined {
     const news = this.#news
@@ -163,14 +178,20 @@ export class Watch {
     this.#unrestUntil = Math.min(until, now + unrest.patienceMs)
   }
 
-  /** A node that was never connected is probably still dialling, or being dialled. It gets its time again. */
+  /**
+   * Called on CPU starvation. Restarts the grace period of nodes that have never connected, because their dials are
+   * probably still in progress.
+   */
   starved(now: Millis): void {
     this.paused(now)
     for (const [node, target] of this.#targets)
       if (!this.#world.isLost(node)) target.dueAt = Math.max(target.dueAt, now + graceMs)
   }
 
-  /** Called after this process was suspended or starved. The silence that it noticed was its own. */
+  /**
+   * Discards the collected evidence after this process was suspended or starved, because the silence may have been its
+   * own fault.
+   */
   paused(now: Millis): void {
     this.#isDeaf = true
     for (const [node, target] of this.#targets) {
@@ -237,7 +258,10 @@ export class Watch {
     }
   }
 
-  /** An open node watches the hidden ones on its way, because it is among their nearest open nodes. */
+  /**
+   * Returns the nodes to watch. A public node also watches the nodes behind NAT that lie between it and its public ring
+   * neighbours.
+   */
   #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
     const { self, sites } = this.#world
     const counts = (node: NodeId) => (sites.isHidden(self) || !sites.isHidden(node)) && stands(node)
@@ -265,7 +289,7 @@ export class Watch {
       if (target.probing || target.dueAt > now) continue
       target.probing = true
       if (target.canDial) due.push(node)
-      // Its agent is away, and nothing more can be known from here.
+      // A node that cannot be dialled is treated as a hung agent, because its host's state is unknown.
       else this.answered(node, { type: 'hung' }, now)
     }
     return due
@@ -279,7 +303,8 @@ export class Watch {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#isDeaf = false
-    // A node that has lost its uplink publishes no address to dial. If it lived, it would connect by itself.
+    // A node that has lost its uplink publishes no address. Treat it as silent, since it would connect to us if it were
+    // alive.
     const { isDialable, isLost, hasNextHop } = this.#world
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type
@@ -316,8 +341,8 @@ export class Watch {
 
   #stands(node: NodeId): boolean {
     if (this.#world.isResponsive(node)) return true
-    // The nodes behind a missing one are checked at the same time. Otherwise the loss of a whole rack would take long
-    // to find.
+    // Treat an overdue node as failed, so that the nodes beyond it are probed in parallel. Otherwise the loss of a
+    // whole rack would be detected slowly.
     if (this.#world.isOverdue(node)) return false
     const failing = this.#targets.get(node)?.failing
     return (
@@ -332,7 +357,7 @@ export class Watch {
     const observer = this.#world.incarnation()
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
-    // Enough of the nodes that watch it already report it. This node is not one of them any more.
+    // The node is outside our watched range, and enough other nodes already report it.
     if (!before && !this.#span.has(node) && this.#world.missedBy(node) >= successors) return
     if (!before && this.#observed.size >= recordLimits.observed) return
     const detour = this.#detours.get(node)
@@ -341,7 +366,10 @@ export class Watch {
     this.#news = 'reported'
   }
 
-  /** Withdraws the report about a node that has returned or was ended. */
+  /**
+   * Withdraws the report about a node that has returned, left or been evicted, or that other nodes have taken over
+   * watching.
+   */
   #reconsider(node: NodeId, incarnation: number, now: Millis): void {
     const { isResponsive, incarnationOf, missedBy } = this.#world
     const current = incarnationOf(node)
@@ -362,18 +390,24 @@ export class Watch {
     this.#news ??= 'retracted'
   }
 
-  /** The node may still refute the report. Until then its own reports must not outweigh this one. */
+  /**
+   * True until `delayMs` after the first call for this node. Keeping our report that long stops the node's own stale
+   * reports from counting before it refutes ours.
+   */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs
     this.#retractAt.set(node, at)
     return at > now
   }
 
-  /** The node is alive and others reach it. It is dialled at once, but not reported again so soon. */
+  /**
+   * Handles a node that refuted our report but is still not connected. Dials it again immediately, but backs off before
+   * reporting it again.
+   */
   #detour(node: NodeId, now: Millis): void {
     const count = (this.#detours.get(node)?.count ?? 0) + 1
     this.#detours.set(node, { until: now + backoffMs(detourBackoff, count), count })
-    // A node that has just returned does that once too.
+    // Wait for the second refutation, because a node that has just recovered also refutes once.
     if (count === 2) this.#world.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return

@@ -7,7 +7,7 @@ import type { NodeId, Underlay } from '../records/record.ts'
 import { areApart } from '../records/sites.ts'
 import type { TunnelLack } from './findings.ts'
 
-/** `mtu`: the largest packet that the interfaces at both ends take. */
+/** A possible path to another host. `mtu` is the largest packet that the interfaces at both ends allow. */
 export type Candidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'direct'; readonly nextHop: Address; readonly ifindex: number }
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
@@ -30,10 +30,10 @@ export type EncryptedCandidate = Extract<Candidate, { kind: 'wireguard' | 'relay
 
 /** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const
-/** Enough for an outer IPv6 header, because WireGuard follows a peer to the other family. */
+/** Allows for an outer IPv6 header, because a WireGuard peer may roam from IPv4 to IPv6. */
 export const wireguardOverhead = 80
 export const mtuMin = { 4: 576, 6: 1_280 } as const
-/** A probe is one UDP datagram. */
+/** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
 
 export function directCandidate(nextHop: Address, link: Link, there: Underlay): Candidate {
@@ -49,14 +49,14 @@ export function tunnelCandidates(
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
-  // An agent without `paths` knows only next hops.
+  // An older agent, whose record lacks `paths`, knows only our next hops and not our other endpoints.
   const ours = endpointsOf(there.paths ? here : { nextHops: here.nextHops })
   const theirs = endpointsOf(there)
   const pairs = ours
     .flatMap((own, a) =>
       theirs.map((far, b) => ({ own, far, rank: a + b, tie: here.origin < there.origin ? a : b })),
     )
-    // An address that both hosts have, as on Vagrant's first interface, leads nowhere.
+    // Skip addresses that both hosts have, such as that of Vagrant's first interface.
     .filter(
       ({ own, far }) => own.family === far.family && !isAmong(ours, far) && !isAmong(theirs, own),
     )
@@ -73,23 +73,23 @@ export function tunnelCandidates(
 
 export interface EncryptedFacts {
   readonly ifindex: number
-  /** The other host's next hop is in a network of this one. */
+  /** True if the other host's next hop is in a directly connected network. */
   readonly isOnLink: boolean
-  /** The address at which this agent has reached the other one, if its record has another one. */
+  /** The address at which we reached the peer, if it differs from the address in the peer's record. */
   readonly dialledAt?: Address | undefined
   placeOf(node: NodeId): Underlay | undefined
 }
 
 /**
- * None of these is plaintext. Two sites have exactly one, which follows from their records. A relay sees the packets,
- * so two open hosts get none while they share an address family.
+ * Returns the encrypted paths between two hosts, best first. Hosts behind different NATs get a single relay, determined
+ * by their records. Two public hosts that share an address family get no relay, because a relay sees the plaintext.
  */
 export function encryptedCandidates(
   family: Family,
   { here, there }: Record<'here' | 'there', Underlay>,
   facts: EncryptedFacts,
 ): EncryptedCandidate[] | 'no-relay' | 'no-address' {
-  // Outer packets may be fragmented, so a narrow uplink still carries the family's minimum.
+  // Outer packets may be fragmented, so even an uplink with a small MTU carries the family's minimum.
   const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
   const { ifindex, placeOf } = facts
   const far = there.nat?.outside ?? endpointsOf(there)[0]
@@ -140,8 +140,8 @@ export const shareFamily = (a: Underlay, b: Underlay): boolean =>
   [...familiesOf(a)].some((family) => familiesOf(b).has(family))
 
 /**
- * The relays that both hosts accept, best first. An open host without a list accepts those of the other. Nothing else
- * counts, so a host whose agent is stopped still agrees.
+ * Returns the relays that both hosts accept, best first. A public host without a list accepts the other host's relays.
+ * The result depends only on the records, so it holds even while one agent is stopped.
  */
 export function commonRelays(...hosts: readonly [Underlay, Underlay]): readonly NodeId[] {
   const lists = hosts.flatMap(({ nat, wireguard }) =>
@@ -149,13 +149,14 @@ export function commonRelays(...hosts: readonly [Underlay, Underlay]): readonly 
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // Lists start in ascending order. So in a tie, one host has put the lower id last, because it failed or came later.
+  // In a tie, prefer the higher id. Lists start out sorted, so a tie means that one host put the lower id last because
+  // that relay failed or joined later.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))
 }
 
-/** True if one fault would silence both. */
+/** True if a single fault would break both candidates. */
 export const sharesFate = (a: Candidate | undefined, b: Candidate | undefined): boolean =>
   a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
 
@@ -171,7 +172,10 @@ export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'pa
   )
 }
 
-/** True if a node announces the network at which it is reached. Blocking that would cut off its agent. */
+/**
+ * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
+ * agent.
+ */
 export const holdsEndpoint = (prefix: Prefix, host: Underlay): boolean =>
   (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) => holds(prefix, one))
 
@@ -186,7 +190,7 @@ export function isTargetOf(candidate: Candidate, target: RouteTarget | undefined
   return target?.type === 'tunnel' && target.near.text === near.text && target.far.text === far.text
 }
 
-/** NAT turns the next hop into the public address of its family. */
+/** Returns the local next hop that 1:1 NAT maps to the given public address. */
 const nextHopFor = (
   { family }: Address,
   { nextHops }: Pick<Underlay, 'nextHops'>,

@@ -64,7 +64,7 @@ export function problemOf(
   return { code: 'path-mtu', ...subjectOf(path), measured: measuredMtu, mtu, isSetting }
 }
 
-/** One problem stands for both address families. */
+/** Returns the problem that prevents any encrypted path to the node. One problem covers both address families. */
 export function refusalOf(
   { refusal: why, node, record: { name } }: Path,
   here: Underlay | undefined,
@@ -86,12 +86,12 @@ export function changeNote(path: Path, records: RecordMap): Note {
   }
 }
 
-/** Finds a host that connects from an address that its record does not have. This host comes first. */
+/** Detects NAT by finding a host that is seen at an address missing from its record. This host is checked first. */
 export function natOf(
   hosts: Record<Nat['nat'], Underlay | undefined>,
   seen: Record<Nat['nat'], Address | undefined>,
 ): Nat | undefined {
-  // A private address may be that of another interface, which only its own host knows.
+  // A private address does not prove NAT, because it may belong to another interface of the remote host.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const host = hosts[nat]

@@ -32,7 +32,7 @@ export interface OffLink extends Partial<Nat> {
 export type TunnelLack =
   /** Tunnels are switched off on this host. */
   | 'off'
-  /** They are switched off on the other host, or its version has none. */
+  /** Tunnels are switched off on the other host, or its version does not support them. */
   | 'not-offered'
   | 'other-port'
   /** The two hosts have no routable address of the same family. */
@@ -41,17 +41,17 @@ export type TunnelLack =
   | 'mtu'
   /** Nobody answers through the tunnel. */
   | 'silent'
-  /** Nobody can, because one host has a different address on the outside. */
+  /** The tunnel cannot work, because one of the hosts is behind NAT. */
   | 'behind-nat'
 
-/** Why two hosts, of which at least one encrypts, exchange nothing. */
+/** Why no traffic can pass between two hosts, at least one of which uses encryption. */
 export type EncryptionLack =
   /** This host requires encryption, and the other one does not offer it. */
   | 'required-here'
   | 'required-there'
   /** The other host does not prove that its key is its own. */
   | 'unproven-key'
-  /** Both are hidden, and accept no relay in common. */
+  /** Both hosts are behind NAT and have no relay in common. */
   | 'no-relay'
 
 export interface PathView {

@@ -1,19 +1,22 @@
 /** Finds the largest probe that a path carries. A lost probe delays the result but does not lower it. */
 
-/** Passes wherever anything does. */
+/** A probe size that is small enough for any working path. */
 export const probeBytesMin = 128
-/** At 10 % loss each way, a size that passes goes unanswered this often in one of 16 million searches. */
+/** How many rounds must confirm the result. At 10 % loss each way, one in 16 million searches then ends too low. */
 const confirmationsMin = 10
 
 export class MtuSearch {
   /** The largest size that was answered, or 0. */
   largest: number
   readonly #ceiling: number
-  /** Answers to `largest` that the result still needs. Each follows an unanswered probe of one byte more. */
+  /**
+   * The confirmations still needed. A confirmation is a round in which `largest` is answered but a probe one byte
+   * larger is not.
+   */
   #confirmations = 1
   #isFirst = true
 
-  /** `known`: an earlier result. One round that finds nothing larger confirms it. */
+  /** `known` is the result of an earlier search. It is confirmed by a single round that finds nothing larger. */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling
     this.largest = known

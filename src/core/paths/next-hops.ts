@@ -1,4 +1,4 @@
-/** Knows which interface leads to each next hop, as far as the kernel was asked. */
+/** Caches the kernel's lookups of which interface leads to each next hop. */
 
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
@@ -36,9 +36,9 @@ export class NextHops {
   readonly #trie = new PrefixTrie<Set<string>>()
   /** Next hops to look up, because they are new or the kernel has changed. */
   readonly #due = new Set<string>()
-  /** Link-local next hops by the IPv4 next hop beside them. */
+  /** Link-local next hops, indexed by the IPv4 next hop of the same node. */
   readonly #followers = new Map<string, Set<string>>()
-  /** How many next hops are on each link, on none, or not yet known. Never 0. */
+  /** The number of next hops per interface, and of those that are off-link or unknown. Zero counts are deleted. */
   readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 
@@ -117,14 +117,14 @@ export class NextHops {
     return this.#counts.has('off-link')
   }
 
-  /** Makes all next hops be looked up again. The old answers count until then. */
+  /** Schedules a new lookup of all next hops. The cached results stay in use until then. */
   markStale(): void {
     for (const text of this.#hops.keys()) this.#due.add(text)
   }
 
   /**
-   * Returns the next batch of lookups, and marks them as requested. `lost`: link-local next hops that are no longer on a
-   * link, because the IPv4 next hop beside them is not.
+   * Returns the next batch of lookups, and marks them as requested. `lost` lists link-local next hops that became
+   * off-link along with their node's IPv4 next hop.
    */
   ask(): { readonly questions: readonly NextHopQuestion[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuestion>()
@@ -135,7 +135,7 @@ export class NextHops {
       const hop = this.#hops.get(text)
       if (!hop) continue
       const ifindex = this.#scopeOf(hop)
-      // The next hop beside it is being looked up. The answer makes this one due again.
+      // The node's IPv4 next hop is still being looked up. Its result will reschedule this lookup.
       if (ifindex === 'unknown') continue
       if (ifindex === 'off-link') {
         if (this.#settle(hop, undefined)) lost.push(hop.address)

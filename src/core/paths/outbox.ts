@@ -1,4 +1,4 @@
-/** Turns the steps of tests into probes, messages and dials. */
+/** Sends the probes, control messages and dials of path tests. */
 
 import type { Address } from '../ip/address.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
@@ -23,7 +23,10 @@ export interface OutboxWorld {
 
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
 const dialMs = 120_000
-/** In a full mesh, the overlay is already dialling. A relay may bring an answer first too. */
+/**
+ * Delay before a test dials the other agent, if the full mesh is already dialling it or a reply may come through a
+ * relay.
+ */
 const waitMs = 3_000
 
 export class Outbox {
@@ -36,12 +39,18 @@ export class Outbox {
     this.#world = world
   }
 
-  /** Called after a finding, which makes the next silence more likely to be real. */
+  /**
+   * Lifts the rate limit on dials. Called after a test has found a change, which makes further failures more likely to
+   * be real.
+   */
   allowDial(): void {
     this.#mayDialAt = 0
   }
 
-  /** Asks the other agent to join a round, or dials it, unless a routine test is not worth that. */
+  /**
+   * Asks the other agent to join a round of probes, and dials it if necessary. Declines if a routine test does not
+   * justify the cost.
+   */
   ask(test: PathTest, occasion: Occasion | undefined): Asking {
     const { now } = this.#context
     const { records, sites, peers } = this.#world
@@ -49,11 +58,12 @@ export class Outbox {
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // Otherwise a dial comes first, because the other agent need not be connected to the relay.
+    // In all other cases dial first, because the other agent may not be connected to the relay.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
-    // The connection may have broken with the path, which it takes 25 s to notice.
+    // If traffic is unanswered, dial even a connected peer. The connection may have broken along with the path, which
+    // takes 25 s to detect.
     if (peers.has(path.node) && occasion !== 'unanswered') return 'asked'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt
@@ -90,7 +100,10 @@ export class Outbox {
       this.#context.send(peer, { ...message, seenAt: this.seenAt(to), sharesGateway, ...ends })
   }
 
-  /** Returns the author of a message for this node. Passes on one that this node must relay. */
+  /**
+   * Returns the author of a message addressed to this node. If this node is only the relay, forwards the message and
+   * returns undefined.
+   */
   receive(peer: NodeId, message: PathMessage): NodeId | undefined {
     if (!message.relayed) return peer
     const { from, to } = message.relayed
@@ -104,7 +117,10 @@ export class Outbox {
     return undefined
   }
 
-  /** Only IPv4 counts: an IPv6 host often connects from a temporary address. */
+  /**
+   * Returns the IPv4 address at which the peer is connected. IPv6 is ignored, because hosts often connect from
+   * temporary addresses.
+   */
   seenAt(peer: NodeId): Address | undefined {
     const ip = this.#world.peers.ipOf(peer)
     return ip?.family === 4 ? ip : undefined

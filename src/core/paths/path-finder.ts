@@ -36,7 +36,7 @@ export interface PathWorld {
   isBusy(): boolean
 }
 
-/** The routes that follow the paths. */
+/** The parts of the router that path selection uses. */
 interface Routes {
   readonly locals: LocalNetworks
   readonly announced: { covering(address: Address): readonly Prefix[] }
@@ -111,7 +111,7 @@ export class PathFinder {
     this.prober.connected(peer)
   }
 
-  /** Routes through a relay follow it when it moves. */
+  /** Re-evaluates the routes through a relay when the relay's addresses change. */
   changed({ node, before, after }: RecordChange): void {
     const isRelay = [before, after].some((entry) => recordIn(entry)?.wireguard?.isRelay)
     if (isRelay && node !== this.#context.config.self && hasMoved({ before, after }))

@@ -1,6 +1,6 @@
 /**
- * One test of one candidate, led by this node. Silence counts only in rounds that the other agent has confirmed over
- * their connection, so an agent that is starved or stopped never makes a path look broken.
+ * One test of one candidate path, led by this node. Lost probes count only in rounds that the other agent has confirmed
+ * over the control connection, so a starved or stopped agent never makes a path look broken.
  */
 
 import type { Millis } from '../step/rng.ts'
@@ -9,7 +9,7 @@ import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
 import type { ProbeEcho, Readiness, Silence } from './probe.ts'
 
-/** `differs`: the other host uses another candidate, or lacks this one. */
+/** `differs` means that the other host uses a different candidate path, or does not know the tested candidate. */
 export type TestResult = 'works' | Silence | 'differs' | 'unable' | 'unknown'
 
 export interface TestPlan {
@@ -30,18 +30,27 @@ export interface TestTools {
   ask(test: PathTest): Asking
 }
 
-/** `unconnected`: the question waits for a connection. `declined`: one would cost too much now. */
+/**
+ * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
+ * `declined`: the test does not justify opening a connection.
+ */
 export type Asking = 'asked' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs
-/** The pause between questions doubles up to this while the other agent is slow, because each makes it slower. */
+/**
+ * The pause between requests doubles up to this limit while the other agent is slow, because each request adds to its
+ * load.
+ */
 const pauseMsMax = 1_600
-/** A healthy agent admits a new candidate within this time. */
+/** A healthy agent opens its tunnel firewall for a new candidate path within this time. */
 const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const patienceMs = 6_000
-/** Unanswered rounds before the other agent is asked, and then before the path counts as silent. */
+/**
+ * Limits on unanswered rounds. After `alone`, the other agent is asked to join. After `together` more, the path has
+ * failed.
+ */
 const missesMax = { alone: 3, together: 10 }
 /** A candidate gets the traffic after this many answers. */
 const answersMin = 3
@@ -60,16 +69,16 @@ export class PathTest {
   dial: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
   readonly #tools: TestTools
-  /** Set while a reply is due. */
+  /** When the other agent was asked to join. Undefined unless its reply is outstanding. */
   #askedAt: Millis | undefined
   #progressAt: Millis
   #isHeld = false
   #rounds = 0
   #misses = 0
   #answers = 0
-  /** The pause after the last question. Half a round if the other agent was ready. */
+  /** The pause after the last request. Reset to half a round when both hosts are ready. */
   #pauseMs = roundMs / 2
-  /** The sum of the pauses after which one of the two was not ready. */
+  /** The total time spent waiting for either host to become ready. */
   #waitedMs = 0
 
   constructor(id: number, plan: TestPlan, tools: TestTools, now: Millis) {
@@ -101,13 +110,13 @@ export class PathTest {
     this.#progressAt = now
     if (isReady) this.#pauseMs = roundMs / 2
     const { path, purpose } = this.plan
-    // Nothing is lost if a better candidate gets few chances while the current one works.
+    // While the current path works, the test of a better candidate can give up sooner.
     const isOptional = purpose === 'try' && !path.isSilent
     if (theirs === 'differs' || theirs === 'unable') this.result = theirs
     else if (!isReady) {
       const isLate = this.#waitedMs >= patienceMs
       this.#waitedMs += this.#pauseMs
-      // Packets are being lost, and the other host's guard is about to follow.
+      // Retry quickly: traffic is being lost, and the other host's tunnel firewall should be ready soon.
       if (path.isSilent && this.#waitedMs < guardMs)
         this.#pauseMs = Math.min(this.#pauseMs, askAgainMs)
       if (!isLate) return
@@ -146,7 +155,8 @@ export class PathTest {
     this.#askedAt = now
     this.#pauseMs = Math.min(2 * this.#pauseMs, pauseMsMax)
     this.dueAt = Math.min(now + Math.max(askAgainMs, this.#pauseMs), this.#progressAt + patienceMs)
-    // The other host may only have been late, and then an answer saves the handshake.
+    // Keep probing while the connection is pending. If the other host was only slow, an echo makes the handshake
+    // unnecessary.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
       this.#tools.probe(this, this.search.takeRound())
     return undefined

@@ -18,7 +18,7 @@ export class Path {
   readonly prefixes = new Map<string, Prefix>()
   /** The host's subnet, whose gateway answers probes. */
   subnet: Prefix | undefined
-  /** Best first. */
+  /** The possible ways to reach the host, best first. */
   candidates: readonly Candidate[] = []
   /** True from when a better candidate appears until its trial is planned. */
   hasNewCandidate = false
@@ -26,13 +26,13 @@ export class Path {
   lack: TunnelLack | undefined
   /** Why there is no candidate at all. */
   refusal: EncryptionLack | undefined
-  /** True if both hosts are hidden, with different site numbers. */
+  /** True if both hosts are behind NAT and have different site numbers. */
   crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
   failures = 0
-  /** True while WireGuard gets no answer from the peer of a path that probes cannot test. */
+  /** True if the path cannot be probed and WireGuard gets no answer from its peer. */
   lacksHandshake = false
-  /** The address at which this agent last reached the other one, if its record has another one. */
+  /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined
   /** Why a tunnel would carry the traffic. */
   wrapReason: WrapReason = 'direct-silent'
@@ -40,17 +40,20 @@ export class Path {
   isUndecided = true
   /** The candidate that carries the traffic. */
   current: Candidate | undefined
-  /** The candidate that carries only probes, between the trial addresses. */
+  /** The candidate under test. It carries only probes, between addresses that no container uses. */
   trial: Candidate | undefined
-  /** The previous choice. The guard admits it until the other host has switched too. */
+  /** The previous candidate. The tunnel firewall accepts it until the other host has switched too. */
   former: Candidate | undefined
   /** True while the gateway has a route without the measured MTU, so that larger probes can leave. */
   isWidened = false
-  /** True if one host keeps the other's gateway for its old containers, so that all probes use the trial addresses. */
+  /**
+   * True if one host still has the other's gateway address, from a subnet that it lost. All probes then use the
+   * subnets' network addresses.
+   */
   sharesGateway = false
   /** Set if probes showed less than the candidate's MTU. */
   measuredMtu: number | undefined
-  /** `searching`: silent, but too briefly to be a problem while other candidates are tried. */
+  /** `searching` means that probes fail, but no problem is reported yet while other candidates are tried. */
   state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
   silence: Silence = 'dropped'
   rttMs: Millis | undefined
@@ -74,7 +77,7 @@ export class Path {
     return this.state === 'searching' || this.state === 'silent' || this.lacksHandshake
   }
 
-  /** The relay that carries the traffic because a trial chose it. The records do not show that. */
+  /** The relay in use, if it was chosen by probing and so cannot be derived from the records. */
   get detour(): NodeId | undefined {
     const { current, candidates } = this
     return current?.kind === 'relay' && current.id !== candidates[0]?.id ? current.relay : undefined
@@ -101,14 +104,14 @@ export class Path {
     return this.usesTrialAddresses ? trialAddressOf(subnet) : gatewayOf(subnet)
   }
 
-  /** The MTU for its routes. */
+  /** The MTU for the routes that use this path. */
   get mtu(): number {
     const ceiling = this.current?.mtu ?? 0
     const wanted = this.#configuredMtu ?? this.measuredMtu ?? ceiling
     return Math.min(ceiling, Math.max(mtuMin[this.family], wanted))
   }
 
-  /** Forgets what probes showed, unless it still applies. */
+  /** Sets the current candidate. If it has changed, discards the probe results. */
   choose(candidate: Candidate | undefined): void {
     const before = this.current
     this.current = candidate
@@ -126,12 +129,12 @@ export class Path {
     this.trial = undefined
     this.choose(candidate)
     this.state = 'works'
-    // A narrow link probably carries both candidates, so the MTU rises only after it is measured.
+    // Both candidates probably cross the same low-MTU link, so raise the MTU only after measuring it.
     if (current && measuredMtu)
       this.measuredMtu = measuredMtu - Math.max(0, current.mtu - candidate.mtu)
   }
 
-  /** `largest`: the size of the largest probe that passed. */
+  /** Records a successful test. `largest` is the size of the largest probe that passed. */
   answered(largest: number, rttMs: Millis | undefined, now: Millis): void {
     const ceiling = this.#configuredMtu ? this.mtu : (this.current?.mtu ?? 0)
     this.measuredMtu = largest < ceiling ? largest : undefined
@@ -142,12 +145,15 @@ export class Path {
   }
 }
 
-/** A restarted agent needs this to leave a path on its relay. */
+/** A relay that was chosen by probing. It is stored so that a restarted agent keeps the path on that relay. */
 export interface Detour {
   readonly node: NodeId
   readonly family: Family
   readonly relay: NodeId
 }
 
-/** No container has the first address of a subnet, so its route can change without touching any traffic. */
+/**
+ * Returns the address used for probing alternative paths: the subnet's network address. No container has it, so
+ * rerouting it affects no traffic.
+ */
 export const trialAddressOf = ({ family, first }: Prefix): Address => address(family, first)

@@ -1,4 +1,11 @@
-/** Owns the path to each remote host, and derives from it the targets of routes and the senders for the guard. */
+/**
+ * Holds the path to each remote host, one per address family.
+ *
+ * A path has a ranked list of candidates (direct, VXLAN, WireGuard or relayed). One candidate carries the traffic for
+ * all of the host's prefixes, while another may be probed over a separate host route. Route targets and the tunnel
+ * firewall's senders are derived from the paths, and `change` keeps them consistent. A tunnel endpoint is never routed
+ * into its own tunnel. If encryption is needed but unavailable, the route becomes unreachable rather than plaintext.
+ */
 
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
@@ -44,7 +51,7 @@ export interface Destination {
 }
 
 export class Paths {
-  /** This host's own place. Undefined until the kernel has reported which interface is the uplink. */
+  /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
   here: Underlay | undefined
   /** The subnets whose gateways the bridge has. */
   subnets: readonly Prefix[] = []
@@ -55,7 +62,7 @@ export class Paths {
   /** Increases when the paths in `encrypted` change. */
   encryptedRevision = 0
   readonly encrypted = new Set<Path>()
-  /** Encrypted paths to open hosts that share no address family with this one. */
+  /** Encrypted paths to public hosts that share no address family with this host. */
   readonly indirect = new Set<Path>()
   readonly #context: Context
   readonly #around: PathSurroundings
@@ -69,7 +76,7 @@ export class Paths {
 
   readonly #detours: Map<string, Detour>
 
-  /** `detours`: those of the last run. */
+  /** `detours` are the relays that the previous run chose by probing. */
   constructor(context: Context, surroundings: PathSurroundings, detours: readonly Detour[]) {
     this.#context = context
     this.#around = surroundings
@@ -101,12 +108,15 @@ export class Paths {
     return this.#byPrefix.get(text)
   }
 
-  /** Both hosts need a gateway, and an agent that answers probes. */
+  /** True if the path can be probed, which requires a gateway address and a probe port on both hosts. */
   isTestable({ record, subnet }: Path): boolean {
     return this.#context.config.bridge !== '' && !!record.paths?.probePort && !!subnet
   }
 
-  /** Called before each test. Only the tunnel's and WireGuard's devices have the trial addresses. */
+  /**
+   * Decides before each test whether probes must avoid the gateway addresses. The alternative addresses exist only on
+   * the tunnel and WireGuard devices.
+   */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around
     const own = this.subnetOf(path.family)
@@ -139,7 +149,10 @@ export class Paths {
     return this.#tunnelled.size > 0
   }
 
-  /** Only paths that cannot be tested depend on it. The others have an MTU on their routes. */
+  /**
+   * The MTU of the tunnel device. It matters only for paths that cannot be probed, because other paths set an MTU on
+   * their routes.
+   */
   get deviceMtu(): number {
     const isOverIpv6 = [...this.#tunnelled].some(
       (path) => !this.isTestable(path) && farOf(path)?.family === 6,
@@ -180,7 +193,7 @@ export class Paths {
       new Path(record, prefix.family, this.#context.config.mtu)
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
-    // The usual announcement changes nothing but its own route.
+    // Fast path: a prefix added to an existing direct path affects only its own route.
     const isAdded = before !== path && !isSubnet && path.current && isSamePlace(path.record, record)
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
       return void path.prefixes.set(prefix.text, prefix)
@@ -207,7 +220,10 @@ export class Paths {
     })
   }
 
-  /** Every change of a path goes through here, so that routes, guard and indexes follow it. */
+  /**
+   * Applies a change to a path, and updates the routes, firewall rules and indexes that depend on it. Every change must
+   * use this method.
+   */
   change(path: Path, mutate: () => void): void {
     const before = consequencesOf(path)
     mutate()
@@ -238,7 +254,7 @@ export class Paths {
     if (before.far?.text !== after.far?.text) this.#moveFar(path, before.far, after.far)
   }
 
-  /** Undefined if no path leads to the prefix, or not yet. */
+  /** Returns the route target for the prefix, or undefined if no path is available. */
   target(prefix: Prefix): RouteTarget | undefined {
     const routed = this.of(prefix)
     const path = routed ?? this.#testRoutes.get(prefix.text)
@@ -366,7 +382,10 @@ const isIndirect = ({ record, prefixes }: Path, here: Underlay | undefined): boo
 const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
-/** A prefix that holds the endpoint gets no route, so it alone does not put the endpoint to use. */
+/**
+ * Returns the remote tunnel endpoint if any route uses it. A prefix that contains the endpoint gets no route, and so
+ * does not count.
+ */
 function farOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined
   for (const prefix of prefixes.values()) if (!holds(prefix, current.far)) return current.far

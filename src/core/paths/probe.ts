@@ -4,7 +4,7 @@ import type { Address, Family } from '../ip/address.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 
-/** UDP datagrams from this node's own port number. `sizes` count whole IP packets. */
+/** A batch of UDP probes, sent from this node's own port. `sizes` are the lengths of whole IP packets. */
 export interface Probes {
   readonly test: number
   readonly node: NodeId
@@ -20,10 +20,16 @@ export interface ProbeEcho {
   readonly rttMs: Millis
 }
 
-/** `unready`: the route or the guard is missing. `unable`: this host cannot test, which proves nothing about the path. */
+/**
+ * Whether a host can probe a path. `unready`: a route or firewall rule is still missing. `unable`: the host cannot
+ * test, which proves nothing about the path.
+ */
 export type Readiness = 'ready' | 'unready' | 'unable'
 
-/** `unrouted`: the other host has no route back. `unreached`: its agent's port does not answer either. */
+/**
+ * Why probes get no answer. `unrouted`: the other host has no route back. `unreached`: its agent's TCP port does not
+ * answer either.
+ */
 export type Silence = 'dropped' | 'unrouted' | 'unreached'
 
 /** docs/internals/protocol.md explains each step. */
@@ -48,10 +54,12 @@ export interface PathMessage {
   readonly test: number
   /** The sender's MTU for the path. */
   readonly mtu: number
-  /** The address at which the sender is connected to the receiver. */
+  /** The receiver's address, as the sender sees it on their connection. */
   readonly seenAt?: Address | undefined
-  /** The sender's probes use the trial addresses, because both hosts have one of the gateways. */
+  /**
+   * True if the sender probes between the subnets' network addresses, because one gateway address exists on both hosts.
+   */
   readonly sharesGateway?: boolean
-  /** The two hidden hosts, if a relay passes the message on. */
+  /** The original sender and the final receiver, if a relay forwards the message. */
   readonly relayed?: { readonly from: NodeId; readonly to: NodeId }
 }

@@ -1,4 +1,11 @@
-/** Starts the tests of paths that are due, and moves the running ones on. */
+/**
+ * Drives the tests of paths.
+ *
+ * Each flush feeds changed paths into the schedule, starts the tests that are due, advances the running tests, and
+ * passes their results to `Tester`. A path has at most one test at a time, and scheduled tests start only while fewer
+ * than `testsMax` are running. While this agent is overloaded, no test starts and running tests are postponed, so that
+ * local delays are not mistaken for packet loss.
+ */
 
 import type { ProbeAnswer } from '../liveness/watch.ts'
 import { fullMeshMax } from '../records/peers.ts'
@@ -17,7 +24,7 @@ import { type Flow, TestSchedule } from './test-schedule.ts'
 import { Tester, type TesterWorld } from './tester.ts'
 
 const testsMax = 32
-/** For each node of the cluster. The delay keeps all of them from dialling a newcomer at once. */
+/** The maximum random delay of a test, per node in the cluster. It keeps all nodes from dialling a new node at once. */
 const spreadMs = 100
 
 export class Prober {
@@ -48,7 +55,7 @@ export class Prober {
     this.#timer = context.timer('paths', () => context.wake('paths'))
   }
 
-  /** False while a new path waits for its first test, or a silent one for a better candidate. */
+  /** False while a new path awaits its first test, or a failed path is trying other candidates. */
   get isSettled(): boolean {
     const isSearching = [...this.tester.expiries.keys()].some(({ state }) => state === 'searching')
     return !isSearching && ![...this.tester.awaited].some((path) => this.tester.ownSubnet(path))
@@ -144,7 +151,7 @@ export class Prober {
       if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
       path.hasNewCandidate = false
       const delayMs = () => spreadMs * records.size * this.#context.rng()
-      // Hosts that reach each other directly would share a site number.
+      // Schedule a check, because hosts that reach each other directly should have the same NAT site number.
       if (path.crossesSites && current.kind === 'wireguard')
         this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue

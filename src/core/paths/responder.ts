@@ -13,7 +13,7 @@ import type { PathMessage, Readiness } from './probe.ts'
 import type { TestSchedule } from './test-schedule.ts'
 import type { Tester, TesterWorld } from './tester.ts'
 
-/** A healthy agent has read or written its kernel by then. */
+/** The time within which a healthy agent has read or updated its kernel state. */
 const startMs = 3_000
 
 interface ResponderWorld extends TesterWorld {
@@ -71,12 +71,16 @@ export class Responder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // The other agent would conclude that the route is missing, when only a write or a trial address is.
+    // Replying `unready` for too long would make the other agent conclude that we have no route, when only a kernel
+    // write or a probe address is missing.
     const isExcused = this.#world.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }
 
-  /** An agent that is behind proves nothing by its silence. It tests the path itself when it has caught up. */
+  /**
+   * Declines a test while this agent is behind, because lost probes would prove nothing. This agent tests the path
+   * itself once it has caught up.
+   */
   #putOff(path: Path): 'unable' | undefined {
     // `unable` would make the other agent forget that the path is silent.
     if (path.isSilent) return undefined
@@ -85,7 +89,10 @@ export class Responder {
     return 'unable'
   }
 
-  /** An agent that cannot read its kernel knows nothing about the route, which may well carry traffic. */
+  /**
+   * Returns the reply for a path that is unknown or undecided. An agent that cannot read its kernel replies `unable`,
+   * because the route may well be working.
+   */
   #unprepared(path: Path | undefined): Readiness {
     const { now, startedAt } = this.#context
     const isBlind = path !== undefined || !this.#context.isMet('kernel')
@@ -101,19 +108,20 @@ export class Responder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
-      // The result of the other agent's trial was lost, but this question shows it.
+      // The message with the result of the other agent's test was lost, but this request shows which candidate it
+      // chose.
       if (id === path.trial.id) this.#tester.use(path, path.trial)
       else this.#tester.change(path, { trial: undefined })
     }
     const candidate = (step === 'try' ? path.candidates : [path.current]).find(
       (one) => one?.id === id,
     )
-    // Only the records decide which encrypted candidates exist, and they agree again in a moment.
+    // Encrypted candidates are derived only from records, so a mismatch disappears once the records converge.
     if (isEncrypted(path.current) && !path.candidates.some((one) => one.id === id)) return 'unready'
     if (!candidate) return 'differs'
     if (step === 'try') {
       if (leads && this.#context.config.self < path.node) return undefined
-      // The test that has to give way may be measuring the MTU.
+      // Reschedule our own test, which is cancelled below and may have been measuring the MTU.
       if (this.#tester.tests.has(path) && !path.isSilent) this.#schedule.add(path, 'news')
       this.#tester.end(path)
       this.#tester.change(path, { trial: candidate })
@@ -121,10 +129,10 @@ export class Responder {
     } else if (path.trial) return 'unready'
     else if (path.state === 'works' && mtu !== path.mtu)
       this.#schedule.add(path, mtu < path.mtu ? 'news' : 'retry')
-    // Only a test of its own shows this host that its kernel lets probes out again.
+    // Our probes were blocked locally. Only a test led by this host can show that the block is gone.
     if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
-    // A stateful firewall takes the other agent's probes for replies to this one.
+    // Send a probe, so that a stateful firewall accepts the other agent's probes as replies.
     if (readiness === 'ready') this.#outbox.probe(path, 0, [probeBytesMin])
     return readiness
   }
@@ -140,7 +148,8 @@ export class Responder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.add(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // Different candidates work only while a slow guard still admits a trial. Both agents check until they agree.
+        // The hosts use different candidates, which works only until a tunnel firewall catches up. Both agents keep
+        // checking until they agree.
         this.#tester.owed.add(path)
         return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':
@@ -153,7 +162,8 @@ export class Responder {
         return test ? undefined : this.#tester.change(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // An older agent does not listen at its trial address during a check.
+        // During a check, an older agent listens only at its gateway address, so it cannot test a path with a shared
+        // gateway.
         test.replied(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

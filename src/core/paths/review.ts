@@ -1,4 +1,4 @@
-/** Brings the candidates of a path up to date, and chooses one until probes show better. */
+/** Updates a path's candidates, and chooses the candidate to use until probes find a better one. */
 
 import type { CoreConfig } from '../config.ts'
 import type { Host } from '../kernel/networks.ts'
@@ -28,7 +28,7 @@ export interface PathFacts {
   readonly reach: Reach
   /** The target of the owned route that the kernel has. */
   readonly installed: RouteTarget | undefined
-  /** The relay of the path's detour, in this run or the last. */
+  /** The relay that probing chose for this path, in this run or the previous run. */
   readonly detour: NodeId | undefined
   placeOf(node: NodeId): Underlay | undefined
 }
@@ -41,7 +41,7 @@ export function review(path: Path, facts: PathFacts): void {
   if ((ours && theirs) || ours?.isRequired || theirs?.isRequired) reviewEncrypted(path, facts)
   else reviewPlain(path, facts)
   const { current, candidates, trial } = path
-  // A candidate keeps its id when the other host moves.
+  // Refresh the candidate under test. Its id stays the same when the other host's address changes.
   path.trial = trial && candidates.find(({ id }) => id === trial.id)
   const own = facts.here?.nat
   const other = path.record.nat
@@ -55,7 +55,7 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
   const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
-  // The address must outlast the connection, because packets pass while an agent is stopped.
+  // Keep the address after the connection closes, because traffic continues while an agent is stopped.
   path.dialledAt = peers.dialledAt(path.record) ?? path.dialledAt
   const found = encryptedOf(path, here, facts)
   const candidates = typeof found === 'string' ? [] : found
@@ -63,7 +63,8 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // An older agent follows only the records, so nothing but a trial may lead away from the best.
+  // An older agent always uses the best candidate according to the records, so deviate from that only if a joint test
+  // chose a relay.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
@@ -102,7 +103,8 @@ function reviewPlain(path: Path, facts: PathFacts): void {
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
-  // Without the uplink, tunnels and link-local next hops only seem to lead nowhere. A plain route need not wait.
+  // Until the uplink is known, tunnels and link-local next hops wrongly appear unusable. A plain route does not need to
+  // wait.
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return
@@ -112,7 +114,8 @@ function reviewPlain(path: Path, facts: PathFacts): void {
   path.lack = typeof found === 'string' ? found : undefined
   const rank = path.better.length
   path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
-  // Only an answer moves traffic, so the choice stays while it is possible. A restarted agent finds it in the kernel.
+  // Keep the current candidate if it still exists, because only a successful probe may move traffic. After a restart,
+  // the kernel's route identifies it.
   const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : isTargetOf(one, installed),
   )
@@ -129,11 +132,14 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: Underlay) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // The open host may be a neighbour that has yet to learn that it is hidden too.
+  // The host that appears public may be a LAN neighbour that has not yet learned that it is behind NAT too.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 
-/** Only probes can end a choice that is not the best. */
+/**
+ * True if the path may stay on a candidate other than the best. That requires probing, or the path could never switch
+ * back.
+ */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&
   !!record.paths?.probePort &&

@@ -9,15 +9,15 @@ import type { Path } from './path.ts'
 import type { Paths } from './paths.ts'
 
 /**
- * `sample`: the routine. `retry`: a path that could be better. `news`: something has changed. `traffic`: packets take
- * the path. `unanswered`: neither they nor the last test got an answer.
+ * Why a path is tested. `sample`: a routine check. `retry`: the path is degraded. `news`: something has changed.
+ * `traffic`: the path is in use. `unanswered`: neither the traffic nor the last test got a reply.
  */
 export type Occasion = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
 
 /** `one-way`: no packet comes back, which may also be normal for the application. */
 export type Flow = 'one-way' | 'both-ways'
 
-/** A path with traffic is tested again after this time. One that answers can still lose its large packets. */
+/** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
 /** A test that began longer ago proves nothing about the present traffic. */
 const missedMs = 12_000
@@ -26,9 +26,12 @@ const sampleMs = 4_000
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
-/** How many paths to hosts without a connection each finding adds. They multiply only while they fail too. */
+/**
+ * How many paths to unconnected hosts are also tested when a test finds a change. Testing spreads further only if those
+ * paths are affected too.
+ */
 const similarMax = 4
-/** Findings this close together have one cause, for which each of those paths is tested once. */
+/** Findings within this interval are treated as one incident, during which each similar path is tested once. */
 const incidentMs = 10_000
 
 export class TestSchedule {
@@ -39,7 +42,10 @@ export class TestSchedule {
   readonly #testedAt = new Map<Path, Millis>()
   /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
   readonly #degraded = new Set<Path>()
-  /** Nodes whose path was degraded when it ended. It starts with its defaults when they return. */
+  /**
+   * Nodes whose path was degraded when it was removed. If such a node returns, its path starts again with default
+   * settings.
+   */
   readonly #wasDegraded = new Set<NodeId>()
   readonly #due = new Map<Path, Occasion>()
   #sampleAt: Millis = 0
@@ -71,7 +77,10 @@ export class TestSchedule {
     }
   }
 
-  /** True if the path still has a default MTU, and defaults have failed for it or for others of this host. */
+  /**
+   * True if the path's MTU is still the default, and either this path was degraded before or some path is degraded at
+   * present.
+   */
   isSuspect({ node, measuredMtu }: Path): boolean {
     return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined
   }
@@ -86,7 +95,10 @@ export class TestSchedule {
     if (this.#testedAt.has(path) && this.#due.get(path) !== 'retry') this.#due.set(path, occasion)
   }
 
-  /** Only a second miss is worth a connection. Otherwise all clients of a host would dial it when its agent restarts. */
+  /**
+   * Schedules a test for a path with traffic. Only a second failure justifies a dial; otherwise all clients of a host
+   * would dial it whenever its agent restarts.
+   */
   carries(path: Path, flow: Flow): void {
     const testedAt = this.#testedAt.get(path)
     if (testedAt === undefined || path.isSilent || this.#due.has(path)) return
@@ -96,7 +108,10 @@ export class TestSchedule {
     else if (ageMs >= trafficMs[flow]) this.add(path, 'traffic')
   }
 
-  /** Returns the paths that probably share the fate of this one: all to peers, and those to the nearest addresses. */
+  /**
+   * Returns the paths that are probably affected like `to`: all similar paths to connected peers, and a few to the
+   * numerically closest addresses.
+   */
   takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
     const { now } = this.#context
     const from = now < this.#incident.until ? this.#incident.from : now
@@ -127,7 +142,7 @@ export class TestSchedule {
     if (this.#degraded.size === 0 || this.#retryAt > now) return
     // Most retries go to peers, which need no new connection.
     const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
-    // A silent path does not wait behind those that work.
+    // Failed paths have their own queue, so that they do not wait behind degraded paths that still work.
     const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)
     for (const path of [...queues.values()].flatMap(
       (queue) => queue.find(isCheap) ?? queue[0] ?? [],
@@ -154,8 +169,9 @@ export class TestSchedule {
   }
 
   /**
-   * Every second sample goes to a peer, with which silence can be confirmed without a new connection. A path that is
-   * due but cannot start would stay the oldest, and is passed over.
+   * Picks the least recently tested path for a routine check. Every second pick is a connected peer, where a failure
+   * can be confirmed without dialling. Paths that are already due are skipped, because a blocked path would be picked
+   * forever.
    */
   #sample(): Path | undefined {
     const oldest = this.#oldestIdle()

@@ -1,4 +1,11 @@
-/** Runs the tests that this agent leads, and moves traffic to the best candidate that answers. */
+/**
+ * Runs the path tests that this agent leads, and acts on their results.
+ *
+ * A `check` probes the current candidate and measures its MTU. If it fails, other candidates are tried in order (`try`)
+ * over a separate host route, and both hosts switch to the first that answers. A degraded path is retried for a better
+ * candidate and then for a larger MTU (`widen`). Any finding also schedules tests of similar paths. An inconclusive
+ * test never moves traffic. The only switch without an answer is from a failed relay back to the best candidate.
+ */
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -23,15 +30,22 @@ export interface TesterWorld extends OutboxWorld {
   isOwnAddress(address: Address): boolean
 }
 
-/** The kernel also refuses a single datagram if two of one flow race for conntrack. */
+/**
+ * How many sends must fail before probes count as blocked. A single send can fail just because two datagrams of a flow
+ * race in conntrack.
+ */
 const refusalsMax = 3
 const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
-/** A repeat may dial, so a host that can never test would otherwise get handshakes from all others for good. */
+/**
+ * Limit on repeats of an inconclusive check. Each repeat may dial, so a host that can never test would otherwise get
+ * handshakes from all nodes forever.
+ */
 const repeatsMax = 8
 
 /**
- * How long each passing condition of a path lasts. A trial must outlast the patience of the agent that leads it.
- * A `doubted` path gets a check, unless one ends first. So does a `split` one, unless its hosts agree on a site first.
+ * How long each temporary condition of a path lasts. `trial` must outlast the timeout of the agent that leads the test.
+ * When `doubted` expires, the path is checked, unless a check has concluded first. When `split` expires, the path is
+ * checked if its hosts still have different NAT site numbers.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type Passing = keyof typeof lifetimeMs
@@ -47,7 +61,7 @@ export class Tester {
   readonly awaited = new Set<Path>()
   /** Paths whose last test reached neither the gateway nor the agent. */
   readonly #unreached = new WeakSet<Path>()
-  /** Paths whose other agent got no verdict from this one, and waits to learn that they work. */
+  /** Paths for which this agent still owes the other agent a `works` message. */
   readonly owed = new WeakSet<Path>()
   /** How many checks in a row have ended without a verdict. */
   readonly #inconclusive = new WeakMap<Path, number>()
@@ -93,7 +107,7 @@ export class Tester {
       this.change(path, { trial: undefined, isWidened: false })
   }
 
-  /** Answers may be waiting to be read, so the test begins again later. */
+  /** Cancels a test and reschedules it. Used under overload, when echoes may still be waiting to be read. */
   putOff(test: PathTest): void {
     const { path, purpose } = test.plan
     const isAwaited = this.awaited.has(path)
@@ -167,7 +181,7 @@ export class Tester {
         if (condition === 'doubted' || (condition === 'split' && path.crossesSites))
           this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
-        // The verdict was lost, so the other host may have switched.
+        // The other agent's test result never arrived, so that host may have switched.
         this.change(path, { trial: undefined })
         this.#schedule.add(path, 'news')
       }
@@ -193,7 +207,10 @@ export class Tester {
     return this.#world.paths.subnetOf(family)
   }
 
-  /** The routine would take minutes to return to a path for which there is a reason to check. */
+  /**
+   * Repeats an inconclusive check that had a specific reason. Routine sampling would take minutes to return to the
+   * path.
+   */
   #repeatIfInconclusive(path: Path, result: TestResult, occasion: Occasion): void {
     const count = 1 + (this.#inconclusive.get(path) ?? 0)
     if ((result !== 'unknown' && result !== 'unable') || count > repeatsMax) {
@@ -232,7 +249,7 @@ export class Tester {
     this.change(path, { blockedBy: this.refusal(path) ?? '' })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
-    // If the host is down, its watchers report that before a second test ends.
+    // Test once more before blaming the path. If the host is down, failure detection reports that in the meantime.
     if (result === 'unreached' && occasion !== 'unanswered' && !this.#unreached.has(path)) {
       this.#unreached.add(path)
       return this.#schedule.add(path, 'news')
@@ -242,7 +259,7 @@ export class Tester {
     this.fellSilent(path, result === 'differs' ? 'unrouted' : result)
     if (candidate.kind === 'wireguard') {
       this.change(path, { failures: path.failures + 1 })
-      // A new handshake may be enough, and a relay sees the packets.
+      // Do not try a relay after the first failure. A new handshake may be enough, and a relay sees the plaintext.
       if (!wasSilent && result !== 'differs') return
     }
     if (result === 'differs') this.#improve(path, path.candidates)
@@ -271,7 +288,10 @@ export class Tester {
     }
   }
 
-  /** A silent detour ends, because the other agent may have lost it, or been replaced by an older one. */
+  /**
+   * Marks the path as failed. A path on a fallback relay returns to its best candidate, because the other agent may
+   * have forgotten the relay or been downgraded.
+   */
   #giveUp(path: Path): void {
     if (path.detour) this.#world.paths.change(path, () => path.choose(path.candidates[0]))
     else this.change(path, { state: 'silent' })

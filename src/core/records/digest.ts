@@ -46,7 +46,7 @@ export class Digest {
 /** Returns the bucket of an item. It must be the same on every node. */
 export const bucketOf = (id: string): number => mixedHash(id) % syncLimits.buckets
 
-/** Hashes a text to 16 hex digits, for items without a hash of their own. Not cryptographic. */
+/** Hashes a string to 16 hex digits, for items without a hash of their own. Not cryptographic. */
 export const textHash = (text: string): string =>
   hex(mixedHash(text)) + hex(mixedHash(text, 0x9747b28c))
 

@@ -3,7 +3,7 @@
 import { mixedHash } from '../text/fnv1a.ts'
 import { recordLimits } from './record.ts'
 
-/** A longer name keeps its start, and ends in a hash of the whole. */
+/** Truncates a name that is too long, and appends a hash of the full name. */
 export function nodeNameOf(name: string): string {
   if (name.length <= recordLimits.nameLength) return name
   const end = `-${mixedHash(name).toString(16).padStart(8, '0')}`

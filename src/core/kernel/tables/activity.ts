@@ -1,18 +1,21 @@
-/** The table in which the kernel collects the prefixes that packets go to and come from. It changes no packet. */
+/** The nftables table that records which prefixes packets are sent to and received from. It modifies no packet. */
 
 import { type Address, bitsOf } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
 import { families, ip, type Table, type TableContents } from './table.ts'
 
 export interface ActivityWatch {
-  /** An address inside one of `within`, which are all of one family, counts for its prefix of `length` bits. */
+  /**
+   * In each group, addresses inside `within` are aggregated to prefixes of `length` bits. A group has a single address
+   * family.
+   */
   readonly groups: readonly { readonly within: readonly Prefix[]; readonly length: number }[]
   readonly bridge: string
-  /** Probes and echoes have this port here, and do not count. */
+  /** The local UDP port of path probes and their echoes, which do not count as traffic. */
   readonly probePort: number
 }
 
-/** The first addresses of the prefixes with packets in the last `activitySeconds`. */
+/** The network addresses of the prefixes that had traffic in the last `activitySeconds`. */
 export type Activity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const activitySeconds = 5
@@ -51,7 +54,7 @@ function contentsOf({ groups, bridge, probePort }: ActivityWatch): TableContents
           const field = `${ip[v]} ${address}`
           const [mask] = prefix(v, (1n << BigInt(bitsOf(v))) - 1n, length).text.split('/')
           const texts = within.map(({ text }) => text).join(', ')
-          // A comparison is faster than a set of one.
+          // A direct comparison is faster than a single-element set.
           const match = within.length > 1 ? `{ ${texts} }` : texts
           return `${field} ${match} update @${name}${v} { ${field} & ${mask} }`
         }),

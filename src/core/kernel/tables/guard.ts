@@ -1,4 +1,7 @@
-/** The tunnel's table. It drops packets from strangers, and those in which a member uses another one's addresses. */
+/**
+ * The nftables table that guards the tunnel. It drops packets from non-members, and packets in which a member spoofs
+ * another member's addresses.
+ */
 
 import { type Address, bitsOf } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
@@ -12,7 +15,10 @@ import {
 } from './table.ts'
 import { type Translation, translationChains, translationSets } from './translation.ts'
 
-/** Only packets from these senders, and only from the sender's own prefix, are unwrapped at the port. */
+/**
+ * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
+ * sender's prefix.
+ */
 export interface TunnelGuard extends Translation {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
@@ -28,7 +34,8 @@ export const guardTable: Table<TunnelGuard> = {
 }
 
 function contentsOf(wanted: TunnelGuard): TableContents {
-  // Only the rules for foreign sources name the bridge, and the tunnel works without them.
+  // If nft cannot express the bridge's name, omit the rules that translate non-cluster sources. Only they use the name,
+  // and the tunnel works without them.
   const guard = isNameable(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
@@ -65,7 +72,8 @@ const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, 
 
 function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
   const atPort = (rules: readonly string[]) => [
-    // Every packet of the host passes these chains, and the kernel makes this comparison without a function call.
+    // Return early, because every packet of the host traverses these chains. The kernel evaluates this comparison
+    // without a function call.
     `th dport != ${port} return`,
     ...rules.map((rule) => `udp dport ${port} ${rule}`),
   ]
@@ -74,8 +82,8 @@ function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
       name: 'prerouting',
       base: 'type filter hook prerouting priority -300',
       rules: atPort([
-        // Once masqueraded, a packet that a container wrapped would pass as this host's.
-        // The set of hosts comes first, because a hash is faster than a set of intervals.
+        // Drop tunnel packets forged by a container, which after masquerading would appear to come from this host. The
+        // host set is checked first, because a hash lookup is faster than an interval lookup.
         ...families.map((v) => `${ip[v]} daddr @hosts${v} ${ip[v]} saddr @sources${v} drop`),
         ...(isTracked ? [] : ['fib daddr type local notrack']),
       ]),
@@ -94,12 +102,15 @@ function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
 }
 
 /**
- * Position of the inner packet's type and source, in bits from the start of the UDP header. Its 8 bytes are followed by
- * 8 of VXLAN-GPE, of which the fourth gives the type.
+ * Raw matches for the inner packet's type and source address, with offsets in bits from the UDP header. The 8-byte UDP
+ * header is followed by 8 bytes of VXLAN-GPE, whose fourth byte is the type.
  */
 const innerSource = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,128' } as const
 
-/** nft does not accept prefixes for raw bits. */
+/**
+ * Builds a rule that accepts inner sources in the prefix. It uses a range, because nft does not accept prefixes in raw
+ * payload matches.
+ */
 function accepting({ first, last, family }: Prefix): string {
   const hex = (value: bigint) => `0x${value.toString(16).padStart(bitsOf(family) / 4, '0')}`
   return `${innerSource[family]} ${hex(first)}${first === last ? '' : `-${hex(last)}`} accept`

@@ -4,18 +4,27 @@ import type { Prefix } from '../../ip/prefix.ts'
 import { families, ip, prefixSets, type Table, type TableContents } from './table.ts'
 import { type Translation, translationChains, translationSets } from './translation.ts'
 
-/** Packets from and to `covered` pass only through the device, and so do those from `hosts` to `sources`. */
+/**
+ * The rules that block plaintext. Traffic from or to `covered`, and from `hosts` to `sources`, must use the WireGuard
+ * device.
+ */
 export interface KillSwitch extends Translation {
   readonly covered: readonly Prefix[]
-  /** This host's own networks inside them. */
+  /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
-  /** Containers send no plaintext to these either, because a node may have left, or joined unnoticed. */
+  /**
+   * Containers may not send plaintext anywhere in these pools, because a node may have left, or joined without our
+   * knowledge.
+   */
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
-  /** This host's own prefixes. With `pools`, packets that the device decrypts for any other are not forwarded. */
+  /**
+   * This host's own prefixes. If `pools` is not empty, decrypted packets for other destinations are not forwarded in
+   * plaintext.
+   */
   readonly own: readonly Prefix[]
-  /** Packets that the device decrypts for one of these leave only by the bridge or its `links`. */
+  /** Decrypted packets for each `prefix` may leave only through the bridge or the listed `links`. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
   /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
   readonly untrackedPort: number
@@ -31,7 +40,8 @@ export const killSwitchTable: Table<KillSwitch> = {
 function contentsOf(killSwitch: KillSwitch): TableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
-  // A packet with one other port may belong to a host behind NAT, which a rule cannot name.
+  // Require both ports to match. A packet with a different remote port may belong to a host behind NAT, which a rule
+  // cannot identify.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
   const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]
@@ -46,7 +56,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
     chains: [
       {
         name: 'arriving',
-        // Before NAT, where replies and calls to published ports still have the host's address.
+        // Runs before NAT, while replies and requests to published ports are still addressed to the host.
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),
@@ -64,7 +74,8 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
       },
       {
         name: 'forwarded',
-        // Not in postrouting, where the outer packets of the kernel's WireGuard seem to come from the device too.
+        // Uses the forward hook, because in postrouting the outer packets of kernel WireGuard also appear to come from
+        // the device.
         base: 'type filter hook forward priority 0',
         rules: pools.length > 0 ? [`oifname { ${safe} } return`, ...unlistedRules(device)] : [],
       },
@@ -86,27 +97,34 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
   }
 }
 
-/** Another program's routing rule may take these packets, as that of a VPN's exit node does. */
+/**
+ * Drops decrypted packets that would leave through the wrong interface. Another program's routing rule, such as a VPN
+ * exit node's, may divert them.
+ */
 function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
   return `${ip[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
 
 /**
- * Peers send to a new prefix before this table lists it, and to a former one until they learn of its end. Translated
- * connections may lead anywhere.
+ * Drops decrypted packets for prefixes that this host does not own. Peers send to a new prefix before this table lists
+ * it, and to a withdrawn prefix until they learn of the withdrawal. NATed connections are exempt, because they may lead
+ * anywhere.
  */
 const unlistedRules = (device: string): string[] => [
   'ct status snat,dnat return',
   ...families.map((v) => `iifname "${device}" ${ip[v]} daddr != @own${v} counter drop`),
 ]
 
-/** The pool may overlap the operator's own network, so the host itself and published ports still answer there. */
+/**
+ * Drops containers' plaintext packets to unclaimed pool addresses. The host's own packets and replies from published
+ * ports are exempt, because the pool may overlap the operator's network.
+ */
 const unclaimedRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',
   ...families.flatMap((v) => {
     const to = `${ip[v]} daddr @pools${v} ${ip[v]} daddr != @aliens${v} ${ip[v]} daddr != @hosts${v}`
-    // The set lags behind a new subnet.
+    // Also match on the bridge, because a new subnet reaches the `sources` set only after a delay.
     const senders = [
       `${ip[v]} saddr @sources${v}`,
       ...(bridge === '' ? [] : [`iifname "${bridge}"`]),

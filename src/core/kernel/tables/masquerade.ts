@@ -6,7 +6,7 @@ import { prefixSets, type Table, type TableContents } from './table.ts'
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
 export interface Masquerade {
   readonly sources: readonly Prefix[]
-  /** Ascending, and none inside another. */
+  /** The cluster's prefixes, sorted and disjoint. */
   readonly inside: readonly Prefix[]
   /** Packets that stay on this bridge are not changed. */
   readonly bridge: string
@@ -36,10 +36,13 @@ function contentsOf(masquerade: Masquerade): TableContents {
   }
 }
 
-/** Only the host's own packets have no input interface. The rule uses no set, because sets lag behind the cluster. */
+/**
+ * Exempts this host's probes from masquerading; `iif 0` matches locally generated packets. The rule avoids sets,
+ * because they lag behind cluster changes.
+ */
 const sparingProbes = (port: number): string => `iif 0 udp sport ${port} return`
 
-/** Destinations that are never outside: they are not forwarded, or have a different meaning on each link. */
+/** Link-local, multicast and broadcast destinations, which are never masqueraded. */
 const nowhere = {
   4: '169.254.0.0/16, 224.0.0.0/4, 255.255.255.255',
   6: 'fe80::/10, ff00::/8',

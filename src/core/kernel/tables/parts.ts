@@ -1,6 +1,6 @@
 /**
- * Splits the contents of a large table into parts, so that one more container costs the rules of a few dozen, and not
- * those of all.
+ * Splits a large nftables table into parts, so that adding a container recomputes the rules of a few dozen containers
+ * rather than all.
  */
 
 import { difference } from '../../step/difference.ts'
@@ -11,7 +11,10 @@ import type { TableObjects } from './table.ts'
 
 const blockCount = 32
 
-/** Returns the same objects without parts. A part's chains come first, because the others may lead to them. */
+/**
+ * Merges a table's parts into flat lists of sets and chains. The parts' chains come first, because the main chains may
+ * jump to them.
+ */
 export function joined(objects: TableObjects): TableObjects {
   const { parts = [] } = objects
   if (parts.length === 0) return objects
@@ -24,7 +27,7 @@ export function joined(objects: TableObjects): TableObjects {
   return { sets, chains: gathered([...parts, objects], ({ chains }) => chains) }
 }
 
-/** Returns both versions of a table, joined without the parts that they have in common. */
+/** Flattens two versions of a table for comparison, omitting the parts that they share. */
 export function withoutCommonParts(
   before: TableObjects,
   after: TableObjects,
@@ -42,7 +45,7 @@ export function inBlocks<Item extends object, Inputs, Result>(
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {
   const blockOf = memoized((item: Item) => mixedHash(keyOf(item)) % blockCount)
-  /** By the first item of a block. */
+  /** Cached results, keyed by each block's first item. */
   const known = new WeakMap<Item, { items: readonly Item[]; inputs: Inputs; result: Result }>()
   return (all, inputs) =>
     [...Map.groupBy(all, blockOf)].map(([block, items]) => {

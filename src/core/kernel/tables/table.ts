@@ -1,25 +1,27 @@
-/** Declares an nftables table. One resource and one adapter keep all of them. */
+/** Types for declaring an nftables table. All tables are managed by the same resource type and the same adapter. */
 
 import type { Prefix } from '../../ip/prefix.ts'
 
 export interface Table<State = unknown> {
-  /** The name of its resource. */
+  /** The name under which the reconciler knows the table. */
   readonly name: string
-  /** Follows `starling` in its name in the kernel. */
+  /** Appended to `starling` to form the table's name in the kernel. */
   readonly suffix: string
-  /** The fact `part` of the firewall's codes. */
+  /** Identifies the table in firewall messages, as their `part` field. */
   readonly part: string
-  /** The family of its `frames`, if its contents have them. */
+  /** The nftables family of the companion layer-2 table, if the contents include `frames`. */
   readonly frames?: 'bridge' | 'arp'
-  /** It needs the packets between the bridge's ports to pass the firewall. */
+  /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true
-  /** Packets are lost until a change is written, so the adapter is ready for the next one. */
+  /**
+   * Set if packets are lost until a change is written. The adapter then stays ready to write the next change quickly.
+   */
   readonly isUrgent?: true
   contents(state: State): TableContents
 }
 
 export interface TableContents extends TableObjects {
-  /** Matches nft's listing of the rule without which the table is useless. */
+  /** Matches the table's essential rule in nft's listing. */
   readonly marker: RegExp
   /** The bridge that the rules name. */
   readonly bridge?: string
@@ -36,15 +38,15 @@ export interface TableObjects {
   }[]
   readonly chains: readonly TableChain[]
   /**
-   * More objects, of which only new ones are compared with the kernel's. A part may add elements to the sets above, and
-   * have sets and chains of its own. No two parts have the same element, set or chain.
+   * Further objects, split up so that only changed parts need comparing. A part may add elements to the sets above, and
+   * define its own sets and chains. No two parts share an element, set or chain.
    */
   readonly parts?: readonly TableObjects[]
 }
 
 export interface TableChain {
   readonly name: string
-  /** Type, hook and priority of a base chain. A chain keeps them for as long as it exists. */
+  /** The type, hook and priority of a base chain. They cannot change while the chain exists. */
   readonly base?: string
   readonly rules: readonly string[]
 }
@@ -52,7 +54,10 @@ export interface TableChain {
 export const families = [4, 6] as const
 export const ip = { 4: 'ip', 6: 'ip6' } as const
 
-/** Neither nft nor iptables can express every interface name that the kernel allows. */
+/**
+ * True if the interface name can be used in a rule. Neither nft nor iptables can express every name that the kernel
+ * allows.
+ */
 export const isNameable = (link: string): boolean => /^[A-Za-z0-9_.@-]*$/.test(link)
 
 /** Returns two sets for each list: `sources4` and `sources6`, for example. */

@@ -1,4 +1,4 @@
-/** The tables of the base. */
+/** The nftables tables of the agent itself, without those of features. */
 
 import { activityTable } from './activity.ts'
 import { guardTable, type TunnelGuard } from './guard.ts'

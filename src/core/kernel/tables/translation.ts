@@ -1,18 +1,24 @@
-/** The sets and chains that replace sources for which the other end of a tunnel would drop a packet or its reply. */
+/**
+ * The SNAT sets and chains that rewrite source addresses for which the far end of a tunnel would drop a packet or its
+ * reply.
+ */
 
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { families, ip, prefixSets, type TableChain, type TableContents } from './table.ts'
 
-/** Replaces the sources for which the other end of a device would drop a packet or its reply. */
+/** The inputs of the SNAT rules for a tunnel or WireGuard device. */
 export interface Translation {
   /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
   readonly hosts: readonly Address[]
   /** This host's container subnets. */
   readonly sources: readonly Prefix[]
-  /** The prefixes of all nodes, none inside another. Other sources are foreign. */
+  /** The prefixes of all nodes, disjoint. Any other source address is outside the cluster. */
   readonly inside: readonly Prefix[]
-  /** At most one per family. It replaces foreign sources that enter `device`, unless they come from `bridge`. */
+  /**
+   * The SNAT addresses, at most one per family. They replace non-cluster sources of packets that enter `device`, except
+   * packets from `bridge`.
+   */
   readonly gateways: readonly Address[]
   readonly device: string
   readonly bridge: string
@@ -34,7 +40,10 @@ export const translationChains = (translation: Translation): TableChain[] => [
   natChain(translation),
 ]
 
-/** The first translation of a flow wins. Another program's would make the echo of a trial take the wrong route. */
+/**
+ * Translates probes to their own source address, because the first NAT rule that matches a flow wins. Another program's
+ * NAT would send a probe's echo along the wrong route.
+ */
 const probeChain = ({ probePort }: Translation): TableChain => ({
   name: 'probes',
   base: 'type nat hook postrouting priority 90',
@@ -52,14 +61,14 @@ function natChain({ device, bridge, gateways, probePort }: Translation): TableCh
     const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${ip[family]} saddr != @inside${family}`
     const snat = `snat ${ip[family]} to`
     return [
-      // With its own port, such a packet would look like a probe.
+      // Rewrite the source port too, or the packet would look like a probe.
       `${match} udp sport ${probePort} ${snat} ${family === 4 ? text : `[${text}]`}:61000-65535`,
       `${match} ${snat} ${text}`,
     ]
   })
   return {
     name: 'postrouting',
-    // Other programs' rules come first: kube-proxy's must run to clear its mark.
+    // Runs after other programs' NAT rules, because kube-proxy's rule must run to clear its mark.
     base: 'type nat hook postrouting priority 110',
     rules: [...toHosts, ...foreign],
   }

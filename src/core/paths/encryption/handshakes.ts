@@ -1,4 +1,4 @@
-/** Judges the encrypted paths that probes cannot test, by the bytes that WireGuard has received from their peers. */
+/** Checks encrypted paths that cannot be probed, using WireGuard's counters of received bytes. */
 
 import type { PeerCounter } from '../../kernel/resources.ts'
 import type { Context } from '../../step/context.ts'
@@ -7,9 +7,12 @@ import type { Path } from '../path.ts'
 import type { Paths } from '../paths.ts'
 import { isAnswer } from './wireguard-peers.ts'
 
-/** WireGuard repeats a handshake every 5 s. */
+/** How long a new peer has to answer. WireGuard retries a handshake every 5 s. */
 const firstAnswerMs = 12_000
-/** An idle peer may send nothing but its part of a new handshake, which is due 25 s after a session's 180 s. */
+/**
+ * How long a working peer may stay silent. An idle peer may send only handshakes, which are due 25 s after a 180 s
+ * session expires.
+ */
 const answerMs = 240_000
 
 interface Seen {
@@ -40,7 +43,9 @@ export class Handshakes {
     return [...this.#seen.values()].some(({ state }) => state === 'silent') ? 5_000 : undefined
   }
 
-  /** A peer that is judged here needs a keepalive, or it would never shake hands. */
+  /**
+   * True if the path is checked through WireGuard's counters. Its peer then needs a keepalive to trigger handshakes.
+   */
   isJudged(path: Path): boolean {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
   }
@@ -68,7 +73,7 @@ export class Handshakes {
 }
 
 function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
-  // A peer that was made anew counts from 0.
+  // The counter restarts at 0 when a peer is recreated.
   const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
   if (isAnswer(arrived)) return { bytes, state: 'answers', at: now }
   if (!was) return { bytes, state: 'new', at: now }

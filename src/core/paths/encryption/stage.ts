@@ -15,7 +15,10 @@ interface EncryptionStageDeps {
   hasDevice(): boolean
 }
 
-/** Also waits for the encrypted paths to work. Until then, one host can undo the change by switching encryption off. */
+/**
+ * Defers `encrypt=required` until all hosts offer encryption and the encrypted paths work. Until then, one host can
+ * undo the change by switching encryption off.
+ */
 export function stageEncryption(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps
   const isDoubtful = (path: Path): boolean =>

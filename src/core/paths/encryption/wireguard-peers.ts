@@ -1,4 +1,6 @@
-/** Finds the fewest changes that give a WireGuard device its peers. An endpoint from which packets arrive stays. */
+/**
+ * Computes the fewest changes that give a WireGuard device its desired peers. Endpoints that work are left unchanged.
+ */
 
 import type { Prefix } from '../../ip/prefix.ts'
 import type { PeerCounter, WireguardPeer } from '../../kernel/resources.ts'
@@ -13,7 +15,9 @@ export interface DevicePeer
   readonly receivedBytes: number
 }
 
-/** Creates the peer if it is new. It takes each prefix in `added` from the peer that had it. */
+/**
+ * A change to one peer, which is created if necessary. Each prefix in `added` moves from whichever peer had it before.
+ */
 export interface PeerChange {
   readonly publicKey: string
   readonly isRemoved?: true
@@ -26,11 +30,14 @@ interface History {
   readonly desired: WireguardPeer
   /** The peer's counter at its last failure. */
   receivedBytes: number
-  /** How often the peer was made anew since packets last arrived. */
+  /** How often the peer was recreated since packets last arrived. */
   renewals: number
 }
 
-/** Replacing a peer's prefixes loses packets, so single ones are moved to this peer and removed with it. */
+/**
+ * A dummy peer used to remove prefixes: they are moved to it, and it is then deleted. Replacing a real peer's prefix
+ * list would lose packets.
+ */
 const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
 
 const requestBytes = 148
@@ -79,7 +86,7 @@ export function countersOf(
 
 function updates(actual: DevicePeer, before: WireguardPeer, history: History): PeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
-  // The next renewal tries a new endpoint first.
+  // If there is a new endpoint, try it first when the peer is next recreated.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
@@ -96,13 +103,16 @@ function updates(actual: DevicePeer, before: WireguardPeer, history: History): P
   return isSame ? [] : [{ publicKey, added, endpoint, keepaliveSeconds }]
 }
 
-/** A peer that sends only a few requests for a handshake does not get the answers, as after NAT kept an old address. */
+/**
+ * True if the received bytes are more than a few handshake initiations. A peer that sends only those is not getting our
+ * replies, for example because of a stale NAT mapping.
+ */
 export const isAnswer = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**
- * A new peer shakes hands at once, at the next endpoint. The old one would use a dead session for 15 s, and ignore a
- * host whose clock was set back.
+ * Recreates the peer at its next endpoint, which forces an immediate handshake. The existing peer would use a dead
+ * session for 15 s, and ignore a host whose clock was set back.
  */
 function renewal(actual: DevicePeer, history: History): PeerChange[] {
   const { desired, renewals } = history

@@ -31,7 +31,7 @@ export interface HostFacts {
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
-  /** Undefined if the container at `to` was not asked, or nothing follows from its silence. */
+  /** Undefined if the container at `to` was not probed, or if its silence is inconclusive. */
   readonly reply?: Reply | undefined
   /** What the agent reports about its route to `to`. Both are empty if all is well. */
   readonly routing: { readonly reason: string; readonly mend: string }
@@ -40,7 +40,7 @@ export interface HostFacts {
 /** Whether a container answers an address outside its subnet. */
 export type Reply =
   | { readonly type: 'answered'; readonly asker: Address }
-  /** It answers only its gateway. `missing`: what it needs a route to. */
+  /** The container answers only its gateway. `missing` is the prefix to which it needs a route. */
   | {
       readonly type: 'gateway-only'
       readonly asker: Address
@@ -48,7 +48,10 @@ export type Reply =
       readonly missing: Prefix
     }
 
-/** Stops at the first step that drops the packet: the steps after it cannot be judged. */
+/**
+ * Returns the steps that a packet takes through this host. Stops early if the packet cannot be routed, because later
+ * steps cannot be evaluated.
+ */
 export function judgeHost(facts: HostFacts): Step[] {
   const { ends, back, ahead, from, to, tables } = facts
   if (!ends.from && !ends.to) {

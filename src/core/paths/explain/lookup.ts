@@ -2,7 +2,7 @@
 
 import type { Address, Family } from '../../ip/address.ts'
 
-/** The packet as the firewall sees it. `reply`: it answers a packet that was let through. */
+/** A packet as the firewall sees it. `isReply` is true if it answers a packet that was accepted. */
 export interface Packet {
   readonly family: Family
   readonly from: Address
@@ -20,7 +20,7 @@ export interface RouteLookup {
   readonly isOwned: boolean
   /** The link is down or has no carrier. */
   readonly isDown: boolean
-  /** 0 and empty if there is none. */
+  /** The outgoing interface. If there is none, `ifindex` is 0 and `interface` is empty. */
   readonly ifindex: number
   readonly interface: string
   /** The far end, for a tunnel. */

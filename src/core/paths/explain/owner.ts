@@ -28,7 +28,7 @@ export const routeTo = (routes: readonly RouteView[], address: Address): RouteVi
     .filter(({ prefix }) => holds(prefix, address))
     .sort((a, b) => b.prefix.length - a.prefix.length)[0]
 
-/** Starts with this node's own record, in its latest state. */
+/** Returns all records, starting with the latest state of this node's own record. */
 export const recordsIn = ({ own, nodes, self }: AgentView): readonly NodeRecord[] => [
   own,
   ...nodes.map(({ record }) => record).filter(({ origin }) => origin !== self),

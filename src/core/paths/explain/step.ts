@@ -1,6 +1,6 @@
 /** One host's part of a packet's path, step by step. */
 
-/** `unknown` means that it could not be checked, not that it is wrong. */
+/** The result of one step. `unknown` means that the step could not be checked. */
 export type StepVerdict = 'ok' | 'wrong' | 'unknown'
 
 export interface Step {

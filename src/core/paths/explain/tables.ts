@@ -8,7 +8,7 @@ import type { RouteLookup } from './lookup.ts'
 import { type Step, step } from './step.ts'
 
 export interface TableFacts extends OwnTables {
-  /** Only the first packet of a connection gets a new source. */
+  /** True for a reply. SNAT rules apply only to the first packet of a connection. */
   readonly isReply: boolean
   /** True if a container of this host sends to an address that no node has. */
   readonly leavesCluster: boolean
@@ -21,7 +21,7 @@ interface Passage {
   readonly ahead: RouteLookup
 }
 
-/** Judges a packet that arrives from another host. */
+/** Evaluates the tunnel's filter for a packet that arrives from another host. */
 export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
   if (!guard) return [step('guard', 'unknown', "the agent has not written the tunnel's guard")]
@@ -40,7 +40,7 @@ export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step
   ]
 }
 
-/** Judges a packet that leaves this host. */
+/** Evaluates the NAT and plaintext-blocking rules for a packet that leaves this host. */
 export function natSteps(passage: Passage, tables: TableFacts): Step[] {
   const { from, to, ahead } = passage
   const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
@@ -89,7 +89,7 @@ function isKilled(
 }
 
 function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFacts): Step[] {
-  // Only WireGuard's routes name no far end.
+  // A tunnel route without a next hop is a WireGuard route.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)

@@ -1,4 +1,7 @@
-/** Dials peers back, and reports to them whether that succeeds. A translated address alone hides nobody. */
+/**
+ * Dials connected peers back and sends them the result, so that they learn whether they accept inbound connections. A
+ * translated address alone does not show that.
+ */
 
 import type { Event } from '../../event.ts'
 import { type Address, address, isAmong, isPrivate } from '../../ip/address.ts'
@@ -19,21 +22,30 @@ export interface DialBackWorld {
   isOnNetwork(address: Address): boolean
 }
 
-/** A verdict must take effect before watchers dial the newcomer, which they do after 5 s. */
+/**
+ * Delay between the first retries. A new node must learn that it is behind NAT before failure detection dials it, after
+ * 5 s.
+ */
 const againMs = 1_000
 const hastyMax = 4
-/** A verdict holds until the next dial. One that succeeds costs a handshake, and is seldom wrong. */
+/**
+ * Backoff after a failed dial-back. Successful dials are repeated less often, because each costs a handshake and is
+ * seldom wrong.
+ */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
-/** A peer that still calls itself hidden may have missed the verdict, so its first repeats come sooner. */
+/**
+ * Backoff after a successful dial-back. The short delays apply to a peer that still claims to be behind NAT, and so may
+ * have missed the result.
+ */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
-/** Keeps the cost of those dials the same for any number of peers. */
+/** Minimum interval between repeated dial-backs across all peers, so that the cost does not grow with their number. */
 const spacingMs = 2_000
 
-/** The dials on a peer's present connection. */
+/** The state of the dial-backs for a peer's current connection. */
 interface Dials {
-  /** Infinite while one is under way. */
+  /** When the last dial finished. Infinity while a dial is in progress. */
   answeredAt: Millis
-  /** How many in a row have not succeeded. */
+  /** The number of consecutive failed dials. */
   misses: number
   passes: number
 }
@@ -74,7 +86,7 @@ export class DialBacks {
     dials.answeredAt = this.#context.now
     this.#timer.dueBy(this.#next(peer, dials).at)
     if (answer.type === 'unknown' || answer.type === 'hung') return
-    // One lost dial must not hide a peer that was reached before.
+    // A single failed dial must not mark a previously reachable peer as behind NAT.
     if (dials.passes > 0 && dials.misses === 1) return
     const outside = isReached ? undefined : outsideOf(from)
     this.#context.send(peer, { type: 'nat', dialled: addresses[0] ?? '', outside })
@@ -101,7 +113,10 @@ export class DialBacks {
     }
   }
 
-  /** The first misses are repeated out of turn, until the peer's record shows that it has received the verdict. */
+  /**
+   * Returns when the next dial is due. The first failures are retried quickly, bypassing the rate limit, until the
+   * peer's record shows that it is behind NAT.
+   */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
     const isHidden = !!this.#world.records.record(peer)?.nat
     const isHasty = misses > 0 && misses < hastyMax && !isHidden
@@ -121,7 +136,7 @@ export class DialBacks {
     const { peers, own, isOnNetwork } = this.#world
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
-    // A home router translates no IPv6 address, but lets no connection in either.
+    // A home router does not translate IPv6 addresses, but still blocks inbound connections.
     const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
     return mayCrossFirewall || !isAmong(endpointsOf(record), from) || (!!record.nat && !own.nat)
   }

@@ -1,4 +1,6 @@
-/** Finds out from its peers' verdicts whether this host is hidden. */
+/**
+ * Determines from peers' dial-back results whether this host is hidden, that is, unreachable behind NAT or a firewall.
+ */
 
 import { type Address, isAmong } from '../../ip/address.ts'
 import { type NodeId, recordIn } from '../../records/record.ts'
@@ -13,13 +15,16 @@ import { endpointsOf } from '../candidates.ts'
 import { DialBacks } from './dial-backs.ts'
 import { type NatWorld, type Outside, SiteNumber } from './site-number.ts'
 
-/** After a restart, peers that reach this host may connect before those that do not. */
+/**
+ * How long this host must appear reachable before it drops its NAT status. After a restart, peers that can reach it may
+ * connect before peers that cannot.
+ */
 const openAfterMs = 60_000
-/** Time for a newcomer to receive a verdict, before it presumes anything. */
+/** How long a new node waits for a dial-back result before it infers its NAT status from other nodes' records. */
 const verdictMs = 3_000
-/** Records come in bursts, and a presumption reads all of them. */
+/** Delay that batches record changes, because inferring the NAT status reads all records. */
 const burstMs = 100
-/** A hidden host checks this often whether its reasons still hold. */
+/** How often a host behind NAT rechecks that status. */
 const reviewMs = 20_000
 
 export class NatDetection {
@@ -28,7 +33,7 @@ export class NatDetection {
   readonly #context: Context
   readonly #world: NatWorld
   readonly #timer: Timer
-  /** Where each connected peer sees this host. Undefined if it can dial it. */
+  /** The external address at which each peer sees this host, or undefined if that peer can dial this host. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
@@ -55,7 +60,10 @@ export class NatDetection {
     this.dialBacks.met(peer)
   }
 
-  /** A verdict on an earlier record does not count. A node also raises its incarnation if others cannot dial it. */
+  /**
+   * Discards a node's dial-back results when its addresses or incarnation change. A new incarnation may mean that other
+   * nodes could not dial it.
+   */
   changed({ node, before, after }: RecordChange): void {
     const [was, is] = [before, after]
       .map(recordIn)
@@ -67,7 +75,7 @@ export class NatDetection {
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
     const { peers, own, isOnNetwork } = this.#world
     const at = peers.ipOf(peer)
-    // The peer had an outdated record, or is a neighbour, which no NAT can separate from this host.
+    // Ignore the result if the peer dialled an outdated address, or reports NAT although it is on our LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
     if (outside && this.#isOwn(outside)) return
     const isNews = !this.#sightings.has(peer) || !isEqual(this.#sightings.get(peer), outside)
@@ -103,7 +111,7 @@ export class NatDetection {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
-    // A missing node may be the one that cannot dial this host.
+    // Restart the wait while a public node is down, because it may be the node that cannot dial this host.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()
@@ -111,7 +119,7 @@ export class NatDetection {
     return before
   }
 
-  /** True if nobody is left to be hidden from. */
+  /** True if all members are at this host's NAT site. */
   get #isOnlySite(): boolean {
     const { records, own } = this.#world
     const isHere = (node: NodeId) => records.record(node)?.nat?.site === own.nat?.site

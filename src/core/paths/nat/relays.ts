@@ -1,4 +1,11 @@
-/** Keeps the list of relays that this host accepts while it needs any. */
+/**
+ * Chooses the relays that this host accepts for encrypted traffic.
+ *
+ * A host needs relays if it is behind NAT, or shares no address family with some other host. It picks working public
+ * nodes that offer to relay, lowest ids first so that all hosts' lists overlap, and includes a dual-stack relay if
+ * there is one. Relays that remain chosen keep their order. A relay whose agent is down is kept while its kernel still
+ * forwards. The list is published in the record, so both ends of a path derive the same relay.
+ */
 
 import type { LivenessJudge } from '../../liveness/liveness.ts'
 import { isDown } from '../../liveness/observations.ts'
@@ -21,7 +28,7 @@ export interface RelayWorld {
   changed(): void
 }
 
-/** A review reads all records. */
+/** Delay that batches changes, because choosing relays reads all records. */
 const reviewMs = 100
 
 export class Relays {
@@ -61,7 +68,10 @@ export class Relays {
     return !!own.nat || paths.indirect.size > 0
   }
 
-  /** All hosts take the lowest ids, so that their lists overlap. A newcomer goes last, so that no traffic moves. */
+  /**
+   * Chooses the relays with the lowest ids, so that all hosts' lists overlap. New relays are appended, so that existing
+   * traffic does not move.
+   */
   #choose(before: readonly NodeId[]): NodeId[] {
     const { records, paths, liveness } = this.#world
     const offered = records.members.filter((node) => {
@@ -74,7 +84,7 @@ export class Relays {
     })
     // A doubtful relay is better than none.
     const able = sound.length > 0 ? sound : offered
-    // Only a relay with both families leads to the hosts of the other one.
+    // Include a dual-stack relay, which is needed to reach hosts of the other address family.
     const joining = able.find((node) => {
       const record = records.record(node)
       return record && familiesOf(record).size > 1
@@ -94,6 +104,6 @@ export class Relays {
   }
 }
 
-/** True if the path leads to its host without a relay, or may. */
+/** True if the path reaches its host without a relay, or is still undecided. */
 const isLeg = ({ refusal, lack, current }: Path): boolean =>
   !refusal && !lack && current?.kind !== 'relay'

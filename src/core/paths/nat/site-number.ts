@@ -1,4 +1,7 @@
-/** Chooses the site number of a hidden host, on which all hosts that reach each other agree. */
+/**
+ * Chooses the site number of a host behind NAT. Hosts that reach each other directly form a site, and converge on the
+ * lowest number among them.
+ */
 
 import { type Address, isAmong } from '../../ip/address.ts'
 import type { LivenessJudge } from '../../liveness/liveness.ts'
@@ -21,19 +24,22 @@ export interface NatWorld extends DialBackWorld {
 
 export type Outside = Omit<NatPlace, 'site' | 'former'>
 
-/** Time for the living hosts of a site to follow to a new number. */
+/** How long the live hosts of a site get to adopt a new site number. */
 const followMs = 10_000
 const leftMax = 16
-/** New numbers leave room below, because a site that splits steps down. */
+/** The range of site numbers. New numbers start high, because a site that splits moves to a lower number. */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class SiteNumber {
   readonly #context: Context
   readonly #world: NatWorld
   readonly #timer: Timer
-  /** Numbers that this host has left since the timer last ran. */
+  /** Site numbers that this host has given up since the timer last ran. */
   #left: number[] = []
-  /** Two hosts with one private address may share a neighbour over IPv6, and would lower the number for ever. */
+  /**
+   * Rate-limits site splits. Two hosts with the same private address may share an IPv6 neighbour, and would otherwise
+   * lower the number forever.
+   */
   readonly #splits = new Bucket({ burst: 3, perMinute: 1 })
 
   constructor(context: Context, world: NatWorld) {
@@ -42,7 +48,10 @@ export class SiteNumber {
     this.#timer = context.timer('former sites', () => this.#keepFormer())
   }
 
-  /** `isBehindNat`: true if that peer cannot dial this host. */
+  /**
+   * Sets this host's external address and chooses its site number. `isBehindNat` returns true for a peer that cannot
+   * dial this host.
+   */
   place(view: Outside | undefined, isBehindNat: (peer: NodeId) => boolean): void {
     const { own, peers, records } = this.#world
     const before = own.nat?.outside.text === view?.outside.text ? own.nat : undefined
@@ -58,7 +67,10 @@ export class SiteNumber {
     this.#settle({ ...view, site, ...(before?.former && { former: before.former }) })
   }
 
-  /** Hosts with one private address never dial each other, so no failed dial would split them. */
+  /**
+   * Splits the site if a record with our site number belongs elsewhere. Hosts with the same private address never dial
+   * each other, so no failed dial would reveal this.
+   */
   met(there: NodeRecord): void {
     const { own } = this.#world
     if (!own.nat || own.nat.site !== there.nat?.site) return
@@ -67,7 +79,10 @@ export class SiteNumber {
     if (isApart && this.#splits.use(1, this.#context.now)) this.split(there.origin)
   }
 
-  /** Called for a node that lives, but that this one cannot reach. The neighbours follow to a lower number. */
+  /**
+   * Moves to a lower site number, because a live node with our number is unreachable. Hosts that reach us directly will
+   * follow.
+   */
   split(node: NodeId): void {
     const { own, records } = this.#world
     if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
@@ -86,7 +101,10 @@ export class SiteNumber {
     moved()
   }
 
-  /** Keeps the old numbers that no living node has, so that this host can still report the dead. Numbers in use come first. */
+  /**
+   * Keeps former site numbers that no live node uses, so that this host can still report dead nodes that have them.
+   * Numbers that appear in a record take priority.
+   */
   #keepFormer(): void {
     const { own, records, liveness } = this.#world
     if (!own.nat) return
@@ -100,7 +118,10 @@ export class SiteNumber {
     this.#settle({ ...nat, ...(kept.length > 0 && { former: kept }) })
   }
 
-  /** A connection from before a move lingers for a while. One over IPv6 may come from a temporary address. */
+  /**
+   * True if the peer is connected without NAT in between. It must be responsive, because a connection lingers after a
+   * host moves. Any on-link IPv6 source counts, since it may be a temporary address.
+   */
   #isDirect(record: NodeRecord): boolean {
     const { peers, isOnNetwork } = this.#world
     const ip = peers.ipOf(record.origin)
@@ -109,7 +130,10 @@ export class SiteNumber {
     return isAmong(addresses, ip) || (ip.family === 6 && isOnNetwork(ip))
   }
 
-  /** A low number would renumber the neighbours that this host has yet to meet. */
+  /**
+   * Picks a random site number above the known numbers. A lower number would renumber neighbours that this host has yet
+   * to meet.
+   */
   #drawNew(): number {
     const known = this.#world.records.records().map(({ nat }) => nat?.site ?? 0)
     return this.#draw(1 + Math.min(Math.max(numbers.min, ...known), numbers.max), numbers.count)
