@@ -6,7 +6,7 @@ import type { Page } from './lists/pages.ts'
 import type { PathMessage } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 
-/** Identifies the version of one item that a node has: an origin's entry or the fence of a prefix. */
+/** Identifies the version of one replicated item: a node's entry, or a prefix's fence (reclaim counter). */
 export interface Stamp {
   readonly id: string
   /** Incarnation and seqno of an entry, or the fence and 0. */
@@ -18,7 +18,10 @@ export interface Stamp {
 /** An entry in transit, with the remaining lifetime of a tombstone. */
 export interface Carried {
   readonly entry: Entry
-  /** 0 if only the fences still count. For a record, infinity in memory and absent on the wire. */
+  /**
+   * The tombstone's remaining lifetime, or 0 if it has expired and only proves that prefixes were freed. For a record
+   * it is Infinity, and is omitted on the wire.
+   */
   readonly remainMs: number
 }
 
@@ -44,19 +47,22 @@ export type SyncMessage =
       /** The sender passes entries on for a newcomer, so connections to and from that node can wait. */
       readonly isSponsored?: true
     }
-  /** A sponsor greets a newcomer with free subnets that it has offered to nobody else. */
+  /** Offers a joining node free subnets that the sender has offered to no other node. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
-  /** A sponsor reports to a newcomer that every living node has had this digest. */
+  /** Informs a joining node that every live node has had this digest, so that it may confirm its claim. */
   | { readonly type: 'agreed'; readonly root: string }
   /**
-   * Carries the sender's wall clock in ms since 1970. The first one opens a connection. Each later one is a question,
-   * answered in kind.
+   * Carries the sender's wall clock in ms since 1970. It is sent when a connection opens; any later message also
+   * requests the receiver's time.
    */
   | { readonly type: 'clock'; readonly wallMs: number }
-  /** Carries the digest of the sender's credentials. The answer is `papers` if the receiver's differ. */
+  /** Carries the digest of the sender's credentials. If the receiver's digest differs, it replies with `papers`. */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly credentials: readonly Uint8Array[] }
-  /** The result of a dial back, which began with the multiaddr `dialled`. `outside` is absent if it succeeded. */
+  /**
+   * The result of dialling the receiver back, starting at the multiaddr `dialled`. If the dial failed, `outside` is the
+   * receiver's external address.
+   */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathMessage
   | HealthMessage
@@ -73,7 +79,7 @@ export type ListMessage =
         readonly hashes: readonly string[]
       }[]
     }
-  /** Has the pages of each list, in the order of the request. `isCut`: there was no room for the rest. */
+  /** Carries the pages of each list, in request order. `isCut` is true if the reply was truncated. */
   | {
       readonly type: 'pages'
       readonly id: number
@@ -97,6 +103,6 @@ export const syncLimits = {
   buckets: 64,
   stamps: 600,
   wants: 600,
-  /** Even reports of the greatest length fit into one message. */
+  /** Health reports per message. This many fit even at their maximum size. */
   healthReports: 7,
 } as const

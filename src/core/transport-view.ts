@@ -5,14 +5,17 @@ import { fullMeshMax } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
 export interface TransportView {
-  /** True if this node has a record of the other one. Unknown nodes are the first to lose at every limit. */
+  /** True if this node has an entry for `node`. Unknown nodes are dropped first whenever a limit is reached. */
   knows(node: NodeId): boolean
   /**
-   * True if the node is a member that its watchers can dial, so that nobody else needs to. False if another node
-   * answers at its address, because that one may not know anybody yet.
+   * True if the node is a dialable member, which its ring neighbours will connect to. False if a different node answers
+   * at its address, because that node may not have joined yet.
    */
   hasMember(node: NodeId): boolean
-  /** Returns the other member with this multiaddr. Undefined in a small cluster, which cannot flood a seed. */
+  /**
+   * Returns the other member that has this multiaddr. Always undefined in a small cluster, where redundant dials cannot
+   * overload a seed.
+   */
   memberAt(address: string): NodeId | undefined
   /** True for the address of a host in the inventory. */
   isListed(address: string): boolean

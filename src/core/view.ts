@@ -22,7 +22,7 @@ export interface AgentView {
   readonly admission: AdmissionMode
   /** The ids of the cluster keys that work, newest first. There are several during a rotation. */
   readonly keyIds: readonly string[]
-  /** The settings whose full effect still waits. */
+  /** The settings that are waiting for other nodes before they take full effect. */
   readonly staged: readonly string[]
   /** Empty if no bridge is managed. */
   readonly bridge: string
@@ -38,7 +38,7 @@ export interface AgentView {
   readonly claims: readonly ClaimView[]
   readonly routes: readonly RouteView[]
   readonly nodes: readonly NodeView[]
-  /** The same two lists. Each item is computed when it is read. */
+  /** Lazy versions of `routes` and `nodes`, which compute each item when it is read. */
   lazily?(): { readonly routes: Iterable<RouteView>; readonly nodes: Iterable<NodeView> }
   readonly problems: readonly Problem[]
   /** Digest of all records. Nodes with equal digests have equal records. */
@@ -49,16 +49,16 @@ export interface AgentView {
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
   readonly kept: readonly KeptView[]
-  /** Returns why a feature lets no container start yet, or undefined. */
+  /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
-  /** Returns undefined unless a feature passes the packets for this address on to others. */
+  /** Returns where a feature redirects packets for this address, or undefined if none does. */
   readonly translationOf?: (address: Address) => Translation | undefined
 }
 
 export interface Translation {
-  /** Completes "ADDRESS is". */
+  /** A description that completes the sentence "ADDRESS is ...". */
   readonly text: string
-  /** Empty if its packets are refused. */
+  /** The addresses to which packets are redirected. Empty if they are rejected. */
   readonly targets: readonly Address[]
   /** The advice for an address without targets. */
   readonly fix: string
@@ -76,7 +76,7 @@ export interface KeptView {
   readonly lostTo: string
 }
 
-/** The lists are created on request. */
+/** A read-only view of address allocation. Its lists are built on demand. */
 export interface IpamView {
   /** The subnets that addresses are granted from, at most one per family. */
   readonly subnets: readonly SubnetView[]
@@ -97,10 +97,10 @@ export interface SubnetView {
   readonly gateway: Address
   readonly size: bigint
   readonly used: number
-  /** Addresses that containers of other nodes have kept from before. */
+  /** The number of addresses still used by containers of the subnet's previous holders. */
   readonly withheld: number
   readonly resting: number
-  /** Never used, and granted without a request for a specific address. */
+  /** The number of addresses that were never used and are available for automatic allocation. */
   readonly free: bigint
 }
 
@@ -108,7 +108,7 @@ export interface Convergence {
   readonly claimed: boolean
   readonly digestsEqual: boolean
   readonly kernelEqual: boolean
-  /** No new path waits for its first test, and no silent one for a better candidate. */
+  /** True if no new path awaits its first test, and no failed path is still trying alternatives. */
   readonly pathsTested: boolean
   readonly converged: boolean
 }
@@ -117,7 +117,9 @@ export interface ClaimView {
   readonly claim: Claim
   readonly origin: NodeId
   readonly name: string
-  /** `yielding`: another claim has precedence. `fenced`: the claim's fence is below that of the prefix. */
+  /**
+   * `yielding`: another claim has precedence. `fenced`: the claim lost, and was made before the prefix was last freed.
+   */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The winner's name and the rule that decided. Undefined if this claim won. */
   readonly lost: { readonly to: string; readonly by: Step } | undefined
@@ -159,7 +161,7 @@ export type RouteState =
   | 'not-on-link'
   | 'refused'
   | 'failed'
-  /** Owned but no longer wanted. Removed once in sync. */
+  /** A route of ours that is not wanted. It is removed once this node is in sync. */
   | 'leftover'
 
 export interface NodeView {
@@ -167,12 +169,15 @@ export interface NodeView {
   readonly self: boolean
   readonly connected: boolean
   readonly address: string
-  /** True if its last digest equals this node's, apart from recent changes of names. Undefined before the first comparison. */
+  /**
+   * True if the node's last digest equals ours, apart from recent changes of container lists. Undefined before the
+   * first comparison.
+   */
   readonly digestEqual: boolean | undefined
   readonly liveness: Liveness
-  /** Wall clock in ms since 1970 when this node noticed, or 0 while the node is alive. */
+  /** When this node noticed the failure, in ms since 1970. 0 while the node is alive. */
   readonly sinceMs: number
   readonly missedBy: readonly string[]
-  /** One for each family that is routed to the node. */
+  /** One path for each address family that is routed to the node. */
   readonly paths: readonly PathView[]
 }

@@ -1,4 +1,7 @@
-/** Builds this node's own record: its version, extra prefixes, and answers to entries that it did not write. */
+/**
+ * Builds this node's own record, and manages its version, its extra prefixes and its refutations of entries that it did
+ * not write.
+ */
 
 import type { CoreConfig, TunnelConfig } from '../config.ts'
 import type { OwnState } from '../effect.ts'
@@ -26,7 +29,8 @@ import {
 const incarnationsAhead = 16
 
 /**
- * Minimum time between refutations of a twin. Otherwise two agents with one identity would outbid each other forever.
+ * Minimum interval between refutations of a clone's records. Otherwise two agents with one identity would keep raising
+ * their incarnations in a tight loop.
  */
 const refuteMs = 10_000
 
@@ -48,7 +52,7 @@ export class OwnRecord {
   readonly #bootedAtMs: number
   readonly #announced = new Map<string, Prefix>()
   #incarnation = 0
-  /** The reserved incarnations end here. None below it will be used again after a restart. */
+  /** The highest reserved incarnation. After a restart, the node continues above it. */
   #incarnationsUntil = 0
   #seqno = 0
   #entry: Entry | undefined
@@ -58,12 +62,12 @@ export class OwnRecord {
   /** Addresses of other hosts that use this node's identity. */
   copies: readonly Address[] = []
   nat: NatPlace | undefined
-  /** The parts of the offer that change while the agent runs. */
+  /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace' | 'isRequired'>
   keys: KeyProofs | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
-  /** The incarnation of the last refutation. A record with a higher one must come from a running twin. */
+  /** The incarnation of the last refutation. A record with a higher incarnation must come from a running clone. */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
 
@@ -109,7 +113,7 @@ export class OwnRecord {
     }
   }
 
-  /** Returns true if the record changes. */
+  /** Sets the uplink. Returns true if that changes the record. */
   relocate(uplink: Uplink): boolean {
     const before = this.underlay
     this.#uplink = uplink
@@ -200,7 +204,7 @@ export class OwnRecord {
 
   /**
    * Raises the incarnation above that of an entry that this node did not write: an eviction, a record from before its
-   * store was restored, or a twin's record. Returns false if the last refutation was too recent.
+   * state was restored, or a clone's record. Returns false if the last refutation was too recent.
    */
   refute({ version }: Body, isTwin: boolean, now: Millis): boolean {
     if (now < this.#refuteAgainAt) return false
@@ -210,7 +214,7 @@ export class OwnRecord {
     return true
   }
 
-  /** True if a running agent wrote the record in answer to a refutation. */
+  /** True if the record supersedes our last refutation, which means that another running agent wrote it. */
   isOutbidBy({ version }: NodeRecord): boolean {
     return version.incarnation > this.#refutedWith
   }
@@ -218,7 +222,7 @@ export class OwnRecord {
   /** True if the agent that wrote the record started before this one. */
   isYoungerThan(twin: NodeRecord): boolean {
     if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
-    // Copies of a machine may start in the same millisecond. Any order works if both sides see the same one.
+    // Clones may start in the same millisecond. Any tie-break works as long as both sides agree on it.
     return hopsText(twin.nextHops) < hopsText(this.#uplink.nextHops)
   }
 

@@ -81,7 +81,7 @@ export class OwnStore {
     this.#context.wake('own-state')
   }
 
-  /** Called when a write takes too long, or is to be repeated. */
+  /** Called when a write has timed out, or when a failed write is due for a retry. */
   #expire(): void {
     if (!this.#writing) return this.#context.wake('own-state')
     const error = 'the disk does not answer'

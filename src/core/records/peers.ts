@@ -12,7 +12,7 @@ interface Peer {
   readonly address: string
   readonly ip: Address | undefined
   root: string | undefined
-  /** This node waited for the peer to ask first. */
+  /** True if this node has already waited one round for the peer to start a digest comparison. */
   waited: boolean
   /** The peer missed a heartbeat. */
   overdue: boolean
@@ -21,7 +21,7 @@ interface Peer {
 
 export class Peers {
   readonly #peers = new Map<NodeId, Peer>()
-  /** When the last connection to each member ended, and where it led. */
+  /** When the last connection to each member ended, and its remote address. */
   readonly #lost = new Map<NodeId, { readonly at: Millis; readonly address: string }>()
 
   connected(id: NodeId, address: string, now: Millis): void {
@@ -83,7 +83,7 @@ export class Peers {
     peer.waited = false
   }
 
-  /** True if the peer already had its chance to ask first. */
+  /** True if the peer has already had a round in which to start a digest comparison. Otherwise starts that round. */
   waited(id: NodeId): boolean {
     const peer = this.#peers.get(id)
     if (!peer || peer.waited) return true
@@ -110,8 +110,8 @@ export class Peers {
   }
 
   /**
-   * The address at which this agent last reached the node, unless its record names it. A seed's name may lead to a host
-   * whose `publicAddress` is outdated, or to its private network.
+   * Returns the address at which we last reached the node, if its record does not list that address. A seed's name may
+   * resolve to a host's private address, or to a host whose `publicAddress` is outdated.
    */
   dialledAt(record: NodeRecord): Address | undefined {
     const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}
@@ -128,7 +128,7 @@ export class Peers {
     return this.#peers.has(id)
   }
 
-  /** Sorted, because peers connect in a different order on each host. */
+  /** Returns the peers' ids, sorted so that the result does not depend on connection order. */
   ids(): NodeId[] {
     return [...this.#peers.keys()].sort()
   }

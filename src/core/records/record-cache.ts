@@ -9,9 +9,12 @@ import type { Carried } from '../sync-message.ts'
 import { isListChange, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
-/** Containers come and go all the time in a large cluster, and each write stores all records. */
+/**
+ * Delay before storing records in which only container lists changed. That happens constantly in a large cluster, and
+ * each write stores all records.
+ */
 const listsStoreMs = 60_000
-/** More records are stored less often, so that the disk's load does not grow with the cluster. */
+/** Beyond this many records, the write delay grows proportionally, so that the disk load stays constant. */
 const recordsPerWrite = 256
 /** Delay between attempts, because nothing signals that the disk is writable again. */
 const retryMs = 5_000
@@ -49,7 +52,8 @@ export class RecordCache {
     if (before?.body.kind === 'tombstone' || after?.body.kind === 'tombstone')
       this.#tombstoneTimer.dueAt(this.#records.nextExpiry())
     if (node === self && fences.length === 0) return
-    // A stored list counts only if the stored record names it.
+    // Store a record with a new list promptly, because a stored list is restored only if the stored record refers to
+    // it.
     const hasNewList =
       (recordIn(after)?.lists?.length ?? 0) > (recordIn(before)?.lists?.length ?? 0)
     if (isListChange(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
@@ -60,12 +64,15 @@ export class RecordCache {
     if (active && code === 'store-unwritable') this.#storeTimer.dueIn(retryMs)
   }
 
-  /** `delayMs` holds for a small cluster. */
+  /** Schedules a write. `delayMs` is scaled up in a large cluster. */
   storeSoon(delayMs: Millis): void {
     this.#storeTimer.dueIn(delayMs * Math.max(1, this.#records.size / recordsPerWrite))
   }
 
-  /** This node's record is stored separately. Its tombstones are kept for their fences. */
+  /**
+   * Stores all entries except this node's record, which is stored separately. Tombstones of this node are included,
+   * because they prove that its prefixes were freed.
+   */
   #store(): void {
     const { config, now } = this.#context
     const known = this.#records

@@ -1,4 +1,7 @@
-/** The replicated state: a join-semilattice of entries by origin, with the fences from their tombstones. */
+/**
+ * The replicated state: the latest entry of each node, merged as a join-semilattice. Also holds each prefix's fence, a
+ * counter that tombstones raise whenever the prefix is freed.
+ */
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -17,19 +20,22 @@ import {
   type Tombstone,
 } from './record.ts'
 
-/** A fence with the tombstone that raised it, which proves the fence to other nodes after the tombstone has expired. */
+/**
+ * A prefix's fence (reclaim counter) and the tombstone that raised it. The tombstone is kept as proof even after it
+ * expires.
+ */
 interface FenceProof extends Fence {
   readonly proof: Entry
 }
 
 /**
- * One change of a node's entry. Entries are added, replaced and removed only through this, so everything derived from
- * them can follow.
+ * One change of a node's entry. Every addition, replacement and removal is reported this way, so that derived state
+ * stays consistent.
  */
 export interface RecordChange {
   readonly node: NodeId
   readonly before: Entry | undefined
-  /** Undefined if the entry was forgotten. Equal to `before` if only fences changed. */
+  /** Undefined if the entry was removed. Equal to `before` if only fences (reclaim counters) changed. */
   readonly after: Entry | undefined
   readonly fences: readonly Prefix[]
 }
@@ -43,14 +49,14 @@ export interface Merged {
 }
 
 export interface RecordMapLimits {
-  /** Live records, without this node's own. */
+  /** Maximum number of live records. */
   readonly nodes: number
-  /** Tombstones, and also fences. */
+  /** Maximum number of tombstones and, separately, of fences (reclaim counters). */
   readonly remembered: number
   isOurs(prefix: Prefix): boolean
 }
 
-/** The node that now answers at another one's address. */
+/** A node that has taken over another node's address. */
 export interface Successor {
   readonly record: NodeRecord
   readonly at: Address
@@ -67,7 +73,10 @@ export class RecordMap {
   readonly #members = new Members()
   readonly #expiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
-  /** Kept separately because few nodes exclude anything, and every search for a subnet needs them. */
+  /**
+   * The records that exclude parts of a pool. Indexed separately, because they are few and every subnet search needs
+   * them.
+   */
   readonly #excluding = new Map<NodeId, NodeRecord>()
   readonly #digest = new Digest()
   /** The number of live records with each name. */
@@ -141,7 +150,7 @@ export class RecordMap {
     return (this.#names.get(name) ?? 0) < 2 ? name : (nextHops[0]?.text ?? node)
   }
 
-  /** Returns the first other node that has an address of this one. */
+  /** Returns the first other node at the same site that has one of the addresses of `former`. */
   successorOf(former: NodeRecord): Successor | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {
@@ -152,30 +161,36 @@ export class RecordMap {
     return undefined
   }
 
-  /** Live records with exclusions or kept addresses, sorted by origin. */
+  /** Returns the live records that have exclusions, or addresses in lost subnets, sorted by origin. */
   excluding(): NodeRecord[] {
     return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }
 
-  /** A claim of this prefix below its fence ranks after others. A fence never affects other prefixes. */
+  /**
+   * Returns the prefix's fence, which counts how often this exact prefix was freed. A claim with a lower fence ranks
+   * below other claims.
+   */
   fenceOf(prefix: Prefix): number {
     return this.#fences.get(prefix.text)?.fence ?? 0
   }
 
-  /** True if this very node was ended after it made the claim. */
+  /** True if `origin` left or was evicted after it made the claim. */
   isEnded(origin: NodeId, { prefix, fence }: Claim): boolean {
     const raised = this.#fences.get(prefix.text)
     return raised !== undefined && fence < raised.fence && raised.proof.body.origin === origin
   }
 
-  /** True if another node is or was in the cluster. Fences still show that when its tombstone has expired. */
+  /**
+   * True if another node is or was in the cluster. Also checks the expired tombstones that are kept as proof of freed
+   * prefixes.
+   */
   knowsOtherThan(self: NodeId): boolean {
     for (const node of this.#entries.keys()) if (node !== self) return true
     for (const { proof } of this.#fences.values()) if (proof.body.origin !== self) return true
     return false
   }
 
-  /** All entries, for deriving everything again. */
+  /** Returns all entries, for rebuilding derived state. */
   entries(): Iterable<Entry> {
     return this.#entries.values()
   }
@@ -185,7 +200,7 @@ export class RecordMap {
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
     const isFencing = fences.length > 0
-    // With 0 left, only the fences count: the tombstone has expired elsewhere.
+    // An expired or superseded tombstone is not stored, but still raises the fences of its prefixes.
     if (remainMs <= 0 || (before && !supersedes(entry, before))) {
       if (isFencing) this.#changed({ node, before, after: before, fences })
       return { isNews: false, isFencing, isTwin: areTwins(before, entry) }
@@ -200,7 +215,7 @@ export class RecordMap {
     return { isNews: true, isFencing, isTwin }
   }
 
-  /** Forgets a node's entry, but not its fences. Returns the entry. */
+  /** Removes and returns a node's entry. Any fences (reclaim counters) that it raised remain. */
   forget(node: NodeId): Entry | undefined {
     const before = this.#entries.get(node)
     if (!before) return undefined
@@ -209,7 +224,7 @@ export class RecordMap {
     return before
   }
 
-  /** Forgets expired tombstones. Their fences stay. */
+  /** Removes expired tombstones. The fences (reclaim counters) that they raised remain. */
   collect(now: Millis): void {
     for (const [node, at] of this.#expiries) if (at <= now) this.forget(node)
   }
@@ -231,7 +246,7 @@ export class RecordMap {
     return entry && stampOf(entry)
   }
 
-  /** Returns the entry or fence proof with this id, ready to send. */
+  /** Returns the entry with this id, ready to send. If the id is a prefix, returns the tombstone that last freed it. */
   carried(id: string, now: Millis): Carried | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }
@@ -290,8 +305,8 @@ export class RecordMap {
   }
 
   /**
-   * Makes room for a new fence by removing one that no claim in our pools can need. Returns the affected prefixes, or
-   * undefined if there is no room.
+   * Makes room in `#fences` by dropping a prefix outside our pools. Returns the dropped prefixes, or undefined if there
+   * is no room.
    */
   #makeRoom(prefix: Prefix): readonly Prefix[] | undefined {
     const { remembered, isOurs } = this.#limits

@@ -22,7 +22,7 @@ export interface Claim {
   readonly prefix: Prefix
   readonly fence: number
   readonly state: 'tentative' | 'confirmed'
-  /** An address of it has been leased. */
+  /** True once an address in the subnet has been leased. */
   readonly used: boolean
   /** The origin's wall clock in ms since 1970, or 0 while tentative. */
   readonly confirmedAtMs: number
@@ -38,22 +38,25 @@ export interface Witnessed {
 /** Why a node does not answer: only its agent is down, its host is silent too, or another node has its address. */
 export type Failing = 'agent-down' | 'host-down' | 'displaced'
 
-/** What a node found when it dialled one that it watches. */
+/** A report that a monitored node has failed. */
 export interface Observed {
   readonly node: NodeId
-  /** The observed node's incarnation at that time. A higher one refutes the report. */
+  /** The failed node's incarnation at the time of the report. A higher incarnation refutes the report. */
   readonly incarnation: number
-  /** The observer's incarnation. After a higher one its report does not count until it has checked again. */
+  /**
+   * The reporter's incarnation. Once the reporter raises it, the report does not count until the reporter has probed
+   * again.
+   */
   readonly observer: number
   readonly state: Failing
 }
 
 /**
- * States who has certain addresses in a subnet of the author: addresses that a node keeps, or that neighbours on the
- * link ask for.
+ * Assigns addresses in the author's subnet to a node. Needed while containers of a previous holder still use the
+ * subnet.
  */
 export interface Award extends AddressList {
-  /** The author itself if one of its containers has them. */
+  /** The owner of the addresses. This is the author itself if its own containers use them. */
   readonly node: NodeId
 }
 
@@ -62,40 +65,47 @@ export interface Fence {
   readonly fence: number
 }
 
-/** The end of a tunnel, at the next hops that routers know. Another kind of tunnel would get its own field. */
+/** Advertises a VXLAN endpoint at the node's routable next hops. Another kind of tunnel would get its own field. */
 export interface TunnelOffer {
   readonly port: number
   /** Hosts on the same LAN use the tunnel too. */
   readonly isAlways: boolean
-  /** The host has the first address of its subnet, and answers there. */
+  /** True if the host has its subnet's gateway address, and answers there. */
   readonly hasGateway: boolean
 }
 
 /** Lets other nodes find and test a path to the host. */
 export interface PathOffer {
-  /** The UDP port at which its gateways answer probes. 0 if it has no gateway. */
+  /** The UDP port on which the host's gateways answer probes. 0 if it has no gateway. */
   readonly probePort: number
-  /** The MTU of its uplink, or 0. */
+  /** The MTU of the host's uplink, or 0 if unknown. */
   readonly mtu: number
-  /** The addresses that 1:1 NAT gives its next hops. */
+  /** The host's public addresses under 1:1 NAT. */
   readonly publicAddresses: readonly Address[]
-  /** Its addresses other than the next hops. */
+  /** The host's addresses other than its next hops. */
   readonly alternates: readonly Address[]
 }
 
-/** The place of a hidden host: one that is behind NAT, where other sites cannot dial it. */
+/** The location of a host that is behind NAT, and so cannot be dialled from other sites. */
 export interface NatPlace {
-  /** The address at which other sites see it. For IPv6, the first address of that /64. */
+  /** The host's external address. For IPv6, the first address of its /64. */
   readonly outside: Address
-  /** A random number. Hosts that reach each other agree on it, even if their outside addresses differ. */
+  /**
+   * A random site number. Hosts that reach each other directly agree on it, even if their external addresses differ.
+   */
   readonly site: number
-  /** A peer has failed to dial it. Absent if it only presumes that it is hidden, and in records of older agents. */
+  /**
+   * Set if a peer has confirmed the NAT by failing to dial the host. Absent if the NAT is only inferred, and in records
+   * of older agents.
+   */
   readonly isSeen?: true
-  /** Earlier numbers of its site that no living node has. A dead host's record cannot follow to the new one. */
+  /**
+   * The site's earlier numbers that no live node uses. They are kept because a dead host's record cannot be updated.
+   */
   readonly former?: readonly number[]
 }
 
-/** Both in base64. The proof shows that this very node has the private key. */
+/** A WireGuard public key, with proof that this node has the private key. Both are in base64. */
 export interface ProvenKey {
   readonly publicKey: string
   readonly proof: string
@@ -105,11 +115,11 @@ export interface WireguardOffer extends ProvenKey {
   readonly port: number
   /** The host exchanges no plaintext. */
   readonly isRequired: boolean
-  /** It forwards packets between hidden hosts. */
+  /** True if the host forwards packets between hosts behind NAT. */
   readonly isRelay: boolean
-  /** Its device belongs to wireguard-go, and may end with the agent. */
+  /** True if the host uses wireguard-go, whose device may disappear when the agent exits. */
   readonly isUserspace: boolean
-  /** The relays that a hidden host accepts, best first. */
+  /** The relays that this host accepts, best first. */
   readonly relays: readonly NodeId[]
 }
 
@@ -124,15 +134,17 @@ export interface KeyProofs {
 /** A setting whose full effect waits for other nodes. */
 export interface StagedSetting {
   readonly setting: string
-  /** The node itself could follow. */
+  /** True if the node itself is ready for the setting to take effect. */
   readonly isReady: boolean
 }
 
-/** Names the present version of one of a node's lists. */
+/** Identifies the current version of one of a node's lists, and carries its recent changes. */
 export interface ListHead {
   readonly name: string
   readonly root: string
-  /** The lines that were set lately, and the keys of those that were deleted, each joined by line feeds. */
+  /**
+   * The recently set lines, separated by newlines. `removed` holds the keys of recently deleted lines in the same form.
+   */
   readonly added: string
   readonly removed: string
 }
@@ -145,29 +157,32 @@ export interface NodeRecord {
   readonly name: string
   /** The origin's wall clock in ms since 1970 when its agent started. Distinguishes hosts that share an identity. */
   readonly bootedAtMs: number
-  /** At most one per family. */
+  /** The addresses through which other hosts route to this node, at most one per family. */
   readonly nextHops: readonly Address[]
   /** Multiaddrs for dialling, without the peer id. */
   readonly addresses: readonly string[]
   readonly pools: readonly Pool[]
-  /** At most one per pool. */
+  /** The node's subnet claims, at most one per pool. */
   readonly claims: readonly Claim[]
   readonly extras: readonly Prefix[]
   /** Parts of the pools that the host cannot route. */
   readonly exclusions: readonly Prefix[]
-  /** At most one per prefix. Empty unless claims are contested. */
+  /** For each contested prefix, the holder that this node saw before the conflict. Usually empty. */
   readonly witnessed: readonly Witnessed[]
-  /** At most one per node. Empty unless watched nodes are missing. */
+  /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly Observed[]
   /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
   readonly kept: readonly AddressList[]
-  /** At most one list per prefix and node, usually none. */
+  /**
+   * The owners of addresses in this node's subnets that a previous holder still uses. At most one list per prefix and
+   * node; usually empty.
+   */
   readonly awarded: readonly Award[]
   readonly draining: boolean
   readonly software: string
   /** How often the node has settled at new addresses. Absent in records of agents that do not count that. */
   readonly moves?: number
-  /** The host's previous addresses, until it has settled at the new ones. They tell an original from its copy. */
+  /** The host's previous addresses, listed until its move is complete. They distinguish an original from its clone. */
   readonly formerly?: readonly Address[]
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]
@@ -175,23 +190,23 @@ export interface NodeRecord {
   readonly tunnel?: TunnelOffer
   /** Absent in records of agents that do not test paths. */
   readonly paths?: PathOffer
-  /** Absent unless the host is hidden. */
+  /** Present only if the host is behind NAT. */
   readonly nat?: NatPlace
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
   /** Absent without a cluster key, and in records of agents that cannot rotate it. */
   readonly keys?: KeyProofs
-  /** Absent unless a setting is waiting. */
+  /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
-  /** Absent in records of agents that know no pages. */
+  /** Absent in records of older agents that do not support paged lists. */
   readonly lists?: readonly ListHead[]
-  /** The lists as texts, for agents that know no pages. Absent if there are none. */
+  /** The lists as plain strings, for older agents that do not support pages. Absent if no such agent exists. */
   readonly extensions?: readonly ExtensionValue[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
 
-/** Ends a node. The node itself writes `left`, another node writes `evicted`. */
+/** Marks a node as removed from the cluster. The node itself writes `left`; another node writes `evicted`. */
 export interface Tombstone {
   readonly kind: 'tombstone'
   readonly origin: NodeId
@@ -199,16 +214,19 @@ export interface Tombstone {
   readonly version: Version
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
-  /** The new fence of each subnet that the origin held. */
+  /** The new fence (reclaim counter) of each subnet that the origin held. */
   readonly fences: readonly Fence[]
-  /** The ended record as its origin signed it. Origin, version and fences follow from it. */
+  /**
+   * The record that the tombstone replaces, as its origin signed it. `origin`, `version` and `fences` are derived from
+   * it.
+   */
   readonly ended: Entry<NodeRecord>
   readonly certificate?: Uint8Array
 }
 
 export type Body = NodeRecord | Tombstone
 
-/** A body in transit. `envelope` holds the exact bytes that its author signed. */
+/** A signed record or tombstone. `envelope` holds the exact bytes that its author signed. */
 export interface Entry<B extends Body = Body> {
   readonly body: B
   readonly envelope: Uint8Array
@@ -230,7 +248,7 @@ export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
 export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean =>
   a === b || placeText(a) === placeText(b)
 
-/** True if the node has come, gone or changed its place. */
+/** True if the node was added or removed, or its addresses or tunnel settings have changed. */
 export function hasMoved({
   before,
   after,
@@ -240,7 +258,7 @@ export function hasMoved({
   return !was || !is || !isSamePlace(was, is)
 }
 
-/** A field of the record that holds a list as a text. */
+/** A record field that holds a list as a single string, for older agents. */
 export interface Extension {
   readonly name: string
   readonly bytesMax: number
@@ -248,7 +266,9 @@ export interface Extension {
 
 export type ExtensionValue = readonly [name: string, text: string]
 
-/** Earlier versions pass any value on, so one that is too long counts as absent. */
+/**
+ * Returns the field's string. An oversized value is treated as absent, because older versions forward values unchecked.
+ */
 export function extensionOf(
   record: NodeRecord | undefined,
   { name, bytesMax }: Extension,
@@ -257,7 +277,7 @@ export function extensionOf(
   return text !== undefined && text.length <= bytesMax ? text : undefined
 }
 
-/** True if only lists have changed. They follow containers, so that happens often. */
+/** True if only the node's container lists have changed, which happens often. */
 export function isListChange({
   before,
   after,
@@ -278,7 +298,7 @@ export function isListChange({
 /** True for the versions that can neither report their health nor rotate the key. */
 export const isEarlyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
-/** All hosts without NAT count as one site. */
+/** True if two hosts are behind the same NAT. All hosts without NAT count as one site. */
 export const isSameSite = (
   { nat: a }: Pick<NodeRecord, 'nat'>,
   { nat: b }: Pick<NodeRecord, 'nat'>,
@@ -307,7 +327,7 @@ export const multiaddrOf = ({ family, text }: Address, port: number): string =>
 export const portOf = ({ addresses }: NodeRecord): number =>
   Number(addresses[0]?.split('/').at(-1) ?? 0)
 
-/** Every address at which the node's agent may answer. Only the first is known to be its alone. */
+/** Returns every address at which the node's agent may answer. All but the first may be shared with other hosts. */
 export function dialAddresses({ addresses, paths }: NodeRecord): readonly string[] {
   if (!paths?.probePort) return addresses
   return [...addresses, ...paths.alternates.map((one) => multiaddrOf(one, paths.probePort))]
@@ -333,7 +353,7 @@ export const recordLimits = {
   exclusions: 128,
   witnessed: 64,
   observed: 128,
-  /** Limits on the number of lists and on their total size. */
+  /** Limits on the address lists in a record's `kept` field: their number and their total size. */
   kept: 4,
   keptBytes: 4_096,
   copies: 8,
@@ -351,14 +371,16 @@ export const versionLimits = {
   fence: 2 ** 32 - 1,
 } as const
 
-/** Returns the next fence, up to the maximum. At the maximum all claims are equal and none is fenced. */
+/**
+ * Increments a fence (reclaim counter), saturating at the maximum. From then on the fence does not distinguish claims.
+ */
 export const fenceAbove = (fence: number): number => Math.min(fence + 1, versionLimits.fence)
 
 export function compareVersions(a: Version, b: Version): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno
 }
 
-/** Builds the tombstone of this exact record. Each subnet that it held gets the next fence. */
+/** Builds the tombstone of this exact record. It raises the fence (reclaim counter) of each confirmed subnet by one. */
 export function tombstoneOf(
   ended: Entry<NodeRecord>,
   by: {

@@ -5,10 +5,10 @@ import { placeOf } from './record-map.ts'
 
 /** How many living neighbours to watch on each side. They keep the network connected and watch each other. */
 const ringReach = 2
-/** Limit on missing neighbours on each side, for a cluster of which most nodes are gone. */
+/** Limit on the nodes visited on each side, in case most of the cluster is down. */
 const walkMax = 256
 
-/** Returns the nearest members on each side up to the `reach`-th living one, including the missing ones before it. */
+/** Returns the ring neighbours on each side up to the `reach`-th live node, including failed nodes in between. */
 export function spanOf(
   self: NodeId,
   members: readonly NodeId[],

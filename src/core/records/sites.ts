@@ -6,17 +6,19 @@ import type { RecordMap } from './record-map.ts'
 
 type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
 
-/** True if NAT separates the two hosts, so that a private address means another host to each. */
+/** True if NAT separates the two hosts, so that they cannot use each other's private addresses. */
 export function areApart(a: Place, b: Place): boolean {
   if (!a.nat) return b.nat !== undefined && areApart(b, a)
-  // One outside address may hide several networks, as for virtual machines on two laptops.
+  // Hosts with the same private address are on different networks even if they share a public address, like VMs on two
+  // laptops.
   if (a.nextHops.some((hop) => !isLinkLocal(hop) && isAmong(b.nextHops, hop))) return true
   return !isSameSite(a, b) && !isAmong(ownAddressesOf(b), a.nat.outside)
 }
 
 /**
- * A host with a private IPv4 address may share its network with all open hosts, so that none sees it through NAT. It is
- * hidden all the same once a host joins across the internet. Returns an open host's address, which stands for its site.
+ * Infers that a host with only private IPv4 addresses is behind NAT, once some host has joined across the internet. No
+ * peer may have observed this, if all public hosts share the host's private network. Returns a public host's address to
+ * identify the site, or undefined.
  */
 export function presumedOutside(here: Place, all: readonly Place[]): Address | undefined {
   const publicOf = (host: Place) =>
@@ -24,7 +26,7 @@ export function presumedOutside(here: Place, all: readonly Place[]): Address | u
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // A guest network may share the address of the open host beside it.
+  // A confirmed NAT counts as remote even at a public host's address, because a guest network may share that address.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !isAmong(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
@@ -64,7 +66,10 @@ export class Sites {
     return this.#records.members.length - this.#hidden.size
   }
 
-  /** The lists of nodes, each ascending, in which this node watches its neighbours. */
+  /**
+   * The sorted rings on which this node monitors its neighbours. A node behind NAT has two: the public nodes, and its
+   * own site.
+   */
   get rings(): readonly (readonly NodeId[])[] {
     const { members } = this.#records
     if (!this.isHidden(this.#self)) return [members]
@@ -75,19 +80,25 @@ export class Sites {
     return this.#rings
   }
 
-  /** True if a failed dial proves something about the node. One outside address may hide networks that are not linked. */
+  /**
+   * True if `from` should be able to dial the node, so that a failed dial is meaningful. A shared external address is
+   * not enough, because it may serve separate networks.
+   */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isHidden(node)) return true
     const [there, here] = this.#places(node, from)
     return !this.#areApart(node, from) && (!here.nat || here.nat.site === there.nat?.site)
   }
 
-  /** True if this node or the other one can open a connection. */
+  /** True if at least one of this node and `node` can dial the other. */
   canConnect(node: NodeId): boolean {
     return this.canDial(node) || this.canDial(this.#self, node)
   }
 
-  /** True if a dial is worth trying. Neighbours learn only by a connection that they share a site. */
+  /**
+   * True if a dial is worth trying. This is weaker than `canDial`, because hosts learn that they share a NAT site only
+   * by connecting.
+   */
   mayDial(node: NodeId, from = this.#self): boolean {
     return !this.isHidden(node) || !this.#areApart(node, from)
   }
@@ -96,7 +107,7 @@ export class Sites {
     return this.mayDial(node) || this.mayDial(this.#self, node)
   }
 
-  /** Keeps those of the node's multiaddrs at which an answer means something here. */
+  /** Filters the node's multiaddrs down to those that are meaningful from this host. */
   dialable(node: NodeId, addresses: readonly string[]): readonly string[] {
     if (!this.mayDial(node)) return []
     const mapped = this.#records.record(node)?.paths?.publicAddresses ?? []
@@ -109,7 +120,10 @@ export class Sites {
     return a !== b && areApart(a, b)
   }
 
-  /** A node with a former number of the other one's site counts as part of that site. */
+  /**
+   * Returns the network locations of both nodes. If `node` has a former site number of `from`, it counts as part of
+   * that site.
+   */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))
     if (!there.nat || !here.nat?.former?.includes(there.nat.site)) return [there, here]
@@ -117,5 +131,5 @@ export class Sites {
   }
 }
 
-/** A node without a record counts as open. */
+/** A node without a record is assumed not to be behind NAT. */
 const unknown: Place = { nextHops: [] }

@@ -19,9 +19,9 @@ import type { RecordMap } from './record-map.ts'
 export interface Stage {
   readonly setting: string
   readonly value: string
-  /** True if this host has completed the first step, and could take the second. */
+  /** True if this host is ready for the setting to take full effect. */
   isReadyHere(): boolean
-  /** True if the other node would lose nothing by the second step. */
+  /** True if the record's node would keep working once the setting takes full effect here. */
   canFollow(record: NodeRecord): boolean
   takeEffect(): void
 }
@@ -30,18 +30,21 @@ export interface StagedSettingsDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
   readonly store: OwnStore
-  /** Asks for a new record that is not urgent. */
+  /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
 }
 
-/** Readiness depends on leases, devices and paths. Polling is simpler than following them all, and ends with the wait. */
+/**
+ * The polling interval for readiness, which depends on leases, devices and paths. Polling is simpler than tracking them
+ * all, and stops once no setting is waiting.
+ */
 const reviewMs = 500
 
 export class StagedSettings {
   readonly #context: Context
   readonly #deps: StagedSettingsDeps
   readonly #timer: Timer
-  /** The settings that have their full effect, or get it once that is stored. */
+  /** The settings that are in full effect, or will be as soon as that decision is stored. */
   readonly #reached: Set<string>
   #waiting: Stage[] = []
 
@@ -53,7 +56,10 @@ export class StagedSettings {
     this.#reached = new Set(deps.store.stored.inEffect?.filter((each) => staged.includes(each)))
   }
 
-  /** Called before the start. Does nothing if the setting is not staged, or already has its full effect. */
+  /**
+   * Registers a setting before the agent starts. Does nothing if the setting is not staged, or is already in full
+   * effect.
+   */
   add(stage: Stage): void {
     const { staged = [] } = this.#context.config
     if (!staged.includes(stage.setting) || this.#reached.has(stage.setting)) return
@@ -110,7 +116,7 @@ export class StagedSettings {
     }
   }
 
-  /** Returns true if the record changes. */
+  /** Updates the readiness flags in this node's record. Returns true if they changed. */
   #showReadiness(): boolean {
     const { own } = this.#deps
     const before = own.staged

@@ -7,7 +7,10 @@ export interface Backoff {
   readonly maxMs: number
 }
 
-/** The delay after this many failures in a row. With `rng` it is up to half shorter, so that nodes fall out of step. */
+/**
+ * Returns the delay after this many consecutive failures. With `rng`, jitter shortens it by up to half, so that nodes
+ * do not retry together.
+ */
 export function backoffMs({ minMs, maxMs }: Backoff, failures: number, rng?: Rng): number {
   const delayMs = Math.min(maxMs, minMs * 2 ** Math.max(0, failures - 1))
   return rng ? delayMs * (0.5 + rng() / 2) : delayMs

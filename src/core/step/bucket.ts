@@ -14,7 +14,7 @@ export class Bucket {
   #left: number
   #at = Number.NEGATIVE_INFINITY
 
-  /** It starts full. */
+  /** The bucket starts full. */
   constructor(rate: Rate) {
     this.#rate = rate
     this.#left = rate.burst

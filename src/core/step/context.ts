@@ -31,11 +31,11 @@ export const parts = [
 export type Part = (typeof parts)[number]
 
 export type Need =
-  /** The other nodes' records, or certainty that there are none. */
+  /** The other nodes' records have been received, or there are known to be none. */
   | 'cluster'
-  /** The state of the kernel. */
+  /** The kernel's state has been read. */
   | 'kernel'
-  /** The addresses at which peers reach this host. */
+  /** This host's uplink addresses have been looked up. */
   | 'uplink'
   | 'admission'
   /** No other host is known to use this node's identity. */
@@ -56,7 +56,10 @@ export class Context {
   /** The peer whose message caused this step. */
   from: NodeId | undefined
   isByGossip = false
-  /** True during a step whose command is answered once the kernel has settled. Pacing must not hide work from that wait. */
+  /**
+   * True while handling a command that waits for the kernel to settle. Rate-limited updates must then run immediately,
+   * so that the wait covers them.
+   */
   isKernelAwaited = false
   /** True from `starling purge` until the next resync. */
   isPurged = false
@@ -67,7 +70,7 @@ export class Context {
   #effects: Effect[] = []
   #afterwards: Effect[] = []
 
-  /** Only the creator can read `problems`, so that no part depends on one. */
+  /** `problems` is write-only through this class, so that no component can base a decision on a reported problem. */
   constructor(config: CoreConfig, rng: Rng, now: Millis, problems: ProblemsByTopic) {
     this.#problems = problems
     this.config = config
@@ -91,7 +94,7 @@ export class Context {
     this.#effects.push(effect)
   }
 
-  /** Emits the effect after all others of this step. Used for work that may wait for the kernel's routes. */
+  /** Emits the effect after all other effects of this step, so that it does not delay route changes. */
   emitLast(effect: Effect): void {
     this.#afterwards.push(effect)
   }
@@ -121,7 +124,7 @@ export class Context {
     for (const part of woken) this.#woken.add(part)
   }
 
-  /** Returns the first woken part, which then no longer counts as woken. */
+  /** Removes and returns the first part that is scheduled to run. */
   takeWoken(): Part | undefined {
     if (this.#woken.size === 0) return undefined
     const next = parts.find((part) => this.#woken.has(part))
@@ -129,7 +132,7 @@ export class Context {
     return next
   }
 
-  /** True if nothing is missing for claims and publications. */
+  /** True if all preconditions for claiming subnets and publishing the record are met. */
   get isReady(): boolean {
     return this.#lacking.size === 0
   }
@@ -187,7 +190,7 @@ export class Context {
 
   // Problems are output. A part derives them from its own state, and no decision depends on them.
 
-  /** Replaces the problems of a topic, and logs those that are new. Without any, the topic ends. */
+  /** Replaces the problems of a topic, and logs those that are new. Passing no problems clears the topic. */
   report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {
     const before = this.#problems.get(topic) ?? []
     const problems = found.filter((problem) => typeof problem === 'object')

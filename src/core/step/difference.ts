@@ -5,7 +5,10 @@ export interface Difference<Item> {
   readonly removed: readonly Item[]
 }
 
-/** Compares by identity. Only the items between the common beginning and the common end are hashed. */
+/**
+ * Returns the added and removed items, compared by identity. Only items between the common prefix and the common suffix
+ * are hashed.
+ */
 export function difference<Item>(
   before: readonly Item[],
   after: readonly Item[],
@@ -17,7 +20,7 @@ export function difference<Item>(
   return { added, removed: [...old] }
 }
 
-/** Returns how many items both lists begin with, and how many more they end with. */
+/** Returns the lengths of the lists' common prefix and common suffix, which never overlap. */
 export function commonEnds<Item>(
   before: readonly Item[],
   after: readonly Item[],

@@ -12,7 +12,7 @@ export function isEqual(a: unknown, b: unknown): boolean {
 
 type Fields = Readonly<Record<string, unknown>>
 
-/** A callback would make V8 allocate at every comparison, even of an object with itself. */
+/** Uses a plain loop, because a callback would make V8 allocate on every comparison, even of an object with itself. */
 function haveEqualItems(a: readonly unknown[], b: readonly unknown[]): boolean {
   if (a.length !== b.length) return false
   for (let at = 0; at < a.length; at += 1) if (!isEqual(a[at], b[at])) return false

@@ -1,4 +1,4 @@
-/** A broken invariant is a bug. It stops the process before that writes wrong routes. */
+/** Assertions. A broken invariant is a bug, and stops the process before it can write wrong routes. */
 
 export class InvariantError extends Error {
   readonly code = 'invariant'

@@ -1,6 +1,9 @@
-/** Derives a whole from its parts again, at little cost for the parts that have not changed. */
+/** Helpers for cheaply recomputing derived data when most of the inputs are unchanged. */
 
-/** Remembers a result for as long as its argument exists. Both must be immutable. */
+/**
+ * Memoizes a function by the identity of its argument, which is held weakly. The argument and the result must be
+ * immutable.
+ */
 export function memoized<Key extends object, Value>(
   compute: (key: Key) => Value,
 ): (key: Key) => Value {
@@ -14,7 +17,7 @@ export function memoized<Key extends object, Value>(
   }
 }
 
-/** Does what `flatMap` does in a tenth of its time, which counts where every container is visited at each change. */
+/** Like `flatMap`, but ten times faster. That matters in code that visits every container on each change. */
 export function gathered<Item, Part>(
   items: Iterable<Item>,
   partsOf: (item: Item) => readonly Part[],

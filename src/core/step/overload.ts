@@ -1,15 +1,18 @@
-/** Decides how long an agent that has fallen behind puts off the work that can wait. */
+/** Decides how long an overloaded agent postpones non-urgent work. */
 
 import type { Millis } from './rng.ts'
 
-/** The rest is as long as the overload has lasted, within these bounds. It takes less than `minMs` to notice it again. */
+/**
+ * Work is paused for as long as the overload has lasted, within these bounds. A continuing overload is detected again
+ * within `minMs`.
+ */
 const rest = { minMs: 3_000, maxMs: 10_000 }
 
 export class Overload {
   #since: Millis = 0
   #noticedAt: Millis = Number.NEGATIVE_INFINITY
 
-  /** When the rest ends. */
+  /** When postponed work may resume. */
   get until(): Millis {
     const lastedMs = this.#noticedAt - this.#since
     return this.#noticedAt + Math.min(Math.max(lastedMs, rest.minMs), rest.maxMs)

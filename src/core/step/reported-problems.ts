@@ -1,4 +1,4 @@
-/** Keeps the lasting conditions that adapters report. */
+/** Tracks the ongoing problems that adapters report. */
 
 import type { ProblemReport } from '../event.ts'
 import type { Context } from './context.ts'
@@ -8,7 +8,7 @@ export class ReportedProblems {
   readonly #matters: (report: ProblemReport) => boolean
   readonly #active = new Map<string, ProblemReport>()
 
-  /** `matters` is false for a condition that does no harm at present. */
+  /** `matters` returns false for a problem that is currently harmless and should not be shown. */
   constructor(context: Context, matters: (report: ProblemReport) => boolean) {
     this.#context = context
     this.#matters = matters
@@ -27,7 +27,7 @@ export class ReportedProblems {
       this.#context.note({ code: 'trouble-over', was: code, subject })
   }
 
-  /** Called when other conditions may matter than before. */
+  /** Re-evaluates which problems are shown. Called when the results of `matters` may have changed. */
   review(): void {
     for (const [topic, report] of this.#active) this.#report(topic, report)
   }

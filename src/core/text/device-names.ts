@@ -7,7 +7,7 @@ export const wireguardDevice = (protocol: number): string => `starling-w${suffix
 export const firewallName = (protocol: number): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 
-/** A bridge with another name may be the operator's. */
+/** True if the name marks the bridge as starling's. Any other bridge may belong to the operator. */
 export const isOwnBridge = (bridge: string): boolean => bridge.startsWith('starling')
 
 const suffixOf = (protocol: number): string => (protocol === 83 ? '' : `${protocol}`)

@@ -1,12 +1,15 @@
 /** Explains which modules a kernel lacks, and how to get them. */
 
 export interface Lack {
-  /** As `uname -r` prints it. It names the distribution too, and is the host's even in a container. */
+  /**
+   * The kernel release, as `uname -r` prints it. It also identifies the host's distribution, even from inside a
+   * container.
+   */
   readonly release: string
   readonly modules: readonly string[]
 }
 
-/** Adapters give this as their error, and `lackIn` finds it again in a problem. */
+/** Formats the error message for missing modules. `lackIn` parses it again. */
 export const lackText = ({ release, modules }: Lack): string =>
   `Linux ${release} lacks the ${modules.length > 1 ? 'modules' : 'module'} ${modules.join(', ').replace(/, (?=[^,]+$)/, ' and ')}`
 
@@ -16,7 +19,10 @@ export function lackIn(text: string): Lack | undefined {
   return release && names ? { release, modules: names.split(/, | and | or /) } : undefined
 }
 
-/** The kernel loads modules on demand. The agent sees neither their files nor the reason, which modprobe prints. */
+/**
+ * Returns advice for missing modules. It suggests modprobe, which prints why loading fails; the agent cannot see that
+ * itself.
+ */
 export const lackFix = ({ release, modules }: Lack): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${installModules(release)}`
 
@@ -36,7 +42,7 @@ export function installModules(release: string): string {
   return "install your distribution's package with this kernel's modules"
 }
 
-/** The consequence of a missing module, for each part of the base. */
+/** What stops working if each component's kernel module is missing. */
 export const losses = {
   bridge: 'containers have no network',
   masquerade: 'containers do not reach the outside',

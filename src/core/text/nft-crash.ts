@@ -1,4 +1,4 @@
-/** Words the failure of an nft that is too old for the host's sets, for every message that passes it on. */
+/** The shared message for an nft that crashes because it is too old for the sets on the host. */
 
 export const nftCrash = {
   cause:

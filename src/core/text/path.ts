@@ -1,6 +1,6 @@
 /** Describes the path to another host. */
 
-/** `wrapped to 10.2.0.72 (behind a router)` */
+/** Formats a path, such as `wrapped to 10.2.0.72 (behind a router)`. */
 export function pathText({
   endpoint,
   wrapped,

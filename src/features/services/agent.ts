@@ -4,7 +4,10 @@ import type { DaemonContext, FeatureMetric, Running, Sample } from '../../daemon
 import type { Offers } from '../../ports/offers.ts'
 import type { ServiceView } from '../offers.ts'
 
-/** Before the resolver starts, which would otherwise answer with the addresses of containers. */
+/**
+ * Starts the feature. This must run before the DNS resolver starts, or service names would resolve to container
+ * addresses.
+ */
 export async function listen(context: DaemonContext): Promise<Running> {
   const { operator, offers, deliver } = context
   const view = operator.view()

@@ -1,4 +1,7 @@
-/** Reads which containers are on the bridge, and lets those of services call themselves. */
+/**
+ * Reads which containers are on the bridge, and enables hairpin mode so that a service's containers can reach
+ * themselves.
+ */
 
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
 import { macText, PortReader } from '../../adapters/netlink/port-reader.ts'
@@ -17,9 +20,12 @@ export class Bridge {
   readonly #reader: PortReader
   readonly #name: string
   readonly #leases: () => readonly Lease[]
-  /** The ports that have got hairpin mode. */
+  /** The ports on which hairpin mode has been enabled. */
   #hairpins = new Set<number>()
-  /** Docker's leases outlast a power cut, until dockerd runs again. */
+  /**
+   * The MAC addresses of Docker leases not yet seen on the bridge. After a power cut, such leases remain until dockerd
+   * runs again.
+   */
   #absent: readonly string[]
 
   constructor(socket: RequestSocket, { config, operator, clock, kernel }: DaemonContext) {
@@ -33,7 +39,10 @@ export class Bridge {
     this.#absent = described.map(({ mac }) => mac).filter(Boolean)
   }
 
-  /** With br_netfilter, a call from a container to itself must leave by the port where it came in. */
+  /**
+   * Reads the bridge, and enables hairpin mode for the MAC addresses in `serving`. With br_netfilter, a container's
+   * connection to itself must leave through the port on which it arrived.
+   */
   async read(serving: readonly string[]): Promise<BridgeFacts> {
     const leased = new Set(this.#leases().map(({ mac }) => mac))
     const { bridge, macs } = await this.#reader.read({
@@ -45,7 +54,7 @@ export class Bridge {
     this.#absent = this.#absent.filter((mac) => !present.has(mac))
     const isServing = new Set(serving)
     const wanted = [...macs.keys()].filter((ifindex) => isServing.has(macs.get(ifindex) ?? ''))
-    // A port may have gone meanwhile, so errors do not count.
+    // Ignore errors, because a port may have been removed in the meantime.
     await this.#socket.askEach(
       wanted.filter((ifindex) => !this.#hairpins.has(ifindex)),
       writeHairpin,

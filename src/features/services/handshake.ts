@@ -1,6 +1,7 @@
 /**
- * Tests a container's TCP port so that its application sees nothing: servers log connections that end at once, and ban
- * their source. A rule drops the handshake's last ACK, which it knows by the DSCP, and a reset takes its place.
+ * Tests a container's TCP port without the application noticing, because servers may log or ban clients that disconnect
+ * immediately. A firewall rule recognizes the handshake's final ACK by its DSCP and drops it, and the agent then sends
+ * a reset.
  */
 
 import { connect } from 'node:net'
@@ -16,9 +17,12 @@ interface Target {
 }
 
 interface Result {
-  /** Undefined after an error of this host, which says nothing about the container. */
+  /** Undefined after a local error, which proves nothing about the container. */
   readonly answer: 'accepted' | 'refused' | 'none' | undefined
-  /** 0 unless it was accepted. Using it again keeps connection tracking at one entry. */
+  /**
+   * The local port if the connection was accepted, otherwise 0. Reusing the port avoids a new conntrack entry for each
+   * check.
+   */
   readonly localPort: number
 }
 
@@ -36,7 +40,7 @@ export function handshake(
   closing: AbortSignal,
 ): Promise<Result> {
   return new Promise((resolve) => {
-    // Only a socket that is bound exists early enough to get its DSCP before the handshake.
+    // Bind explicitly, so that the socket exists early enough to set its DSCP before the handshake.
     const localAddress = from?.text ?? (address.family === 4 ? '0.0.0.0' : '::')
     const socket = connect({
       host: address.text,
@@ -56,7 +60,7 @@ export function handshake(
     // Node has this method since 24.15.
     socket.on('connectionAttempt', () => socket.setTypeOfService?.(checkDscp << 2))
     socket.on('connect', () => end('accepted'))
-    // After a pause of the agent, the timer comes before the answer is read.
+    // If the agent was paused, the timeout fires before a pending reply is read, so wait for one round of I/O.
     socket.on('timeout', () => setImmediate(end, 'none'))
     socket.on('error', (error) => end(answers.get(codeOf(error))))
   })

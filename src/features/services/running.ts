@@ -22,7 +22,7 @@ const routineMs = 5_000
 export async function run(context: DaemonContext): Promise<Running> {
   const { config, operator, clock, deliver, reportProblem } = context
   const view = operator.view()
-  /** Reports the failures of a task, which the next routine repeats. */
+  /** Wraps a task so that its failures are reported as problems. The next periodic run retries it. */
   const guarded = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
     const report = problemReporter(reportProblem, { code: 'services-failed', subject })
     return sharedRun(() => task().then(() => report(undefined), report))
@@ -46,7 +46,8 @@ export async function run(context: DaemonContext): Promise<Running> {
     const request = requested
     if (!request || request === swept) return
     conntrack ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
-    // A flow that has begun before the rules covered its address has no translation.
+    // Scan only NATed flows, unless the covered addresses have changed. Flows that began before their address was
+    // covered have no NAT.
     const isTranslated = request.coverage === swept?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))
@@ -54,7 +55,7 @@ export async function run(context: DaemonContext): Promise<Running> {
         request.isStale(family, flow),
       )
     swept = request
-    // The kernel walks its whole table each time.
+    // Pause between sweeps, because each makes the kernel walk its whole conntrack table.
     await sleep(clock, Math.min(1_000, 4 * (clock.now() - from)))
   })
 

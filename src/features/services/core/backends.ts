@@ -1,4 +1,4 @@
-/** Knows where each service address leads from this host. */
+/** Tracks the backends to which this host sends each service address's traffic. */
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -16,17 +16,17 @@ import { type Spread, spreadOf } from './spread.ts'
 export interface Served {
   readonly service: string
   readonly spread: Spread
-  /** The containers that keep their connections, ready or not. */
+  /** The addresses of the backends, ready or not, whose existing connections are kept. */
   readonly living: ReadonlySet<bigint>
 }
 
 type Placed = Container & { readonly node: NodeId }
 
-/** The connections to a silent host survive a break that long. */
+/** How long existing connections to a host that is down are kept, in case it returns. */
 const lostMs = 15_000
 
 export class Backends {
-  /** Increases when a container has left a spread. */
+  /** Increases whenever a backend is removed or stops being ready. */
   removals = 0
   /** The services without a ready container. */
   readonly unready = new Set<string>()
@@ -37,7 +37,7 @@ export class Backends {
   readonly #byAddress = { 4: new Map<bigint, Served>(), 6: new Map<bigint, Served>() }
   readonly #byDnsName = new Map<string, Set<string>>()
   readonly #subnets = new Map<string, { readonly subnet: Prefix; count: number }>()
-  /** All that decides whether a node's containers count, as a text. */
+  /** For each node, a fingerprint of the state that determines whether its containers are usable. */
   #standings = new Map<NodeId, string>()
 
   constructor(context: Context, base: Base, directory: Directory) {
@@ -67,7 +67,10 @@ export class Backends {
     return services ? [...services].flatMap((each) => this.#directory.get(each) ?? []) : []
   }
 
-  /** Marks the services of nodes that have gone, returned, or changed subnets or paths. Returns when to do so again. */
+  /**
+   * Marks for re-evaluation the services of nodes whose liveness, subnets or paths have changed. Returns when to check
+   * again.
+   */
   checkNodes(): Millis {
     const { cluster, liveness } = this.#base
     const before = this.#standings
@@ -92,7 +95,7 @@ export class Backends {
     return againAt
   }
 
-  /** Returns true if a spread has changed. */
+  /** Recomputes the backends of these services. Returns true if any backend set has changed. */
   update(names: readonly string[]): boolean {
     const changes = names.map((name) => {
       const service = this.#directory.get(name)
@@ -103,7 +106,7 @@ export class Backends {
         after: service ? this.#servedOf(service) : [],
       }
     })
-    // An address may pass from one service to another.
+    // Remove all old entries first, because an address may move from one service to another.
     for (const { before } of changes) for (const each of before) this.#index(each, -1)
     let hasChanged = false
     for (const { name, service, before, after } of changes) {
@@ -119,7 +122,10 @@ export class Backends {
     return hasChanged
   }
 
-  /** Containers behind a path that carries no packets are not ready, unless no others are, since probes can be wrong. */
+  /**
+   * Returns the service's containers. Containers behind a failed path are marked as not ready, unless that would leave
+   * none, since probes can be wrong.
+   */
   containersOf(service: Service): Placed[] {
     const all = this.#listedIn(service)
     const isUsable = (node: NodeId, { address, unready }: Backend) =>
@@ -145,7 +151,10 @@ export class Backends {
     return path !== undefined && (path.isSilent || (!path.current && !path.isUndecided))
   }
 
-  /** A node can name only addresses whose packets go to it. Those of a host that is down are not ready. */
+  /**
+   * Returns the containers that nodes list for the service, ignoring addresses that are not routed to the listing node.
+   * Containers on a host that is down are marked as not ready.
+   */
   #listedIn({ listings }: Service): Placed[] {
     const { cluster, liveness } = this.#base
     const isDown = (node: NodeId) => isGone(liveness.of(node))
@@ -172,7 +181,7 @@ export class Backends {
       const all = containers
         .flatMap(({ backends }) => backends)
         .filter((each) => each.address.family === address.family)
-      // An address that is listed twice must not get twice the share.
+      // Deduplicate, so that an address that is listed twice does not get twice the traffic.
       const ready = new Map(
         all.flatMap((each) => (each.unready ? [] : [[each.address.text, each.address]])),
       )

@@ -8,7 +8,7 @@ import { checkOf, type Findings } from './own-containers.ts'
 
 export interface BridgeFacts {
   readonly mac: string
-  /** The MAC addresses of leases from before the agent started whose containers are not on the bridge. */
+  /** The MAC addresses of containers that had a lease when the agent started but are not on the bridge. */
   readonly absent: readonly string[]
 }
 

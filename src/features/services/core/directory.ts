@@ -15,9 +15,9 @@ import {
 
 export interface Service {
   readonly name: string
-  /** At most one per family, IPv4 first. */
+  /** The service's addresses: at most one per family, IPv4 first. */
   readonly claims: readonly AddressClaim[]
-  /** Ascending by node. */
+  /** What each node publishes about the service, sorted by node id. */
   readonly listings: readonly (readonly [NodeId, Listing])[]
 }
 
@@ -32,24 +32,30 @@ interface Contest {
   readonly owner: string | undefined
 }
 
-/** The parsed lines of one node about one service. Containers count only while the service has its own line. */
+/**
+ * The parsed lines that one node publishes about one service. Container lines are ignored unless the service's line is
+ * present.
+ */
 interface Lines {
   service?: Listing | undefined
-  /** By the keys of their lines. */
+  /** The containers, indexed by the keys of their lines. */
   readonly containers: Map<string, Container>
 }
 
 export class Directory {
   readonly #isUsable: (address: Address) => boolean
-  /** By node and service. */
+  /** The parsed lines, indexed by node and then by service. */
   readonly #byNode = new Map<NodeId, Map<string, Lines>>()
   readonly #byService = new Map<string, Map<NodeId, Listing>>()
-  /** The services that claim each address. May include some that no longer do, until they are settled. */
+  /** The services that claim each address. May contain outdated entries until `settle` runs. */
   readonly #claimants = new Map<string, Set<string>>()
   readonly #claimed = new Map<string, Set<string>>()
   readonly #services = new Map<string, Service>()
   readonly #stale = new Set<string>()
-  /** Cached by address until the next change, because each of thousands of rivals may ask. */
+  /**
+   * The competing claims for each address. Cached until the next change, because thousands of services may claim one
+   * address.
+   */
   readonly #contests = new Map<string, Contest>()
 
   /** `isUsable`: false for an address outside the pools, or in a subnet that a host holds. */
@@ -85,7 +91,7 @@ export class Directory {
     return Math.max(0, ...listings.map(({ forgets }) => forgets))
   }
 
-  /** Includes the claims that lose. */
+  /** Returns all claims on the address, including losing claims. */
   claimsOn(address: Address): readonly Rival[] {
     return this.#contestFor(address).rivals
   }
@@ -131,7 +137,7 @@ export class Directory {
     else this.#byNode.delete(node)
   }
 
-  /** Judges the services of this node again, or all. */
+  /** Marks the services of `node` for re-evaluation, or all services if it is omitted. */
   touch(node?: NodeId): void {
     const names = node
       ? this.listingsOf(node).map(({ service }) => service)
@@ -139,7 +145,7 @@ export class Directory {
     for (const name of names) this.#stale.add(name)
   }
 
-  /** Returns the services that may have changed. */
+  /** Re-evaluates the marked services. Returns the services that may have changed. */
   settle(): string[] {
     const concerned = new Set(this.#stale)
     for (const text of new Set([...this.#stale].flatMap((name) => this.#reindex(name)))) {
@@ -184,7 +190,10 @@ export class Directory {
     return contest
   }
 
-  /** A service prefers an address that a running container's label names, and then its oldest. */
+  /**
+   * Chooses the service's address in each family. An address from a running container's label comes first, then the
+   * oldest claim.
+   */
   #claimsOf(name: string): AddressClaim[] {
     const isOwned = ({ address }: AddressClaim) =>
       this.#isUsable(address) &&
@@ -221,7 +230,10 @@ export class Directory {
   }
 }
 
-/** The older claim wins. A service without containers gives way to a label, so that a renamed one keeps its address. */
+/**
+ * Returns the service that gets a contested address: the oldest claim wins. However, a service without containers loses
+ * to an explicit label, so that a renamed service keeps its address.
+ */
 function winnerOf(rivals: readonly Rival[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))
   const counts = ({ hasContainers, service }: Rival) =>

@@ -1,4 +1,7 @@
-/** Stands in for the feature's part until a service exists, so that a cluster without any loads nothing more. */
+/**
+ * A placeholder that loads the services feature only once a service exists, so that clusters without services do not
+ * load its code.
+ */
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
@@ -68,7 +71,7 @@ class Dormant implements FeaturePart {
       base.kernel.keepTable(
         tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
-    // The list of the last run is published until the part is loaded.
+    // The previous run's list stays published until the feature is loaded.
     if (base.lists.own(servicesKind).current.size > 0) this.#need()
     this.flush()
   }

@@ -46,7 +46,7 @@ export class ServiceEffects {
 
   followContainers(containers: readonly OwnContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Checks wait for the rule that hides them from the applications, unless the rule cannot be loaded.
+    // Delay port checks until the rule that hides them from applications is installed, unless installing it has failed.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) => leases.map((lease) => checkOf(lease, labels.check)))

@@ -16,9 +16,9 @@ import { labelKeys } from '../../offers.ts'
 import { graceSeconds } from './listing.ts'
 
 export interface Labels {
-  /** At most one per family. The others are chosen. */
+  /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
   readonly pinned: readonly Address[]
-  /** A TCP port, or 0. */
+  /** The TCP port to check for readiness, or 0 for no check. */
   readonly check: number
   readonly lan: readonly LanAddress[]
 }
@@ -30,7 +30,10 @@ export interface LanAddress {
 
 const entriesMax = 64
 
-/** Returns undefined for a container of no service. A text completes "its label". */
+/**
+ * Parses a container's service labels. Returns undefined if it belongs to no service, or an error message that
+ * continues the phrase "its label ...".
+ */
 export function parseLabels(
   { labels = [], imageLabels = [] }: Workload,
   pools: readonly Prefix[],
@@ -60,14 +63,17 @@ export function parseLabels(
   return typeof lan === 'string' ? lan : { pinned, check, lan }
 }
 
-/** Returns what is wrong with a label that no feature knows. */
+/** Returns an error message if the container has a `starling.` label that no feature knows. */
 export function unknownLabelOf({ labels = [] }: Workload): string | undefined {
   const known = Object.values(labelKeys).flat()
   const [key] = labels.find(([each]) => !known.includes(each)) ?? []
   return key && `${key.slice(0, 80)} is unknown: write one of ${known.join(', ')}`
 }
 
-/** The runtime's exact names, such as `api/shop`. Without a project, containers of one alias or name are a service. */
+/**
+ * Returns the service's id, built from the runtime's exact names, such as `api/shop`. Without a project, containers
+ * with the same alias or name form a service.
+ */
 export function serviceOf(workload: Workload): string {
   const { name, aliases, hostname, service, project, namespace } = workload
   const alias = aliases?.find((each) => each !== hostname)
@@ -75,18 +81,20 @@ export function serviceOf(workload: Workload): string {
   return parts.flatMap((part) => (part ? encodeURIComponent(part.toWellFormed()) : [])).join('/')
 }
 
-/** `api.shop`, as people know it. */
+/** Returns a service's display name, such as `api.shop`. */
 export function titleOf(service: string): string {
   const title = service.replaceAll('/', '.')
   try {
     return decodeURIComponent(title)
   } catch {
-    // Another node may publish anything.
+    // The name comes from another node, so its encoding may be invalid.
     return title
   }
 }
 
-/** Completes "because", for a service that waits for another one's address. */
+/**
+ * Explains that `owner` still reserves an address after losing its containers. The result follows the word "because".
+ */
 export const keptText = (owner: string): string =>
   `the service ${titleOf(owner)} keeps it for ${graceSeconds / 60} minutes after its last container, unless you run starling services ${shellWord(titleOf(owner))} --forget`
 

@@ -1,10 +1,10 @@
 /**
- * The list of a node's services. Each service has a line, and so has each of its containers:
+ * The list of a node's services, with one line per service and one per container:
  *
  *     web/shop @172.31.200.7,1798500000
  *     web/shop,172.16.8.2 #shop-web-1 +172.16.8.2
  *
- * Agents before 0.3.0 have the words of the containers on the service's line.
+ * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
 import type { ListKind, ListText } from '../../../core/lists/list-kind.ts'
@@ -12,19 +12,22 @@ import { fittingLines, keyOf, linesOf } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
-/** A node has this list once it has seen a service. */
+/** A node publishes this list once it has seen any service. */
 export const servicesKind: ListKind = { name: 'services', bytesMax, toText, fromText }
 
-/** Expects the key of a service's or a container's line. */
+/** Extracts the service's id from the key of a service line or a container line. */
 export const serviceIn = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface Service {
   readonly line: string
-  /** The words of each container. */
+  /** Each container's line, without its key. */
   readonly containers: readonly string[]
 }
 
-/** Every service keeps the same number of containers, at least one, so that a large service crowds out no other. */
+/**
+ * Builds the size-limited string for older agents. All services get the same cap on containers, at least one, so that a
+ * large service cannot crowd out others.
+ */
 function toText(lines: readonly string[]): ListText {
   const byService = Map.groupBy(lines, (line) => serviceIn(keyOf(line)))
   const all = [...byService].map(([name, own]): Service => {
@@ -33,7 +36,8 @@ function toText(lines: readonly string[]): ListText {
     )
     return {
       line: own.find((line) => keyOf(line) === name) ?? name,
-      // Among equals the oldest stay, because a container that leaves the list loses its connections.
+      // Ready containers come first, then older containers, because a container that drops off the list loses its
+      // connections.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
     }
   })
@@ -69,7 +73,7 @@ function containersMaxOf(services: readonly Service[]): number {
   return low
 }
 
-/** Only the first line of a service counts. */
+/** Converts an older agent's string into lines. If a service appears twice, its first line is used. */
 function fromText(text: string): string[] {
   const byService = Map.groupBy(linesOf(text), keyOf)
   return [...byService].flatMap(([service, [line = '']]) => {

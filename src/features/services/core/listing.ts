@@ -4,24 +4,27 @@ import { type PortRange, parsePort, portText } from '../../../core/addresses/lab
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-/** Times are in seconds since 1970. */
+/** What one node publishes about one service. Times are in seconds since 1970. */
 export interface Listing {
   readonly service: string
-  /** At most one per family. */
+  /** The addresses claimed for the service, at most one per family. */
   readonly claims: readonly AddressClaim[]
   readonly containers: readonly Container[]
   readonly lan: readonly LanOffer[]
   readonly requests: readonly LanRequest[]
-  /** When the node will drop it, because it has no container. Otherwise 0. */
+  /** When the node will drop the listing if it has no containers. 0 while it has containers. */
   readonly until: number
-  /** The operator has ended all listings without a container whose `until` is at most this. */
+  /**
+   * Set by `starling services --forget`. Cancels the service's listings that have no containers and whose `until` is at
+   * most this value.
+   */
   readonly forgets: number
 }
 
 export interface AddressClaim {
   readonly address: Address
   readonly since: number
-  /** A label names the address. */
+  /** True if a container's label requests this specific address. */
   readonly isPinned: boolean
 }
 
@@ -32,54 +35,64 @@ export interface Container {
 
 export interface Backend {
   readonly address: Address
-  /** Why it gets no new connections, in one word. Undefined if it is ready. */
+  /** A one-word reason why the backend gets no new connections. Undefined if it is ready. */
   readonly unready: string | undefined
 }
 
-/** The node is on the address's LAN, and has a ready container. */
+/** A node's offer to hold a LAN address: the node is on that LAN and has a ready container. */
 export interface LanOffer {
   readonly address: Address
   /** Present while the node holds the address. */
   readonly tenure?: LanTenure | undefined
 }
 
-/** A container's label names a LAN address, or did so in the last `graceSeconds`. */
+/**
+ * A service's request for a LAN address. It exists while a container's label names the address, and for `graceSeconds`
+ * afterwards.
+ */
 export interface LanRequest {
   readonly address: Address
-  /** When the service first requested it, on any node. */
+  /** When the service first requested the address, on any node. */
   readonly since: number
-  /** The `since` of the oldest service beside which it has run, which may be its own. */
+  /**
+   * The `since` of the oldest service that has requested the address while this service was running, possibly this
+   * service itself.
+   */
   readonly behind: number
   readonly ports: readonly PortRange[]
   /** The node's MAC address on that LAN, or an empty string. */
   readonly mac: string
   /** When the node last took the address, or 0. */
   readonly takenAt: number
-  /** The MAC address of a machine outside the cluster that has lately answered for it, or an empty string. */
+  /** The MAC address of a machine outside the cluster that recently answered for the address, or an empty string. */
   readonly stranger: string
 }
 
 export interface LanTenure {
-  /** 0 until a machine on the LAN has called the address. */
+  /** When the node's hold on the address was confirmed, or 0 while it is unconfirmed. */
   readonly since: number
   /** The holder's own address on that LAN. */
   readonly host: Address
-  /** It has been cut off from most nodes, and so perhaps from the clients. */
+  /** True if the holder was cut off from most nodes, and so perhaps from the clients. */
   readonly wasCutOff: boolean
 }
 
 /**
- * A host whose switch port forwards nothing cannot tell that from a dead holder. So its tenure is unconfirmed until a
- * machine on the LAN calls the address. Meanwhile it answers no requests for the address, and gives way to anybody.
+ * True once the hold on a LAN address is confirmed. To a host with a blocked switch port, the real holder looks dead. A
+ * takeover therefore stays unconfirmed until a machine on the LAN uses the address. Until then, the host answers no ARP
+ * or NDP requests for it, and yields to any other claimant.
  */
 export const isConfirmed = ({ since }: LanTenure): boolean => since > 0
 
 export const serviceLengthMax = 400
 
-/** How long a service without containers counts as being replaced, and keeps its addresses against its rivals. */
+/**
+ * How long a service without containers is assumed to be restarting, and keeps its addresses against competing
+ * services.
+ */
 export const graceSeconds = 600
 
-/** Sorts the listings that have containers last, and the others by when they lost theirs. */
+/** Sorts listings by when they last had containers. Listings that still have containers come last. */
 export const byLastUse = (a: Listing, b: Listing): number =>
   Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
 
@@ -123,7 +136,7 @@ const serviceLine = ({ service, claims, lan, requests, until, forgets }: Listing
     ...(forgets > 0 ? [`!${forgets}`] : []),
   ].join(' ')
 
-/** Reads the line of a service, which has no containers. Skips what it does not understand, which later versions may add. */
+/** Parses a service's line into a listing without containers. Skips unknown fields, which later versions may add. */
 export function listingOn(line: string): Listing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined

@@ -1,6 +1,7 @@
 /**
- * Finds the calls that must stay on this host. An isolated container always admits its own host and itself, while the
- * service's other containers may not. Whether such a call gets through must not depend on which container is drawn.
+ * Finds the connections to services that must use a local backend. An isolated container always accepts its own host
+ * and itself, while the service's other containers may not. The success of such a connection must not depend on which
+ * backend is picked.
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'
@@ -16,13 +17,13 @@ export interface LocalCall {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
-  /** The labels admit the caller on these ports, so all containers do. */
+  /** The ports on which the labels allow the caller, so that any backend may be used. */
   readonly except: readonly PortRange[]
   readonly targets: readonly Address[]
 }
 
 export class LocalCalls {
-  /** Stays the same list while no call changes. */
+  /** The array keeps its identity until its contents change. */
   all: readonly LocalCall[] = []
   readonly #base: Base
   readonly #directory: Directory
@@ -34,7 +35,7 @@ export class LocalCalls {
     this.#directory = directory
   }
 
-  /** `reviewed`: the services whose addresses or containers may have changed, or may admit other callers. */
+  /** `reviewed` lists the services whose addresses, containers or access rules may have changed. */
   update(
     containersOf: ReadonlyMap<string, readonly OwnContainer[]>,
     reviewed: readonly string[],

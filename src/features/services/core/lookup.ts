@@ -1,3 +1,5 @@
+/** Looks up services by DNS name or address, for the resolver and the API. */
+
 import type { Address } from '../../../core/ip/address.ts'
 import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
 import type { Backends } from './backends.ts'

@@ -19,7 +19,10 @@ export class ServiceNames {
     this.#backends = backends
   }
 
-  /** A service with containers comes first, then running containers, then an empty service, and an imitation last. */
+  /**
+   * Resolves a name. In order of precedence: a service with containers, other containers with that name, an empty
+   * service, and a service without a project whose name merely looks like `service.project`.
+   */
   answerFor(name: string, turn: number): ServiceAnswer | undefined {
     const services = this.#backends.named(name)
     if (services.length === 0) return undefined

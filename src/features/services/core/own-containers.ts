@@ -1,4 +1,4 @@
-/** Finds this host's containers that belong to services, and judges which of them are ready. */
+/** Finds this host's containers that belong to services, and determines which of them are ready. */
 
 import { type ContainerLeases, type Lease, oldestFirst } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
@@ -17,7 +17,7 @@ export interface OwnContainer extends Container {
 }
 
 export interface Check {
-  /** Differs for each lease of the address. */
+  /** Identifies the check. A new lease of the same address gets a new key. */
   readonly key: string
   readonly address: Address
   readonly port: number
@@ -25,7 +25,10 @@ export interface Check {
 
 export interface ContainerSettings {
   readonly pools: readonly Prefix[]
-  /** Network policy is on. It reports unknown labels, and holds reused addresses back. */
+  /**
+   * True if network policy is enabled. That feature then reports unknown labels, and temporarily blocks reused
+   * addresses.
+   */
   readonly isolates: boolean
 }
 
@@ -35,14 +38,14 @@ export interface Findings {
   isAbandoned(lease: Lease): boolean
 }
 
-/** A container's address on another network, and its own. */
+/** A pair of a container's address on another network and its address on the starling network. */
 export type Side = readonly [side: Address, own: Address]
 
 interface Evaluated {
   container?: OwnContainer
   readonly problem?: Problem
   readonly sides: readonly Side[]
-  /** The findings from which the container's readiness follows. */
+  /** The observations from which the container's readiness was computed. */
   findings?: Findings
 }
 
@@ -62,7 +65,7 @@ export class OwnContainers {
     this.#settings = settings
   }
 
-  /** Readiness is evaluated again only for a new object `findings`. */
+  /** Evaluates this host's containers. Their readiness is recomputed only if `findings` is a new object. */
   evaluate(all: readonly ContainerLeases[], findings: Findings): Evaluation {
     if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: OwnContainer[] = []
@@ -134,7 +137,8 @@ export const checkOf = ({ address, sinceMs }: Lease, port: number): Check => ({
 
 const sidesOf = (leases: readonly Lease[], { isolates }: ContainerSettings): Side[] =>
   leases.flatMap(({ address, workload, former, port }) =>
-    // Until then, network policy does not keep others from sending with that address.
+    // Wait until network policy has found the container's port and cleared the previous holder. Before that, it does
+    // not prevent spoofing of the other addresses.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)

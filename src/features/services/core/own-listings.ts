@@ -1,4 +1,7 @@
-/** Decides what this node publishes: it adopts the address that a service has, or chooses one, and remembers it for a day. */
+/**
+ * Decides what this node publishes about each service. It adopts the service's existing address or chooses a new
+ * address, and remembers that for a day after the last container is gone.
+ */
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
@@ -42,12 +45,12 @@ export class OwnListings {
   readonly #listings: Map<string, Listing>
   /** The services that the next update must review. */
   readonly #stale = new Set<string>()
-  /** The services that every update reviews, because their listings follow the LAN. */
+  /** The services with LAN addresses. Every update reviews them, because they depend on the state of the LAN. */
   readonly #onLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()
   #containers: readonly OwnContainer[] = []
   #isChanged = false
-  /** The most services that have lately had containers at the same time. */
+  /** The recent peak in the number of services that have containers on this host. */
   #peak: { readonly services: number; readonly at: Millis }
 
   constructor(context: Context, world: ListingWorld) {
@@ -64,7 +67,7 @@ export class OwnListings {
     return this.#listings.has(service)
   }
 
-  /** Called with the services whose entries in the directory have changed. Returns true if one is listed here. */
+  /** Marks changed services for review. Returns true if this node publishes any of them. */
   touch(services: readonly string[]): boolean {
     const own = services.filter((service) => this.has(service))
     for (const service of own) this.#stale.add(service)
@@ -75,7 +78,7 @@ export class OwnListings {
     this.touch([...this.#listings.keys()])
   }
 
-  /** Remembers the addresses of a node that has left. */
+  /** Takes over a service's addresses from a node that has left, so that they are not forgotten. */
   inherit({ service, claims, until }: Listing): void {
     if (!this.has(service) && claims.length > 0)
       this.#set({ ...emptyListing(service), claims, until })
@@ -102,7 +105,7 @@ export class OwnListings {
       else if (old) this.#remember(old)
     }
     this.#forgetOldest(byService.size)
-    // Whether a service has containers decides which of its claims count.
+    // Update the directory first, because a service's claims rank differently depending on whether it has containers.
     this.#settle()
     const chosen = new Set<string>()
     for (const service of this.#stale) {
@@ -166,7 +169,10 @@ export class OwnListings {
     this.#isChanged = true
   }
 
-  /** Ever new names must not pile up. But if all containers of a host stop together, all their services stay. */
+  /**
+   * Drops the oldest services without containers, so that they do not accumulate. The limit includes the recent peak,
+   * so nothing is lost if all containers stop together.
+   */
   #forgetOldest(served: number): void {
     const { now } = this.#context
     if (served >= this.#peak.services || now > this.#peak.at + 1_000 * graceSeconds)
@@ -186,14 +192,16 @@ export class OwnListings {
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
     const { directory } = this.#world
-    // Above what the operator has forgotten, and within a day also if the clock was set back.
+    // The expiry must be later than any `--forget` mark. It is also reset if it lies more than a day ahead, as after
+    // the clock was set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
       hadContainers || old.until === 0 || old.until > fresh + graceSeconds ? fresh : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
-    // Afterwards, a node leaves the address to those that still have containers.
+    // After the grace period, drop the listing if other nodes still have containers, since those nodes keep the
+    // address.
     if (isOver || (isServed && !isInGrace)) return undefined
     return { ...old, containers: [], lan: [], requests: isInGrace ? old.requests : [], until }
   }
@@ -214,7 +222,7 @@ export class OwnListings {
     if (!this.#world.base.lists.isInSync) return old
     if (pinned) {
       const same = [present, old].find((claim) => claim?.address.text === pinned.text)
-      // Later than its rivals, whatever their clocks say.
+      // Date a new claim after all competing claims, even if clocks are skewed.
       const rivals = [...directory.claimsOn(pinned), ...(present ? [present] : [])]
       const since = same?.since ?? Math.max(this.#seconds, ...rivals.map((each) => each.since + 1))
       return { address: pinned, since, isPinned: !this.#mustWait(service, pinned) }
@@ -228,8 +236,9 @@ export class OwnListings {
   }
 
   /**
-   * A pinned claim takes the address from a service without containers, so that a renamed service keeps it. One that the
-   * owner has already refused must not do that while the owner's container is replaced.
+   * True if the service must wait for an address that its label requests. A label normally takes the address from a
+   * service without containers, so that a renamed service keeps it. But a service that was already refused must not
+   * take it while the owner is restarting.
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#world

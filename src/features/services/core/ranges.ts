@@ -23,7 +23,10 @@ export class Ranges {
     this.#base = base
   }
 
-  /** Depends only on the records, so that all nodes agree. */
+  /**
+   * True if the address is in a pool but not in any node's subnet. Depends only on the records, so that all nodes
+   * agree.
+   */
   readonly isUsable = (asked: Address): boolean => {
     const subnet = this.#base.cluster.subnetOf(asked)
     if (!subnet) return false
@@ -32,7 +35,7 @@ export class Ranges {
     return isUsable
   }
 
-  /** True if `isUsable` must be asked again about all addresses. */
+  /** True if earlier results of `isUsable` may be outdated. */
   haveChanged(): boolean {
     const judged = [...this.#judged.values()]
     const isOutdated =
@@ -42,14 +45,17 @@ export class Ranges {
     return isOutdated
   }
 
-  /** Returns the name of the node whose subnet is there. */
+  /** Returns the name of the node that has a confirmed claim on the subnet. */
   holderOf(subnet: Prefix): string | undefined {
     const { cluster } = this.#base
     const holder = cluster.holder(subnet)
     return holder?.claim.state === 'confirmed' ? cluster.records.nameOf(holder.origin) : undefined
   }
 
-  /** Covers these subnets with whole blocks where it can. Leaves out those in which this host has another use for an address. */
+  /**
+   * Returns ranges that cover these subnets, widened to whole blocks where possible. Omits subnets that overlap this
+   * host's other networks or routes.
+   */
   covering(subnets: readonly Prefix[]): Prefix[] {
     const { pools, limits } = this.#context.config
     const ranges = pools.flatMap((pool) => {
@@ -70,8 +76,9 @@ export class Ranges {
   }
 
   /**
-   * Takes the highest block that no host uses, since hosts take the lowest subnets. Inside it the name decides, so that
-   * two nodes choose alike for one service and seldom for two. `inUse`: the subnets that have service addresses.
+   * Chooses an address for a new service, in the highest block that no host uses, since hosts claim the lowest subnets.
+   * A hash of the name picks the address, so nodes agree on one service and rarely collide on two. `inUse` lists the
+   * subnets that already have service addresses.
    */
   choose(
     pool: Pool,
@@ -90,7 +97,7 @@ export class Ranges {
       let last = pool.prefix.last
       for (let count = 0; count < blocksMax && last >= pool.prefix.first; count += 1) {
         const block = prefix(family, last, length)
-        // Every node excludes the blocks of services, too.
+        // Ignore exclusions in a block that already has services, because every node excludes such blocks.
         const others = reserved.some((each) => contains(each, block)) ? [] : excluded
         const obstacle =
           cluster.holder(block)?.claim.prefix ??
@@ -105,7 +112,10 @@ export class Ranges {
     return undefined
   }
 
-  /** This host's networks, and the routes that nodes announce or keep. */
+  /**
+   * Returns the parts of the pool used by this host's networks, or by routes to other nodes' extra prefixes and single
+   * addresses.
+   */
   #ownUses({ prefix: pool }: Pool): Prefix[] {
     const { kernel, own } = this.#base
     return [
@@ -123,11 +133,14 @@ export const isIn = (
 ): boolean =>
   ranges.some((range) => range.family === family && range.first <= value && value <= range.last)
 
-/** A sixty-fourth leaves 1,008 subnets of the usual 1,024 to hosts. */
+/**
+ * The prefix length of a block of service addresses: normally 1/64 of the pool, which leaves 1,008 of the usual 1,024
+ * subnets to hosts.
+ */
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
   Math.min(subnetLength, Math.max(length + 6, bitsOf(family) - Math.log2(blockSizeMax)))
 
-/** Leaves out addresses that look like those of a network or a broadcast. */
+/** Yields addresses derived from the service's name, skipping those that look like network or broadcast addresses. */
 function* candidatesIn({ family, first, last }: Prefix, service: string): Generator<Address> {
   const size = Math.min(blockSizeMax, Number(last - first) + 1)
   for (let tries = 0; tries < triesPerBlock; tries += 1) {

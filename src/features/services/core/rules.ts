@@ -1,4 +1,4 @@
-/** Writes the rules by which this host's kernel spreads connections. */
+/** Builds the nftables rules that load-balance connections to services. */
 
 import { type PortRange, rangeText } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -26,7 +26,7 @@ export interface Layout {
   readonly sides: readonly (readonly [side: Address, own: Address])[]
   readonly subnets: readonly Prefix[]
   readonly bridge: string
-  /** The bridge's hardware address. Empty if unknown. */
+  /** The bridge's MAC address. Empty if unknown. */
   readonly mac: string
 }
 
@@ -47,14 +47,15 @@ export function contentsOf(layout: Layout): TableContents {
     rules: ofFamilies.flatMap(({ rules }) => rules[name]),
   })
   const chains: TableChain[] = [
-    // Errors by ICMP are rate-limited. A reset for an invalid packet would end a sound connection.
+    // Reject TCP with a reset, because ICMP errors are rate-limited. Drop invalid packets, because a reset could kill a
+    // healthy connection.
     {
       name: 'refuse',
       rules: ['ct state invalid drop', 'meta l4proto tcp reject with tcp reset', 'reject'],
     },
     ...ofFamilies.flatMap((each) => each.chains),
     ...['prerouting', 'output'].flatMap((hook) => [
-      // The first translation of a flow wins, so these come before those of published ports.
+      // The first NAT rule that matches a flow wins, so these rules run before those for published ports.
       chain('destination', `nat hook ${hook} priority -105`, hook),
       chain('refusal', `filter hook ${hook} priority -90`, `${hook}_refusal`),
     ]),
@@ -132,22 +133,25 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
     ],
     refusal: [`${to} @ranges${v} goto refuse`],
     source: [
-      // The host calls an address of its own from that very address.
+      // When the host connects to a LAN address that it holds, it uses that address as the source too, so masquerade
+      // it.
       ...ifLan(`iif 0 ${from} @lan${v} ct status dnat masquerade`),
       ...[`@ranges${v}`, ...ifLan(`@lan${v}`)].flatMap((called) => [
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
-        // A container on two networks calls by its default route, and the answer would take a shortcut there.
+        // A container on two networks connects through its default route. Rewrite its source, or the reply would go
+        // directly over the other network.
         `ct status dnat ct original ${to} ${called} snat ${ip[v]} to ${from} map @sides${v}`,
       ]),
     ],
-    // Such an error would end a call to a dead host that is about to move to another.
+    // Drop ICMP unreachable errors for unanswered connections. They would abort a connection that is about to move from
+    // a dead host to another backend.
     errors: [
       `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`,
     ],
     arriving: ifLan('ct status dnat accept', `${to} @lan${v} meta l4proto != ${icmp} drop`),
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
-      // The last ACK of a port check.
+      // Drop the final ACK of a port check's handshake, so that the application never sees the connection.
       `${ip[v]} dscp ${checkDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
@@ -188,7 +192,10 @@ const hostCallMap = (v: Family, calls: readonly LocalCall[]) => ({
   elements: calls.map(({ address, targets }) => `${address.text} : ${targets[0]?.text}`),
 })
 
-/** The usual call needs only an element of a map, which costs the same however many there are. */
+/**
+ * The common case, from the host to a single local backend, uses a map element rather than a rule, so lookups take
+ * constant time.
+ */
 const blocksOfCalls = inBlocks(
   ({ address }: LocalCall) => address.text,
   (calls, v: Family) => {
@@ -225,8 +232,8 @@ function localRules({ caller, address, except, targets }: LocalCall): string[] {
 const portMatch = (port: PortRange): string => `${port.protocol} dport ${rangeText(port)}`
 
 /**
- * An answer that goes straight across the bridge misses its translation. So frames between a service's container and its
- * neighbours pass through the host, with br_netfilter or without.
+ * Builds bridge rules that send frames between a backend and its neighbours through the host, with or without
+ * br_netfilter. A reply that was bridged directly would bypass reverse NAT.
  */
 function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
@@ -253,7 +260,7 @@ function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
           `ether daddr set ${mac} meta pkttype set host`,
         ],
       },
-      // After network policy has checked the source.
+      // Runs after network policy has checked the source address.
       { name: 'prerouting', base: 'type filter hook prerouting priority -190', rules },
     ],
   }

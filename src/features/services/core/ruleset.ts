@@ -1,4 +1,4 @@
-/** Keeps the table as the last review has found it, and tells which connections it has left behind. */
+/** Keeps the services' nftables table up to date, and identifies the connections that its changes have made stale. */
 
 import type { Base } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
@@ -16,7 +16,9 @@ interface Written {
   readonly ownRevision: number
   /** Increases when translated connections may have become stale. */
   readonly removals: number
-  /** Increases when the rules begin to apply to other addresses, whose earlier connections have no translation. */
+  /**
+   * Increases when the set of covered addresses changes. Earlier connections to newly covered addresses have no NAT.
+   */
   readonly coverage: number
   readonly lan: readonly Address[]
 }
@@ -68,7 +70,7 @@ export class Ruleset {
     return canWrite && this.written?.ownRevision !== this.#ownRevision
   }
 
-  /** True if the kernel is not going to have the rules. */
+  /** True if the rules will not be installed, because the write failed or the agent was purged. */
   get isAway(): boolean {
     return this.#hasFailed || this.#base.kernel.isPurged
   }
@@ -103,7 +105,8 @@ export class Ruleset {
     const layout = this.#layout
     const { config } = this.#context
     const { isInSync } = this.#base.lists
-    // Stored lists may be older than the rules of the last run.
+    // Keep the previous run's rules until the lists are in sync, because the stored lists may be older than those
+    // rules.
     if (!layout || (!isInSync && !this.#base.kernel.isPurged)) return 'undecided'
     if (!this.#isWanted) return undefined
     const removals = this.#backends.removals + this.#ownRevision

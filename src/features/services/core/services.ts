@@ -38,7 +38,7 @@ declare module '../../../core/event.ts' {
   interface FeatureEvents {
     services:
       | ({ readonly type: 'bridge-read' } & BridgeFacts)
-      /** By the key of each check that has a result. */
+      /** `open` holds the result of each completed port check, indexed by the check's key. */
       | { readonly type: 'ports-checked'; readonly open: ReadonlyMap<string, boolean> }
       | LanEvent
       | { readonly type: 'service-forgotten'; readonly name: string }
@@ -63,9 +63,12 @@ export const partWith =
   (context, base) =>
     new Services(context, base, facts)
 
-/** The changes that come meanwhile are reviewed together. */
+/** Minimum interval between reviews, so that changes are handled in batches. */
 const spacingMs = 10
-/** Nothing reports the host's other routes, or that a remembered service expires. */
+/**
+ * Interval of the periodic review. No event signals changes to the host's other routes, or the expiry of a remembered
+ * service.
+ */
 const reviewMs = 30_000
 
 class Services implements FeaturePart {
@@ -109,7 +112,7 @@ class Services implements FeaturePart {
     const ranges = new Ranges(context, base)
     const directory = new Directory(ranges.isUsable)
     const list = base.lists.own(servicesKind)
-    // An empty list shows that this node can call services.
+    // Publish the list even when empty, to show that this node supports services.
     list.isShownEmpty = true
     directory.update(self, { added: allLines(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
@@ -210,7 +213,7 @@ class Services implements FeaturePart {
     this.#reviewSoon()
   }
 
-  /** The living node with the lowest id inherits what only a node that has ended had listed. */
+  /** Takes over the services that only a departed node had listed, if this is the live node with the lowest id. */
   #inherit(listings: readonly Listing[]): void {
     if (!this.#support.hasLowestId) return
     this.#settle()
@@ -230,7 +233,10 @@ class Services implements FeaturePart {
     this.#runElections()
   }
 
-  /** Waits for a review that has seen the kernel. An earlier election would release the addresses of the previous run. */
+  /**
+   * Runs the LAN elections, but only once the kernel has been read. An earlier election would release the previous
+   * run's addresses.
+   */
   #runElections(): void {
     if (this.#reviewed.isKernelKnown) this.#effects.runElections()
   }
@@ -303,7 +309,7 @@ class Services implements FeaturePart {
     const { reviewed, refusals } = this.#own.update(containers, this.#lan.wordsOf)
     this.#calls.update(this.#own.byService, reviewed)
     this.#context.report('services/containers', ...problems, ...refusals)
-    // A container that stops must not wait for its turn behind those that have started.
+    // Publish stopped containers urgently, so that they are not rate-limited behind started containers.
     const isUrgent = this.#backends.removals > removals || this.#lan.isRequested
     this.#list.publish(isUrgent ? 'stop' : 'start')
   }

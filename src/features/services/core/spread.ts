@@ -1,23 +1,26 @@
 /**
- * Writes the maps and chains that draw one of a service's containers. nft up to 1.0.2 cannot join an address and a random
- * number into one key. So the first container of every service is in one map, the second in the next, and so on.
+ * Builds the maps and chains that pick a random backend of a service. nft up to 1.0.2 cannot combine an address and a
+ * random number in one key. So one map holds every service's first backend, the next map the second backend, and so on.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { inBlocks } from '../../../core/kernel/tables/parts.ts'
 import { ip, type TableChain, type TableObjects } from '../../../core/kernel/tables/table.ts'
 
-/** Where one address leads, with its parts of the table, which are computed only when it changes. */
+/** The backends of one service address, with the nftables fragments precomputed for them. */
 export interface Spread {
   readonly address: Address
   readonly targets: readonly Address[]
   readonly verdict: string
-  /** One for each map. */
+  /** One map element per backend. The n-th element goes into the n-th map. */
   readonly elements: readonly string[]
   readonly chain?: TableChain
 }
 
-/** The kernel searches its maps one by one whenever the table changes. So a larger service gets a chain of its own. */
+/**
+ * Limit on backend maps, because the kernel searches its maps linearly on each table change. A service with more
+ * backends gets its own chain.
+ */
 const mapsMax = 32
 
 export function spreadOf(address: Address, targets: readonly Address[]): Spread {
@@ -81,7 +84,10 @@ const backendMap = (v: Family, position: number, elements: readonly string[]) =>
 export const drawAmong = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${ip[family]} to ${text}`))
 
-/** Gives each statement the same chance. The first comes last, because its map has the service for longest. */
+/**
+ * Builds rules that pick each statement with equal probability. The first statement is the final fallback, because a
+ * service stays in the first map longest.
+ */
 const draw = (statements: readonly string[]): string[] =>
   statements
     .map((statement, at) =>

@@ -23,7 +23,10 @@ type FamilyFlow = Flow & { readonly family: Family }
 /** TCP and SCTP. */
 const connectionProtocols = [6, 132]
 
-/** A connection stays while its container lives. Other flows, and those without an answer, move to a ready container. */
+/**
+ * True if a conntrack entry must be deleted. An established TCP or SCTP connection is kept while its container exists.
+ * Other flows are moved once their backend is not ready.
+ */
 export function isStale(flow: FamilyFlow, layout: HostLayout, served: Served | undefined): boolean {
   const { family, original, reply } = flow
   const isCalled = isAt(family, original.to)
@@ -45,12 +48,15 @@ function mustMove(flow: FamilyFlow, { sides }: HostLayout, targets: readonly Add
   if (isAnswered && connectionProtocols.includes(protocol)) return false
   const isCaller = isAt(family, original.from)
   const [, own] = (isAnswered ? undefined : sides.find(([side]) => isCaller(side))) ?? []
-  // The container called before the rules knew its side address.
+  // The flow began before the rules knew the container's address on its other network.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
 }
 
-/** An unanswered call may have begun while only another host had a container, which does not admit it. */
+/**
+ * Returns the local backends that an unanswered flow must use, if any. The flow may have begun when only a remote
+ * backend existed, which rejects this caller.
+ */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,
   { localCalls, subnets }: HostLayout,

@@ -1,8 +1,11 @@
-/** Declares the tables of service addresses. Every process loads this file, so the rules are written elsewhere. */
+/**
+ * Declares the nftables tables for services. Every process loads this file, so the code that builds the rules is kept
+ * elsewhere.
+ */
 
 import type { Table, TableContents } from '../../../core/kernel/tables/table.ts'
 
-/** The revision comes first, so that a comparison of two states ends before it reaches their elements. */
+/** `revision` must be the first property, so that comparing two different states stops before the large `contents`. */
 export interface TableState {
   readonly revision: number
   readonly contents: TableContents

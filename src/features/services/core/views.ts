@@ -104,7 +104,10 @@ export class Views {
     return all[0] && { ...all[0], text, targets: all.flatMap(({ targets }) => targets) }
   }
 
-  /** A stopped agent cannot withdraw its tenure, and an unconfirmed one is probably that of a host that is cut off. */
+  /**
+   * Returns the nodes that most likely hold a LAN address, preferring live and confirmed holders. A stopped agent
+   * cannot withdraw its claim, and an unconfirmed holder is probably cut off.
+   */
   #holdersAmong(offers: readonly (LanOffer & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources
     const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
@@ -114,7 +117,7 @@ export class Views {
   }
 }
 
-/** Completes "because". */
+/** Explains why a service refuses connections. The result follows the word "because". */
 function whyUnready({ containers, addresses }: ServiceView): string {
   if (containers.length === 0) return 'it has no container'
   if (addresses.length === 0) return 'it has no address'

@@ -1,4 +1,7 @@
-/** Finds the containers that cannot answer the LAN, as with a default route on another network and a strict rp_filter. */
+/**
+ * Finds containers that cannot reply to LAN clients, for example because of a default route on another network and a
+ * strict rp_filter.
+ */
 
 import type { Address } from '../../../core/ip/address.ts'
 import { isEqual } from '../../../core/step/equal.ts'
@@ -38,7 +41,7 @@ async function findUnanswering(
     const { address, port } = check
     const isSilent = async () => (await handshake(check, closing)).answer === 'none'
     if (!(await isSilent())) return []
-    // A container that has gone would not answer its gateway either.
+    // Also probe from the gateway, to rule out a container that has simply exited.
     const { answer } = await handshake({ address, port }, closing)
     return (answer === 'accepted' || answer === 'refused') && (await isSilent()) ? [address] : []
   })

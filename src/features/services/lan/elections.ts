@@ -18,7 +18,7 @@ interface ElectionDeps {
 interface Running {
   readonly address: Address
   readonly election: Election
-  /** As of the last step. */
+  /** The candidacy that was passed to the election's last step. */
   candidacy: Candidacy | undefined
   observedAt: Millis
   /** A probe may not have been sent, so silence proves nothing. */
@@ -26,7 +26,7 @@ interface Running {
 }
 
 const stepMs = 25
-/** Nothing reports a new gateway or MAC address. */
+/** Polling interval for gateways and MAC addresses, whose changes trigger no event. */
 const readMs = 30_000
 
 export function runElections(
@@ -112,7 +112,8 @@ export function runElections(
     },
     async close() {
       await stepping?.stop()
-      // Otherwise the addresses outlast a restart.
+      // If the node has left, run a final step to release its addresses. In other cases they are kept across the
+      // restart.
       if (operator.view().phase === 'left') await step()
     },
   }

@@ -32,9 +32,12 @@ interface Neighbour {
   readonly ifindex: number
 }
 
-/** NTF_USE, above the state in the header's last word: the kernel solicits the neighbour as if it had a packet for it. */
+/**
+ * The NTF_USE flag, shifted past the state field in the header's last word. It makes the kernel resolve the neighbour
+ * as if a packet were waiting.
+ */
 const useWord = 1 << 16
-/** The kernel's clock may be this coarse. */
+/** Tolerance for the granularity of the kernel's clock. */
 const tickMs = 10
 
 export class LanKernel {
@@ -62,7 +65,7 @@ export class LanKernel {
     return { macs, gateways: [...gateways] }
   }
 
-  /** Resolves with undefined while the rules are missing. */
+  /** Reads what the probe rules have recorded for the address. Resolves with undefined if the rules are missing. */
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },
@@ -112,8 +115,8 @@ export class LanKernel {
   }
 
   /**
-   * IPv4 takes an interface's first address as a source. The LAN address gets there if a DHCP client adds the host's
-   * address again, or if an agent of version 0.2.0 has added it with the scope `link`.
+   * True if the LAN address precedes the host's own address, so that IPv4 would pick it as the source. This happens if
+   * a DHCP client re-adds the host's address, or if a version 0.2.0 agent added the LAN address with scope `link`.
    */
   async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false
@@ -129,7 +132,10 @@ export class LanKernel {
     return place >= 0 && place < ofHost
   }
 
-  /** The entry is deleted in the same batch, because the kernel would repeat its request. */
+  /**
+   * Makes the kernel send one ARP request or neighbour solicitation. The entry is deleted in the same batch, to prevent
+   * retries.
+   */
   async #solicit(neighbour: Neighbour): Promise<void> {
     let failure: string | undefined
     await this.#deps.socket.askEach(

@@ -1,6 +1,12 @@
 /**
- * Decides whether this host holds one LAN address. The LAN itself decides: a host takes or announces the address only
- * after probes that nobody answers, and gives way only to a machine that answers there. Records say whose turn it is.
+ * Elects the host that holds one floating LAN address, using ARP or NDP probes on the LAN itself.
+ *
+ * A standby host probes the address, and takes it after a period of silence and a final burst of unanswered probes. The
+ * period grows with the host's rank, which comes from the records, so candidates do not act at once. The holder renews
+ * the address, keeps probing, and announces it only after another unanswered burst. It releases the address when a
+ * better holder or a machine outside the cluster answers, or to hand over to a node that serves more. A host never
+ * takes an address that it sees answered, and each part of a split LAN can have its own holder. If the agent stops, the
+ * kernel removes the address after `lifetimeMs`.
  */
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
@@ -8,10 +14,10 @@ import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmed, type LanTenure } from '../listing.ts'
 import { type Stranger, Strangers } from './strangers.ts'
 
-/** This host is on the address's LAN, and has a ready container. */
+/** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
 export interface Candidacy {
   readonly ifindex: number
-  /** This host's own address and MAC address there. */
+  /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
   /** How many other hosts would take the address before this one. */
@@ -19,20 +25,23 @@ export interface Candidacy {
   readonly rivals: readonly Rival[]
   /** Another node would serve more of the address's services. */
   readonly hasSuccessor: boolean
-  /** False until the rules keep the host's own ports closed, and while another node remembers a stranger. */
+  /**
+   * False until the firewall rules protect the host's own ports, and while any node reports that a machine outside the
+   * cluster uses the address.
+   */
   readonly mayTake: boolean
   readonly isCutOff: boolean
 }
 
 /** Another node that wants the address, as its last record shows it. */
 export interface Rival {
-  /** Empty for an agent of version 0.2.0. */
+  /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
   readonly tenure: LanTenure | undefined
   readonly takenAt: number
-  /** The services for which it has a ready container. */
+  /** The services for which the node has a ready container. */
   readonly served: readonly string[]
-  /** Its host is down, or its agent has been for longer than the address lasts. */
+  /** True if the node's host is down, or its agent has been down for longer than the address's lifetime. */
   readonly isAway: boolean
 }
 
@@ -40,7 +49,10 @@ export interface Rival {
 export interface Observation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
-  /** A machine has looked for the address, or sent to it. Known only during an unconfirmed tenure. */
+  /**
+   * True if a machine has resolved the address or sent to it. Tracked only while this host's hold on the address is
+   * unconfirmed.
+   */
   readonly isCalled: boolean
 }
 
@@ -53,24 +65,37 @@ export interface Outcome {
 
 export type Move = 'probe' | 'announce' | 'hold' | 'release'
 
-/** The kernel removes the address unless the agent renews it. */
+/** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
 export const lifetimeMs = 20_000
 
 const renewMs = 5_000
 const observeMs = 250
-/** Repairs the caches of neighbours that have missed an announcement. */
+/** Delays between repeated announcements, which repair the caches of neighbours that missed an earlier announcement. */
 const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
 const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
-/** The probes right before an announcement, which leave a blocked port almost no time to return unnoticed. */
+/**
+ * A quick burst of probes right before each announcement. It minimizes the window in which a blocked switch port could
+ * recover unnoticed.
+ */
 const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
-/** How long nobody must answer before that burst: while a node holds the address, after one has given it up, later, and at first. */
+/**
+ * How long probes must go unanswered before a takeover. `held`: another node holds the address. `vacated`: it was just
+ * released. `unheld`: it was released earlier. `new`: it was never held. `perRank` is added for each host ahead of this
+ * host.
+ */
 const silenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
 const vacatedMs = 5_000
-/** A single packet must not cost the holder its address. */
+/**
+ * How long a conflict with a machine outside the cluster must last before the holder yields, so that a single packet is
+ * not enough.
+ */
 const conflictMs = 2_000
-/** A former rival's record arrives in this time. */
+/** How long a holder still counts as cut off after it reconnects. A rival holder's record arrives within this time. */
 const rejoinedMs = 10_000
-/** A handover that fails costs the clients a second, so each waits four times as long as the last. */
+/**
+ * The initial delay between handover attempts. A failed handover costs clients a second, so the delay quadruples each
+ * time.
+ */
 const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
@@ -98,7 +123,7 @@ export class Election {
   #rivals = ''
   #handovers = { count: 0, againAt: never }
 
-  /** `earlier`: the outcome of the last run. It has a tenure only if the host still has the address. */
+  /** `earlier` is the previous run's outcome. Its `tenure` is set only if the host still has the address. */
   constructor(earlier: Outcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
     this.ifindex = earlier.ifindex
     this.#tenure = earlier.tenure
@@ -113,7 +138,10 @@ export class Election {
     return { tenure: this.#tenure, takenAt: this.#takenAt, stranger: this.#strangers.reported(now) }
   }
 
-  /** `observation` is undefined while the kernel lacks the rules for probes. */
+  /**
+   * Advances the election and returns the actions to perform. `observation` is undefined while the probe rules are not
+   * installed.
+   */
   step(
     candidacy: Candidacy | undefined,
     observation: Observation | undefined,
@@ -158,9 +186,9 @@ export class Election {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // The record of a node that gives the address up may overtake its last answer.
+    // Probe quickly after a release, because the releasing node's record may arrive before its last reply.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
-    // Hosts with a later turn probe less often, to spare the LAN.
+    // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
       return this.#probeAfter(pauseMs * (1 + Math.min(candidacy.rank, 9)), now)
     const burstAt = this.#silentSince + silenceMs[state] + candidacy.rank * silenceMs.perRank
@@ -217,7 +245,10 @@ export class Election {
     return ['hold', ...moves]
   }
 
-  /** While the LAN is split, each part needs its holder. So a better rival counts only once it answers. */
+  /**
+   * True if this host must release the address. A better rival counts only if it answers on the LAN, because each part
+   * of a split LAN needs a holder.
+   */
   #givesWay(
     candidacy: Candidacy,
     { tenure, observation }: { tenure: LanTenure; observation: Observation },
@@ -292,7 +323,10 @@ export class Election {
 const holdersOf = ({ rivals }: Candidacy): LanTenure[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
-/** Clients most likely use the holder that was not cut off, or else the one that has taken over from the other. */
+/**
+ * True if holder `a` beats holder `b`. Prefers the holder that clients most likely use: first one that was not cut off,
+ * then the more recent.
+ */
 const isBetter = (a: LanTenure, b: LanTenure): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||

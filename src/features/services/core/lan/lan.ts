@@ -20,16 +20,16 @@ import { type Probed, probeContents } from './probe-rules.ts'
 import { type Published, Requests } from './requests.ts'
 
 export type LanEvent =
-  /** By address. */
+  /** The election outcomes, indexed by LAN address. */
   | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, Outcome> }
   | ({ readonly type: 'lan-read' } & LanFacts)
   /** The addresses of the containers whose answers do not reach the LAN. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
 
 export interface LanFacts {
-  /** By the index of an interface. */
+  /** The MAC address of each interface, by ifindex. */
   readonly macs: ReadonlyMap<number, string>
-  /** The requested addresses that routes of this host have as their gateway. */
+  /** The requested LAN addresses that are gateways in this host's routes. */
   readonly gateways: readonly Address[]
 }
 
@@ -37,7 +37,7 @@ export interface LanFacts {
 export interface Contest {
   readonly address: Address
   readonly candidacy: Candidacy | undefined
-  /** As the last run has left it. */
+  /** The state from which a new election starts, as left by the previous run. */
   readonly earlier: Outcome & { readonly ifindex: number }
 }
 
@@ -48,7 +48,10 @@ export interface AnswerCheck {
   readonly from: Address
 }
 
-/** A refusal is an answer too, and involves no application. */
+/**
+ * Checks connect to the discard port. A refused connection proves that replies arrive, without involving any
+ * application.
+ */
 const discardPort = 9
 
 export class Lan {
@@ -56,7 +59,10 @@ export class Lan {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: Directory
-  /** The addresses that this host has held. Kernels before 5.18 do not say who has added an address. */
+  /**
+   * The LAN addresses that this agent has added. Tracked here because kernels before 5.18 do not record who added an
+   * address.
+   */
   readonly #added = new Map<string, Address>()
   #outcomes: ReadonlyMap<string, Outcome>
   #facts: LanFacts = { macs: new Map(), gateways: [] }
@@ -95,12 +101,17 @@ export class Lan {
       .filter(({ address }) => this.#added.has(address.text) && !this.#isHosts(address))
   }
 
-  /** Connections to these may still lead to this host's containers. */
+  /**
+   * The LAN addresses that this host holds or has held. Existing connections to them may still lead to its containers.
+   */
   get formerlyHeld(): Address[] {
     return [...this.#added.values()].filter((address) => !this.#isHosts(address))
   }
 
-  /** The host's own ports stay closed until the address is gone. */
+  /**
+   * The LAN addresses that need rules. An address is included for as long as the host has it, so that the host's own
+   * ports stay closed there.
+   */
   get layout(): Layout['lan'] {
     const held = this.held.map(({ address }) => address)
     const served = this.#plans.filter(({ candidacy }) => candidacy)
@@ -114,7 +125,7 @@ export class Lan {
   get answerChecks(): AnswerCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
-      // Only IPv4 has the filter.
+      // Only IPv4 has rp_filter.
       if (from?.family !== 4) return []
       return forwards.flatMap(({ targets }) =>
         targets.map((address) => ({ address, port: discardPort, from })),
@@ -133,8 +144,9 @@ export class Lan {
   }
 
   /**
-   * Includes the addresses of services that have just lost their containers, whose elections must remember strangers.
-   * `guarded`: the addresses whose rules the kernel has. Undefined if it is not going to have any.
+   * Returns the addresses that need an election. Includes services that have just lost their containers, so that
+   * conflicts with outside machines are remembered. `guarded` lists the addresses whose rules are installed, and is
+   * undefined if no rules will be.
    */
   contests(guarded: readonly Address[] | undefined): Contest[] {
     const { liveness, cluster } = this.#base
@@ -167,7 +179,7 @@ export class Lan {
       if (event.outcomes.get(address.text)?.tenure) this.#added.set(address.text, address)
   }
 
-  /** Returns the words of a service's listing. */
+  /** Returns the LAN-related fields that this node publishes for a service. */
   readonly wordsOf = (name: string): Pick<Listing, 'lan' | 'requests'> => ({
     requests: this.#plans.flatMap(({ requests }) => requests.get(name) ?? []),
     lan: this.#plans
@@ -175,7 +187,7 @@ export class Lan {
       .map(({ address }) => ({ address, tenure: this.#outcomes.get(address.text)?.tenure })),
   })
 
-  /** Returns true if this node's listings are outdated. */
+  /** Recomputes the plan for each LAN address. Returns true if this node's published services need updating. */
   review(containers = this.#containers): boolean {
     const listed = () => this.#plans.map(({ requests, forwards }) => [[...requests], forwards])
     const before = listed()
@@ -246,7 +258,7 @@ const distinct = (all: readonly Address[]): Address[] => [
 
 function outcomesIn(listings: readonly Listing[]): Map<string, Outcome> {
   const outcomes = new Map<string, Outcome>()
-  // The latest listing of an address counts.
+  // If several services list an address, the most recently used service wins.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(byLastUse)
     .flatMap(({ requests }) => requests)) {

@@ -16,7 +16,9 @@ export function placeOf({ kernel }: Base, address: Address): HostAddress | undef
   })
 }
 
-/** Completes "because". Such an address belongs to others even while nobody answers for it. */
+/**
+ * Returns why the address must never be taken, even if nobody answers for it. The result follows the word "because".
+ */
 export function whyReserved(
   base: Base,
   address: Address,

@@ -1,4 +1,6 @@
-/** Works out what this host does about one LAN address: what it publishes, forwards and reports, and whose turn it is. */
+/**
+ * Plans this host's handling of one LAN address: what it publishes, forwards and reports, and its rank in the election.
+ */
 
 import { type PortRange, portText } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
@@ -17,7 +19,7 @@ import { type Applicant, compareServed, type Sharing, seniorityOf, sharingOf } f
 
 export interface Plan {
   readonly address: Address
-  /** By service. */
+  /** This node's requests for the address, indexed by service. */
   readonly requests: ReadonlyMap<string, LanRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly Forward[]
@@ -130,7 +132,7 @@ function ownRequests(
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
     const old = published.find((each) => each.node === self && each.service === service)
-    // A link that is down for a while does not cost the service its place in line.
+    // Keep an existing request while the link is down, so that the service does not lose its seniority.
     if (!place && !old) continue
     const ports = own
       .flatMap(({ labels }) => labels.lan)

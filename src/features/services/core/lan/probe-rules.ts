@@ -1,7 +1,7 @@
 /**
- * Writes the rules by which the agent speaks ARP and neighbour discovery without a raw socket. It has the kernel look for
- * a placeholder address, and a rule turns that request into a probe or an announcement. So the host's own neighbour entry
- * for the LAN address is never touched. Other rules collect the MAC addresses that answer.
+ * Builds the nftables rules that let the agent send ARP and NDP packets without a raw socket. The agent makes the
+ * kernel resolve a placeholder address, and a rule rewrites that request into a probe or an announcement. The host's
+ * own neighbour entry for the LAN address is never touched. Other rules collect the MAC addresses that answer.
  */
 
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
@@ -32,8 +32,8 @@ export const setName = (kind: Collected, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
 
 /**
- * No neighbour has such an address: it lies in 0.0.0.0/8, 127.0.0.0/8 or 100::/64. In IPv6 it has the multicast group and
- * the checksum of the LAN address, since a rule corrects neither.
+ * Returns the placeholder for a LAN address. It lies in 0.0.0.0/8, 127.0.0.0/8 or 100::/64, so no neighbour has it. An
+ * IPv6 placeholder has the same multicast group and checksum as the LAN address, because the rewrite corrects neither.
  */
 export function placeholderOf({ family, value }: Address, use: 'probe' | 'announce'): Address {
   const mark = use === 'probe' ? 0n : 127n
@@ -74,12 +74,15 @@ function arpInput(probed: Probed): string[] {
   return [
     `${on('iif', probed)} arp saddr ip ${address.text} ${collect('claims', probed, 'arp saddr ether')}`,
     `${on('iif', probed)} ${request} arp saddr ip != ${address.text} ${collect('callers', probed, 'arp saddr ether')}`,
-    // A second interface on the same LAN would answer too.
+    // Drop requests on all interfaces, because a second interface on the same LAN would answer too.
     ...(isMuted ? [`${request} drop`] : []),
   ]
 }
 
-/** A probe from 0.0.0.0 would look like a conflict to a machine that is checking the address for itself (RFC 5227). */
+/**
+ * Rewrites ARP requests into probes and announcements. Probes use the host's address as sender, because 0.0.0.0 would
+ * look like a conflict to a machine that is probing the address too (RFC 5227).
+ */
 function arpOutput(probed: Probed): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
@@ -105,12 +108,16 @@ function discoveryOutput(probed: Probed): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
     `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderOf(address, use))} ${target} set ${hexOf(address)}`
-  // An advertisement with the flag "override". The reserved bits `ddff` keep the checksum right.
+  // Turns the solicitation into an advertisement with the Override flag. The reserved bits `ddff` keep the checksum
+  // valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
   return [rewrite('probe'), `${rewrite('announce')} ${advertise} ip6 daddr set ff02::1`]
 }
 
-/** A saved rule set with an index cannot be loaded before its interface exists. */
+/**
+ * Matches the interface by name if possible. A saved ruleset that uses an index cannot be loaded before the interface
+ * exists.
+ */
 const on = (side: 'iif' | 'oif', { link, ifindex }: Probed): string =>
   isNameable(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
@@ -124,7 +131,10 @@ const setsOf = (kind: Collected, all: readonly Probed[]): TableObjects['sets'] =
     elements: [],
   }))
 
-/** All come before NAT and the host's firewall. Connection tracking must see what is really sent. */
+/**
+ * All chains run before NAT and the host's firewall. Packets are rewritten before conntrack, which must see what is
+ * really sent.
+ */
 const priorities = { prerouting: -190, input: -310, output: -310 }
 
 const chain = (hook: keyof typeof priorities, rules: readonly string[]): TableChain[] =>

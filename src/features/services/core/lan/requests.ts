@@ -33,7 +33,7 @@ export class Requests {
     this.#directory = directory
   }
 
-  /** When the next address of a stopped agent expires. */
+  /** The next time at which a LAN address held by a stopped agent expires. */
   get expiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
     const ends = missed.map(({ since }) => since + lifetimeMs)
@@ -47,7 +47,10 @@ export class Requests {
     else this.#services.delete(name)
   }
 
-  /** Another site may have a LAN with the same addresses. */
+  /**
+   * Groups the requests by address. Only this host's site is included, because another site's LAN may use the same
+   * addresses.
+   */
   byAddress(): Map<string, Published[]> {
     const { cluster, own } = this.#base
     const isHere = (node: NodeId) =>
@@ -64,7 +67,7 @@ export class Requests {
     return isGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lifetimeMs)
   }
 
-  /** False once the node has been down for too long to keep its services' places in line. */
+  /** False once the node has been down for so long that its services lose their seniority. */
   keepsPlace(node: NodeId): boolean {
     return !this.#isDownFor(node, 1_000 * graceSeconds)
   }
@@ -86,7 +89,10 @@ export class Requests {
   }
 }
 
-/** An agent of version 0.2.0 publishes only offers, shares no address, and leaves each with its holder's service. */
+/**
+ * Derives a request from the offer of a version 0.2.0 agent, which publishes no requests. Such an agent never shares an
+ * address, and gives priority to the service that holds it.
+ */
 const impliedRequest = ({ address, tenure }: LanOffer): LanRequest => ({
   address,
   since: tenure ? 1 : 2 ** 32,

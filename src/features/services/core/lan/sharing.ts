@@ -1,26 +1,30 @@
-/** Decides which services share a LAN address. The oldest owns it, and younger ones may use its other ports. */
+/**
+ * Decides which services share a LAN address. The oldest service owns the address, and younger services may use the
+ * remaining ports.
+ */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareTexts } from '../../../../core/text/order.ts'
 import type { LanRequest } from '../listing.ts'
 
-/** One service's request for the address, on one node or on all. */
+/** One service's request for a LAN address, from one node or merged across all nodes. */
 export interface Applicant extends Pick<LanRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
-  /** It has a container, ready or not, and that container's agent runs. */
+  /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
 }
 
 export interface Sharing {
-  /** The owner comes first. */
+  /** The services that may use the address, starting with its owner. */
   readonly admitted: readonly Applicant[]
-  /** For each of the other services: an older one that has one of its ports. */
+  /** Maps each rejected service to an older service that uses one of its ports. */
   readonly clashes: ReadonlyMap<string, Applicant>
 }
 
 /**
- * A service without containers keeps its place against those that have already waited for it, as during its restart. It
- * gives way to a newcomer, which is probably the same service under another name.
+ * Assigns the address's ports to services by seniority. A service without containers, for example during a restart,
+ * keeps its priority over services that were already waiting. It yields to a new service, which is probably the same
+ * service renamed.
  */
 export function sharingOf(requests: readonly Applicant[]): Sharing {
   const all = byAge(requests)
@@ -39,7 +43,7 @@ export function sharingOf(requests: readonly Applicant[]): Sharing {
   return { admitted, clashes }
 }
 
-/** Returns the place in line for a request of this service. A new one comes last, whatever the clocks say. */
+/** Returns the seniority of a service's request. A new request always ranks last, even if clocks are skewed. */
 export function seniorityOf(
   service: string,
   requests: readonly Applicant[],
@@ -52,7 +56,10 @@ export function seniorityOf(
   return { since, behind: Math.min(own?.behind ?? since, oldest?.since ?? since) }
 }
 
-/** Compares what two hosts would serve. Negative if `a` has the oldest service that only one of them has. */
+/**
+ * Compares two hosts by the services that they would serve. The oldest service that only one host has decides; the
+ * result is negative if that host is `a`.
+ */
 export function compareServed(
   { admitted }: Sharing,
   { a, b }: Record<'a' | 'b', readonly string[]>,

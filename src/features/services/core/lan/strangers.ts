@@ -5,7 +5,7 @@ import { isConfirmed, type LanTenure } from '../listing.ts'
 
 export interface Stranger {
   readonly mac: string
-  /** When its address counts as free. Undefined while it answers. */
+  /** When the LAN address will count as free. Undefined while the machine still answers. */
   readonly freeAt: Millis | undefined
 }
 
@@ -14,31 +14,31 @@ interface Nodes {
   readonly rivals: readonly { mac: string; tenure: LanTenure | undefined; isAway: boolean }[]
 }
 
-/** Long enough for a reboot of a NAS or a router. */
+/** How long an outside machine keeps its address after its last answer. Long enough for a NAS or a router to reboot. */
 const rememberedMs = 300_000
-/** Longer than the pause between two probes. */
+/** A machine counts as silent after this time, which is longer than the interval between probes. */
 const silentMs = 6_000
-/** The record that shows it to be a node may be that much later than its answers. */
+/** Delay before an unknown machine is reported, because it may be a node whose record has not arrived yet. */
 const unreportedMs = 2_000
-/** A machine that is heard for less than this has sent a stray packet, and answers no probes. */
+/** A machine that was seen for less than this time is assumed to have sent only a stray packet. */
 const strayMs = 300
-/** A node may answer for a while after its record has ended. */
+/** How long a former node's MAC address is remembered. A node may still answer after its record is removed. */
 const formerNodeMs = 60_000
 
 export class Strangers {
-  /** When each MAC address was last known as a node's. */
+  /** When each MAC address was last known to belong to a node. */
   readonly #nodes = new Map<string, Millis>()
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
   #wasHeld = false
 
-  /** `mac`: the stranger that the last run knew. */
+  /** `mac` is the outside machine that the previous run knew, if any. */
   constructor(mac: string | undefined, now: Millis) {
     this.#last = mac ? { mac, since: now - unreportedMs, heardAt: now } : undefined
   }
 
   /**
-   * Returns a stranger's MAC address among the claims. While another node holds the address, only that node can tell,
-   * because it may answer through several interfaces.
+   * Returns a MAC address in `claims` that belongs to a machine outside the cluster. Returns undefined while another
+   * node holds the address, because that node may answer through interfaces that we do not know.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(({ tenure, isAway }) => tenure && isConfirmed(tenure) && !isAway)
@@ -48,7 +48,7 @@ export class Strangers {
     const hasOldHolder = rivals.some((rival) => rival.tenure && rival.mac === '')
     for (const [each, at] of this.#nodes)
       if (!hasOldHolder && now > at + formerNodeMs) this.#nodes.delete(each)
-    // A stored record may show a holder that has given way since.
+    // Require an actual answer, because a stored record may show a holder that has since released the address.
     const hasLivingHolder = holders.length > 0 && claims.length > 0
     if (hasLivingHolder || this.#nodes.has(this.#last?.mac ?? '')) this.#last = undefined
     const isHeld = this.#wasHeld || holders.length > 0
