@@ -1,6 +1,6 @@
 /**
- * Replaces libp2p's identify service, which opens two streams to ask each peer for its protocols. All agents speak the
- * same protocols, so asking would only reveal information to strangers, and take a third of a connection's setup time.
+ * Replaces libp2p's identify service, which opens two streams to query each peer's protocols. All agents speak the same
+ * protocols, so the query would only leak information to unknown peers and take a third of a connection's setup time.
  * The replacement has to notify gossipsub through libp2p's internal registrar.
  */
 

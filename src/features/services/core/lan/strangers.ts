@@ -1,4 +1,4 @@
-/** Recognises and remembers a stranger: a machine outside the cluster that answers for a LAN address. */
+/** Detects and remembers a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isConfirmed, type LanTenure } from '../listing.ts'
