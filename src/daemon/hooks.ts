@@ -12,6 +12,7 @@ import type { Describe } from '../messages/catalogue.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import type { Durations } from '../ports/durations.ts'
+import type { FeatureEffectSource } from '../ports/feature-effects.ts'
 import type { FlowJudge } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { LinkMirror } from '../ports/links.ts'
@@ -21,7 +22,6 @@ import type { Operator } from '../ports/operator.ts'
 import type { Remote } from '../ports/remote.ts'
 import type { Noted } from '../ports/telemetry.ts'
 import type { Traffic } from '../ports/traffic.ts'
-import type { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
 import type * as api from '../wire/proto/starling.ts'
 
 /** The exports of a feature's `agent.ts`, in the order in which the daemon uses them. */
@@ -70,7 +70,7 @@ export interface DaemonContext<Own extends Fields = Record<never, never>> {
   readonly log: Log
   readonly bootId: string
   readonly operator: Operator
-  readonly effects: Pick<FeatureEffectDispatcher, 'subscribe'>
+  readonly effects: FeatureEffectSource
   readonly remote: Remote
   readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkMirror
   readonly traffic: Traffic

@@ -1,12 +1,9 @@
 /** Passes the core's effects to the feature adapters that have subscribed to them. */
 
 import type { FeatureEffect } from '../core/effect.ts'
+import type { EffectHandlers, FeatureEffectSource } from '../ports/feature-effects.ts'
 
-type EffectHandlers = {
-  readonly [Effect in FeatureEffect as Effect['type']]?: (effect: Effect) => void
-}
-
-export class FeatureEffectDispatcher {
+export class FeatureEffectDispatcher implements FeatureEffectSource {
   readonly #subscribers = new Set<EffectHandlers>()
   readonly #reportFailure: (thrown: unknown) => void
 
@@ -15,7 +12,6 @@ export class FeatureEffectDispatcher {
     this.#reportFailure = reportFailure
   }
 
-  /** Returns a function that ends the subscription. */
   subscribe(handlers: EffectHandlers): () => void {
     this.#subscribers.add(handlers)
     return () => void this.#subscribers.delete(handlers)
