@@ -254,8 +254,8 @@ export class Joining {
 
   /**
    * Starts alone after nobody has answered in time. Keeps waiting if a seed is reachable but fails the handshake, or if
-   * an inventory host serves containers. A cluster exists in those cases, and this node might claim a subnet that is in
-   * use.
+   * an inventory host serves containers. A cluster may exist in those cases, and this node might claim a subnet that is
+   * in use.
    */
   #enterAlone(): void {
     const { config } = this.#context

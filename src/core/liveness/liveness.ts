@@ -1,10 +1,10 @@
 /**
  * Decides which nodes are alive, and updates routes and connections accordingly.
  *
- * `Watch` probes this node's ring neighbours, and its failure reports are published in this node's record.
- * `Observations` combines the reports of all nodes into a state for each node. A host that is reported as gone stays
- * `suspect`, and keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is
- * reported itself, it raises its incarnation, which cancels all reports about it.
+ * This node probes its ring neighbours (watch.ts), and publishes failure reports in its record. The reports of all
+ * nodes are combined into a state for each node (observations.ts). A host that is reported as gone stays `suspect`, and
+ * keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is reported itself,
+ * it raises its incarnation, which cancels all reports about it.
  */
 
 import { isLinkLocal } from '../ip/address.ts'
