@@ -3,7 +3,7 @@
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { buildEarlier } from '../simulations/chaos/earlier-version.ts'
+import { buildEarlierVersion } from '../simulations/chaos/earlier-version.ts'
 import { median } from '../simulations/statistics.ts'
 import { compare, type Figure, type Report } from './benchmark.ts'
 import { program } from './cluster.ts'
@@ -19,7 +19,7 @@ export async function earlierVersion(
 ): Promise<(Earlier & AsyncDisposable) | undefined> {
   await using failed = new AsyncDisposableStack()
   const { path } = failed.use(await mkdtempDisposable(join(tmpdir(), 'starling-earlier-')))
-  const built = await buildEarlier(join(path, 'sources'), commit)
+  const built = await buildEarlierVersion(join(path, 'sources'), commit)
   if (built === undefined) return undefined
   return Object.assign(failed.move(), { commit, program: built })
 }

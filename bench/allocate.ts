@@ -3,7 +3,7 @@
 import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuMs } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, startAgents, withCluster } from './cluster.ts'
@@ -106,13 +106,13 @@ function syncsPerSecond(directory: string, ms: number): number {
   const path = join(directory, 'appended')
   const file = openSync(path, 'a')
   const record = Buffer.alloc(recordBytes, 1)
-  const startedAt = now()
+  const startedAt = monotonicNow()
   let count = 0
-  for (; now() - startedAt < ms; count += 1) {
+  for (; monotonicNow() - startedAt < ms; count += 1) {
     writeSync(file, record)
     fdatasyncSync(file)
   }
-  const perMs = count / (now() - startedAt)
+  const perMs = count / (monotonicNow() - startedAt)
   closeSync(file)
   rmSync(path)
   return perMs * 1_000

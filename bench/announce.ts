@@ -1,7 +1,7 @@
 /** Measures the time from an operator's call to the last kernel of a cluster. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { childrenOf, cpuMs } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -100,12 +100,12 @@ async function cpuOver<T>({ hosts }: Cluster, work: () => Promise<T>): Promise<U
   const agents = hosts.map(({ agentPid }) => agentPid ?? 0)
   const readers = agents.flatMap(childrenOf)
   const used = (pids: readonly number[]) => pids.reduce((sum, pid) => sum + cpuMs(pid), 0)
-  const before = { agents: used(agents), readers: used(readers), at: now() }
+  const before = { agents: used(agents), readers: used(readers), at: monotonicNow() }
   const result = await work()
   return {
     agents: used(agents) - before.agents,
     readers: used(readers) - before.readers,
-    elapsed: now() - before.at,
+    elapsed: monotonicNow() - before.at,
     result,
   }
 }
@@ -121,11 +121,11 @@ async function receivers({ hosts }: Cluster, changes: number): Promise<number[]>
     const before = used()
     await pause(forMs)
     const between = used()
-    const startedAt = now()
+    const startedAt = monotonicNow()
     for (let change = 0; change < changes; change += 1) {
       const call = change % 2 === 0 ? 'Announce' : 'Withdraw'
       await client.call(call, { prefix: '192.168.7.0/24' }, answerMs)
-      await pause(Math.max(0, startedAt + (change + 1) * changeMs - now()))
+      await pause(Math.max(0, startedAt + (change + 1) * changeMs - monotonicNow()))
     }
     return used().map((after, at) => {
       const idle = before[at] ?? 0
@@ -157,7 +157,7 @@ async function measure({ hosts, observer }: Cluster, rounds: number): Promise<Tr
           destination: prefix,
           places: hosts.length - 1,
         })
-        const startedAt = now()
+        const startedAt = monotonicNow()
         const answeredAt = await answer(client, call, prefix)
         const times = [...(await arrived)].sort(([, a], [, b]) => a - b)
         const [, firstAt = Number.NaN] = times[0] ?? []
@@ -189,5 +189,5 @@ async function answer(
   prefix: string,
 ): Promise<number> {
   await client.call(call, { prefix }, answerMs)
-  return now()
+  return monotonicNow()
 }

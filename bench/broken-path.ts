@@ -2,7 +2,7 @@
 
 import type { Container } from '../simulations/lab/container.ts'
 import { runIn } from '../simulations/lab/iproute.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, withCluster } from './cluster.ts'
@@ -75,9 +75,9 @@ async function measure(
   const between = `ether saddr { ${macs} } ether daddr { ${macs} }`
   const chain = `chain forward { type filter hook forward priority 0; ${between} ${match} drop; }`
   await runIn(near.switch, 'nft', `table bridge fault { ${chain}; }`)
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await near.note(code, { timeoutMs: 60_000 })
-  const takenMs = now() - startedAt
+  const takenMs = monotonicNow() - startedAt
   await stop()
   if (code === 'path-changed')
     await until('packets pass', async () => (await from.ping(to, 1)).received === 1)

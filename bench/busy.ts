@@ -1,7 +1,7 @@
 /** Tests whether an agent repairs and announces equally fast while it grants 1,000 addresses per second. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
@@ -88,7 +88,7 @@ async function announcements(
     const prefix = `192.168.${index}.0/24`
     await pause(gapMs)
     const added = everywhere(observer, { type: 'added', destination: prefix, places: 1 })
-    const startedAt = now()
+    const startedAt = monotonicNow()
     await client.call('Announce', { prefix }, answerMs)
     for (const at of (await added).values()) taken.push(at - startedAt)
     await pause(gapMs)

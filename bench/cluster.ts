@@ -7,7 +7,11 @@ import { compileCache } from '../simulations/lab/agent-host.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { ip, namespacesNamed } from '../simulations/lab/iproute.ts'
-import { now, Observer, type RouteChange } from '../simulations/lab/observer.ts'
+import {
+  monotonicNow,
+  type ObservedRouteChange,
+  RouteObserver,
+} from '../simulations/lab/observer.ts'
 import { Lab } from '../simulations/lab/topology.ts'
 
 export const sources = new URL('../src/starling.ts', import.meta.url).pathname
@@ -24,7 +28,7 @@ export const owned = 83
 export interface Cluster {
   readonly lab: Lab
   readonly hosts: readonly LabHost[]
-  readonly observer: Observer
+  readonly observer: RouteObserver
 }
 
 export const noObserver = 'no C compiler here, so nobody can stamp what kernels do: npm run setup'
@@ -37,11 +41,11 @@ export async function withCluster<T>(
   if (!canCompile()) return undefined
   await sweep()
   const lab = new Lab({ name: `${labName}-${process.pid}` })
-  let observer: Observer | undefined
+  let observer: RouteObserver | undefined
   try {
     await lab.up()
     for (let index = 0; index < count; index += 1) await lab.addHost()
-    observer = await Observer.start(lab.hosts.map(({ namespace }) => namespace))
+    observer = await RouteObserver.start(lab.hosts.map(({ namespace }) => namespace))
     return await use({ lab, hosts: lab.hosts, observer })
   } catch (error) {
     for (const host of lab.hosts) console.error(host.tail(20))
@@ -74,7 +78,7 @@ export async function startAgents(
 ): Promise<{ readonly startedAt: number; readonly completeAt: number }> {
   const wanted = { places: hosts.length, routes: hosts.length - 1, protocol: owned }
   const complete = completion(observer, wanted)
-  const startedAt = now()
+  const startedAt = monotonicNow()
   for (const host of hosts) await host.startAgent([...seedOptions(hosts), ...options], which)
   const ended = Promise.race(hosts.map((host) => agentEnded(host)))
   return { startedAt, completeAt: await Promise.race([complete, ended]) }
@@ -122,7 +126,7 @@ const patienceMs = 120_000
 
 /** Resolves with the time when the last of `places` kernels got the last of its `routes`. */
 export function completion(
-  observer: Pick<Observer, 'listen'>,
+  observer: Pick<RouteObserver, 'listen'>,
   { places, routes, protocol: wanted }: { places: number; routes: number; protocol: number },
 ): Promise<number> {
   // A second route with the next metric covers each change of a route.
@@ -155,13 +159,13 @@ export function completion(
 
 /** Resolves once `places` kernels reported this change, with the time of each. */
 export function everywhere(
-  observer: Observer,
+  observer: RouteObserver,
   {
     type,
     destination,
     places,
     protocol = owned,
-  }: Pick<RouteChange, 'type' | 'destination'> & { places: number; protocol?: number },
+  }: Pick<ObservedRouteChange, 'type' | 'destination'> & { places: number; protocol?: number },
 ): Promise<ReadonlyMap<number, number>> {
   const seen = new Map<number, number>()
   return new Promise((resolve, reject) => {

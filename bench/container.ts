@@ -1,13 +1,13 @@
 /** Measures containers: the size of the image, and the time from start to the first route. */
 
-import { Cluster } from '../simulations/chaos/cluster.ts'
-import type { Host } from '../simulations/chaos/host.ts'
+import { ComposeCluster } from '../simulations/chaos/cluster.ts'
+import type { ComposeHost } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
-import { settle } from '../simulations/chaos/settle.ts'
+import { waitUntilSettled } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import type { Docker } from '../simulations/lab/docker.ts'
 import { Dockerd, requireDocker } from '../simulations/lab/dockerd.ts'
-import { now, Observer } from '../simulations/lab/observer.ts'
+import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { execute } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure, type Report } from './benchmark.ts'
 import { noObserver, owned } from './cluster.ts'
@@ -46,9 +46,9 @@ export async function lackingDocker(): Promise<string | undefined> {
 /** Provides a cluster from docker-compose.yml and removes it afterwards. */
 export async function withImage<T>(
   docker: Docker,
-  use: (cluster: Cluster) => Promise<T>,
+  use: (cluster: ComposeCluster) => Promise<T>,
 ): Promise<T> {
-  const cluster = new Cluster({ docker, project: name, image })
+  const cluster = new ComposeCluster({ docker, project: name, image })
   await buildImage(docker, image)
   try {
     return await use(cluster)
@@ -60,7 +60,7 @@ export async function withImage<T>(
 
 interface Stage {
   readonly docker: Docker
-  readonly cluster: Cluster
+  readonly cluster: ComposeCluster
   readonly hosts: number
   readonly rounds: number
 }
@@ -68,7 +68,7 @@ interface Stage {
 async function measure({ docker, cluster, hosts, rounds }: Stage): Promise<Report> {
   const bytes = Number(await docker.run('image', 'inspect', image, '--format', '{{.Size}}'))
   await cluster.scale(hosts)
-  await settle(await cluster.hosts())
+  await waitUntilSettled(await cluster.hosts())
   const stored: number[] = []
   const fresh: number[] = []
   for (let round = 0; round < rounds; round += 1) {
@@ -76,13 +76,13 @@ async function measure({ docker, cluster, hosts, rounds }: Stage): Promise<Repor
     if (!host) throw new Error('a cluster has at least one host')
     await docker.run('stop', host.id)
     stored.push(await untilFirstRoute(docker, host))
-    await settle(await cluster.hosts())
+    await waitUntilSettled(await cluster.hosts())
     // The next container has neither its key nor its claim.
     await docker.run('exec', host.id, 'starling', 'leave')
     await cluster.remove(host)
     await cluster.compose('up', '--no-start', '--no-build', '--scale', `host=${hosts}`)
     fresh.push(await untilFirstRoute(docker, await ended(cluster)))
-    await settle(await cluster.hosts())
+    await waitUntilSettled(await cluster.hosts())
   }
   return {
     figures: [
@@ -96,17 +96,17 @@ async function measure({ docker, cluster, hosts, rounds }: Stage): Promise<Repor
   }
 }
 
-async function ended(cluster: Cluster): Promise<Host> {
+async function ended(cluster: ComposeCluster): Promise<ComposeHost> {
   for (const host of await cluster.hosts()) if ((await host.pid()) === 0) return host
   throw new Error('every host runs')
 }
 
 /** Returns the ms from `docker start` to the first route to another host. */
-async function untilFirstRoute(docker: Docker, host: Host): Promise<number> {
-  const startedAt = now()
+async function untilFirstRoute(docker: Docker, host: ComposeHost): Promise<number> {
+  const startedAt = monotonicNow()
   await docker.run('start', host.id)
   const namespace = `/proc/${await host.pid()}/ns/net`
-  const observer = await Observer.start([namespace])
+  const observer = await RouteObserver.start([namespace])
   try {
     return (await firstRoute(observer, namespace)) - startedAt
   } finally {
@@ -114,7 +114,7 @@ async function untilFirstRoute(docker: Docker, host: Host): Promise<number> {
   }
 }
 
-function firstRoute(observer: Observer, namespace: string): Promise<number> {
+function firstRoute(observer: RouteObserver, namespace: string): Promise<number> {
   return new Promise((resolve, reject) => {
     const patience = setTimeout(
       () => end(() => reject(new Error(`no route within ${patienceMs} ms of a container's start`))),
@@ -130,7 +130,7 @@ function firstRoute(observer: Observer, namespace: string): Promise<number> {
     }
     // A route that appeared before the monitor started causes no notification. The measured time is then too long.
     execute(['nsenter', `--net=${namespace}`, 'ip', 'route', 'show', 'proto', `${owned}`]).then(
-      ({ stdout }) => stdout !== '' && end(() => resolve(now())),
+      ({ stdout }) => stdout !== '' && end(() => resolve(monotonicNow())),
       (error: unknown) => end(() => reject(error)),
     )
   })

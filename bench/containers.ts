@@ -1,11 +1,11 @@
 /** Measures how long a cluster of containers takes from `docker start` until every kernel is complete. */
 
-import type { Cluster } from '../simulations/chaos/cluster.ts'
-import { settle } from '../simulations/chaos/settle.ts'
+import type { ComposeCluster } from '../simulations/chaos/cluster.ts'
+import { waitUntilSettled } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import type { Docker } from '../simulations/lab/docker.ts'
 import { Dockerd } from '../simulations/lab/dockerd.ts'
-import { now, Observer } from '../simulations/lab/observer.ts'
+import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { noObserver, owned } from './cluster.ts'
@@ -36,14 +36,18 @@ export const containers: Benchmark = async ({ quick, print }) => {
   }
 }
 
-async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Promise<Figure[]> {
+async function startAtOnce(
+  docker: Docker,
+  cluster: ComposeCluster,
+  hosts: number,
+): Promise<Figure[]> {
   await cluster.compose('up', '--no-start', '--no-build', '--scale', `host=${hosts}`)
   const ids = (await cluster.hosts()).map(({ id }) => id)
-  const fromMs = now()
+  const fromMs = monotonicNow()
   await docker.run('start', ...ids)
-  const startedMs = now() - fromMs
+  const startedMs = monotonicNow() - fromMs
   const pids = await Promise.all((await cluster.hosts()).map((host) => host.pid()))
-  const observer = await Observer.start(pids.map((pid) => `/proc/${pid}/ns/net`))
+  const observer = await RouteObserver.start(pids.map((pid) => `/proc/${pid}/ns/net`))
   let changedMs = startedMs
   const stop = observer.listen(({ protocol, at }) => {
     if (protocol === owned) changedMs = at - fromMs
@@ -52,7 +56,7 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
     const check = () => isComplete(cluster, hosts)
     await until(`${hosts} containers have all routes`, check, patienceMs, { pauseMs: pollMs })
     const completeMs = changedMs
-    await settle(await cluster.hosts())
+    await waitUntilSettled(await cluster.hosts())
     return [
       figure(`docker start of ${hosts}`, 'ms', [startedMs]),
       figure(`${hosts}: from its begin to the last route in the last kernel`, 'ms', [completeMs]),
@@ -63,7 +67,7 @@ async function startAtOnce(docker: Docker, cluster: Cluster, hosts: number): Pro
   }
 }
 
-async function isComplete(cluster: Cluster, hosts: number): Promise<boolean> {
+async function isComplete(cluster: ComposeCluster, hosts: number): Promise<boolean> {
   for (const host of await cluster.hosts()) {
     if ((await host.routes()).length !== hosts - 1) return false
   }

@@ -1,13 +1,13 @@
 /** Measures the core: first a whole cluster at once, then single changed records. */
 
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
 import type { Effect, StoredState } from '../src/core/effect.ts'
 import type { Event } from '../src/core/event.ts'
 import type { NodeId } from '../src/core/records/record.ts'
-import { describeBase } from '../src/messages/catalogue.ts'
+import { describeBaseNote } from '../src/messages/catalogue.ts'
 import { hashText } from '../src/wire/lists.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { cluster, pools, recordOf, unsigned } from './records.ts'
@@ -29,17 +29,17 @@ export const core: Benchmark = async ({ quick, print }) => {
   // The first round runs cold code, like an agent that starts.
   for (let round = 0; round < rounds; round += 1) {
     agent = new Station()
-    const startedAt = now()
+    const startedAt = monotonicNow()
     for (const delta of deltas) agent.take(delta)
-    merging.push(now() - startedAt)
+    merging.push(monotonicNow() - startedAt)
     agent.expectRoutes(count)
   }
   const changing: number[] = []
   for (let change = 0; change < changes; change += 1) {
     const event = changeOf(change, count)
-    const startedAt = now()
+    const startedAt = monotonicNow()
     agent.take(event)
-    changing.push(now() - startedAt)
+    changing.push(monotonicNow() - startedAt)
     agent.expectRoutes(count + change + 1)
   }
   return {
@@ -60,7 +60,7 @@ class Station {
   #routes = 0
 
   constructor() {
-    this.#agent = new Agent(config, nothing, Math.random, now())
+    this.#agent = new Agent(config, nothing, Math.random, monotonicNow())
     this.take({ type: 'started' })
     this.take({ type: 'peer-connected', peer: neighbour, address: '' })
   }
@@ -68,7 +68,7 @@ class Station {
   /** Handles an event and everything that follows from it. */
   take(event: Event): void {
     for (let events = [event]; events.length > 0; ) {
-      const effects = events.flatMap((each) => this.#agent.step(each, now()))
+      const effects = events.flatMap((each) => this.#agent.step(each, monotonicNow()))
       events = effects.flatMap((effect) => this.#answer(effect) ?? [])
     }
   }
@@ -127,7 +127,7 @@ const config: CoreConfig = {
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
+  health: { describe: describeBaseNote, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: 0,
   pools,
   accept: [prefixOf('192.168.0.0/16')],

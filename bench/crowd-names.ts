@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { dnsperf } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { childrenOf, memoryMb } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -65,14 +65,14 @@ async function measure(cluster: Cluster, plan: Plan) {
       const options = [...(await enlist(host, nodes)), '--dns', '--dns-resolver', 'none']
       const wanted = { places: 1, routes: nodes.played.length, protocol: owned }
       const complete = completion(cluster.observer, wanted)
-      const startedAt = now()
+      const startedAt = monotonicNow()
       await host.startAgent(options, plan.program)
       const tableMs = (await complete) - startedAt
       if (nodes.shape.names) {
         table.push(tableMs)
         // An agent agrees with its peers only once it has their lists.
         while (!(await host.ask('Status')).convergence.digestsEqual) await pause(pollMs)
-        known.push(now() - startedAt)
+        known.push(monotonicNow() - startedAt)
         const afterStart = rssOf(host)
         await wellOff(host)
         rates.push(await lookupRate(host, nodes, plan))

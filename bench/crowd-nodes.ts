@@ -1,13 +1,13 @@
 /** Invents the nodes of a large cluster. Every process that asks gets the same ones, byte for byte. */
 
 import { addressOf, prefixOf } from '../simulations/literal.ts'
-import { neighbours } from '../src/core/gossip/overlay.ts'
+import { selectOverlayNeighbours } from '../src/core/gossip/overlay.ts'
 import { address } from '../src/core/ip/address.ts'
 import { type Pool, subnetAt } from '../src/core/ip/pool.ts'
-import { emptyList, type PagedList, withLines } from '../src/core/lists/pages.ts'
+import { emptyList, type PagedList, replaceLines } from '../src/core/lists/pages.ts'
 import type { Entry, NodeRecord } from '../src/core/records/record.ts'
 import { hashText } from '../src/wire/lists.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../src/wire/signature.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../src/wire/signature.ts'
 import { recordOf, seedOf } from './records.ts'
 
 export const port = 7_871
@@ -58,7 +58,7 @@ export class CrowdNodes {
     this.real = all.filter((_, at) => at % 3 === 0 && at / 3 < real)
     this.played = all.filter((keys) => !this.real.includes(keys))
     const ids = all.map(({ id }) => id)
-    const near = new Set(this.real.flatMap(({ id }) => neighbours(id, ids)))
+    const near = new Set(this.real.flatMap(({ id }) => selectOverlayNeighbours(id, ids)))
     this.neighbours = this.played.flatMap(({ id }, at) => (near.has(id) ? at : []))
     this.lost = this.played.flatMap(({ id }, at) => (at % 10 === 5 && !near.has(id) ? at : []))
   }
@@ -107,7 +107,7 @@ export class CrowdNodes {
       lists,
       ...more,
     })
-    return sealer(keys)(record)
+    return createEntrySigner(keys)(record)
   }
 
   /** The lists of a played node, by name. */
@@ -131,8 +131,8 @@ export class CrowdNodes {
         ]
       })
     const lists = new Map<string, PagedList>()
-    if (names > 0) lists.set('names', withLines(emptyList, ofNames, hashText))
-    if (services > 0) lists.set('services', withLines(emptyList, ofServices, hashText))
+    if (names > 0) lists.set('names', replaceLines(emptyList, ofNames, hashText))
+    if (services > 0) lists.set('services', replaceLines(emptyList, ofServices, hashText))
     this.#lists.set(index, lists)
     return lists
   }

@@ -10,23 +10,23 @@
 import { createSocket } from 'node:dgram'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warn } from '../src/core/codes/code.ts'
 import {
   answerBuckets,
-  answerProbe,
+  answerDigestProbe,
+  answerEntryRequest,
   answerSummary,
-  answerWant,
-  probe,
+  digestProbeMessage,
 } from '../src/core/gossip/anti-entropy.ts'
 import { answerPages } from '../src/core/lists/page-exchange.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
-import { noTraffic } from '../src/ports/traffic.ts'
+import { emptyTrafficCounters } from '../src/ports/traffic.ts'
 import type { Transport } from '../src/ports/transport.ts'
 import { healthCodec } from '../src/wire/health.ts'
 import type { KeyPair } from '../src/wire/signature.ts'
@@ -65,7 +65,7 @@ process.exit()
 
 async function announce([at = 0, count = 0, gapMs = 0]: readonly number[]): Promise<void> {
   for (let change = 0; change < count; change += 1) {
-    await pause(Math.max(0, at + change * gapMs - now()))
+    await pause(Math.max(0, at + change * gapMs - monotonicNow()))
     const version = { incarnation: 1, seqno: change + 2 }
     const extras = [prefixOf(`192.168.${version.seqno >> 8}.${version.seqno & 255}/32`)]
     spread([nodes.entry((change * 37) % nodes.played.length, { version, extras })])
@@ -78,7 +78,7 @@ function spread(entries: readonly Entry[]): void {
     if (place < forwarders)
       for (const entry of entries.slice(0, gossipedMax)) transport.publish(entry)
     if (place === 0 && entries.length > gossipedMax)
-      for (const { id } of nodes.real) transport.send(id, probe(records))
+      for (const { id } of nodes.real) transport.send(id, digestProbeMessage(records))
   }
 }
 
@@ -104,13 +104,13 @@ async function play(keys: KeyPair, index: number): Promise<Transport> {
     joins: () => false,
     clock: systemClock,
     rng: Math.random,
-    traffic: noTraffic(),
+    traffic: emptyTrafficCounters(),
   })
   transport.digest(records.root)
   await transport.start((event) => {
     if (event.type === 'gossip-received') {
       merge(event.entry)
-      transport.judge(event.id, 'ignore')
+      transport.reportVerdict(event.id, 'ignore')
     }
     if (event.type !== 'sync-received') return
     for (const answer of answers(event.message, index)) transport.send(event.peer, answer)
@@ -126,14 +126,14 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
     case 'want-pages':
       return [answerPages(message, (node, name) => nodes.listsOf(indexes.get(node) ?? 0).get(name))]
     case 'probe':
-      return [answerProbe(records, message.root)]
+      return [answerDigestProbe(records, message.root)]
     case 'buckets':
       return answerBuckets(records, message.buckets)
     case 'summary':
       return answerSummary(records, message, 0)
     case 'delta':
       for (const { entry } of message.carried) merge(entry)
-      return message.want.length > 0 ? answerWant(records, message, 0) : []
+      return message.want.length > 0 ? answerEntryRequest(records, message, 0) : []
     default:
       return []
   }

@@ -1,9 +1,9 @@
 /** Measures one real agent with its real kernel among thousands of nodes that a few processes play. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { env } from '../simulations/lab/agent-host.ts'
+import { labEnvironment } from '../simulations/lab/agent-host.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
 import { run } from '../simulations/lab/programs.ts'
@@ -95,7 +95,7 @@ async function joined(
 ): Promise<number> {
   const options = await enlist(host, nodes)
   const complete = completion(observer, { places: 1, routes: nodes.played.length, protocol: owned })
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await host.startAgent(options, program)
   return (await complete) - startedAt
 }
@@ -113,10 +113,10 @@ async function running(
   const afterStart = rss()
   await pause(restMs)
   const before = total(cpuMsExact)
-  const startedAt = now()
+  const startedAt = monotonicNow()
   playing.send(`${startedAt + changeMs} ${changes} ${changeMs}`)
   await pause((changes + 1) * changeMs)
-  const cpu = (100 * (total(cpuMsExact) - before)) / (now() - startedAt)
+  const cpu = (100 * (total(cpuMsExact) - before)) / (monotonicNow() - startedAt)
   const memory = Math.max(afterStart, rss())
   const last = `192.168.${(changes + 1) >> 8}.${(changes + 1) & 255}`
   await until('the last change is routed', async () =>
@@ -125,11 +125,11 @@ async function running(
   await wellOff(host)
   const status: number[] = []
   while (status.length < 5) {
-    const askedAt = now()
+    const askedAt = monotonicNow()
     await run([program, 'status', '--socket', host.socket], {
-      variables: env,
+      variables: labEnvironment,
     })
-    status.push(now() - askedAt)
+    status.push(monotonicNow() - askedAt)
   }
   return { memory: [memory], cpu: [cpu], status }
 }

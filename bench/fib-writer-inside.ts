@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { parseAddress } from '../src/core/ip/address.ts'
@@ -77,9 +77,9 @@ async function byAdapter(changes: {
 }
 
 async function apply(kernel: Kernel, changes: readonly RouteChange[]): Promise<number> {
-  const startedAt = now()
+  const startedAt = monotonicNow()
   const results = await kernel.apply(changes)
-  const took = now() - startedAt
+  const took = monotonicNow() - startedAt
   const failed = results.find(({ outcome }) => outcome !== 'done')
   if (failed) throw new Error(`${failed.change.key.prefix.text}: ${failed.error}`)
   return took
@@ -87,9 +87,9 @@ async function apply(kernel: Kernel, changes: readonly RouteChange[]): Promise<n
 
 function byIpBatch(batches: { add: string; remove: string }): readonly [number, number] {
   const took = [batches.add, batches.remove].map((file) => {
-    const startedAt = now()
+    const startedAt = monotonicNow()
     execFileSync('ip', ['-batch', file])
-    return now() - startedAt
+    return monotonicNow() - startedAt
   })
   return [took[0] ?? Number.NaN, took[1] ?? Number.NaN]
 }

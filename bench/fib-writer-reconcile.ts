@@ -2,13 +2,13 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { canCompile } from '../simulations/lab/compiler.ts'
-import { now, Observer } from '../simulations/lab/observer.ts'
+import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { addressOf, prefixOf } from '../simulations/literal.ts'
 import { NetlinkKernel } from '../src/adapters/netlink/kernel.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/config.ts'
-import { describeBase } from '../src/messages/catalogue.ts'
+import { describeBaseNote } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
 import { AgentOperator } from '../src/runtime/agent-operator.ts'
@@ -53,7 +53,7 @@ export async function reconcile({
   )
   const { loop, operator } = agentOn(counted.kernel, entriesOf(routes, gateway))
   await counted.kernel.start((event) => loop.push(event))
-  const observer = canCompile() ? await Observer.start(['-']) : undefined
+  const observer = canCompile() ? await RouteObserver.start(['-']) : undefined
   try {
     loop.push({ type: 'started' })
     await installed(operator, routes)
@@ -69,11 +69,11 @@ export async function reconcile({
     const ms: number[] = []
     const cpuMs: number[] = []
     for (let round = 0; round < rounds; round += 1) {
-      const startedAt = now()
+      const startedAt = monotonicNow()
       const before = process.cpuUsage()
       const checked = counted.lookups
       const answer = await operator.command({ type: 'resync' })
-      ms.push(now() - startedAt)
+      ms.push(monotonicNow() - startedAt)
       if (!answer.ok) throw new Error(answer.message)
       await until('the use of each route is checked', () => counted.lookups >= checked + routes)
       await pause(aftermathMs)
@@ -162,7 +162,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     transport: {
       goOnline: () => undefined,
       publish: () => undefined,
-      judge: () => undefined,
+      reportVerdict: () => undefined,
       send: () => undefined,
       probe: () => undefined,
       dialBack: () => undefined,
@@ -194,7 +194,7 @@ const config: CoreConfig = {
   software: 'bench',
   seal: (body) => ({ body, envelope: new Uint8Array(), hash: '0'.repeat(64) }),
   hash: hashText,
-  health: { describe: describeBase, seal: () => new Uint8Array(), open: () => undefined },
+  health: { describe: describeBaseNote, seal: () => new Uint8Array(), open: () => undefined },
   wallOffsetMs: Date.now() - systemClock.now(),
   pools,
   accept: [prefixOf('10.64.0.0/10')],

@@ -2,7 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import {
   type Cluster,
@@ -66,7 +66,7 @@ async function joined(
   )
   const destination = subnets.find((subnet) => !taken.has(subnet)) ?? ''
   const routed = everywhere(observer, { type: 'added', destination, places: hosts.length })
-  const startedAt = now()
+  const startedAt = monotonicNow()
   const wallMs = Date.now()
   await newcomer.startAgent(seedOptions(hosts), program)
   const routedMs = Math.max(...(await routed).values()) - startedAt

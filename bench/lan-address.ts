@@ -10,9 +10,9 @@ import { Container, echoProgram } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
 import { LineProgram } from '../simulations/lab/line-program.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { end } from '../simulations/lab/programs.ts'
+import { stopProcess } from '../simulations/lab/programs.ts'
 import { figure, type Report } from './benchmark.ts'
 import { type Cluster, program, seedOptions } from './cluster.ts'
 import { wellOff } from './crowd-stage.ts'
@@ -52,7 +52,7 @@ export async function measureMoves({ hosts: all }: Cluster, rounds: number): Pro
     taken.ended.push(await gapMs(client, ours, stops.get(holder) ?? pause))
     stops.set(holder, await startContainer(holder))
   }
-  await Promise.all(daemons.map((each) => end(each)))
+  await Promise.all(daemons.map((each) => stopProcess(each)))
   const against = { what: 'keepalived', samples: taken.keepalived }
   return {
     figures: [
@@ -83,15 +83,15 @@ async function gapMs(
     [echoProgram(), 'ping', address, '5', '1000000'],
     ([what]) => {
       if (what !== 'answer') return
-      longestMs = lastAt > 0 ? Math.max(longestMs, now() - lastAt) : 0
-      lastAt = now()
+      longestMs = lastAt > 0 ? Math.max(longestMs, monotonicNow() - lastAt) : 0
+      lastAt = monotonicNow()
     },
   )
   await until(`${address} answers`, () => lastAt > 0)
   await fault()
-  const faultAt = now()
+  const faultAt = monotonicNow()
   await until(`${address} answers again`, () => lastAt > faultAt + 200)
-  await end(pings.child, 'SIGKILL')
+  await stopProcess(pings.child, 'SIGKILL')
   return longestMs
 }
 

@@ -2,7 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { type Cluster, everywhere, noObserver, startAgents, withCluster } from './cluster.ts'
 
@@ -62,7 +62,7 @@ async function measure(
         destination,
         places: hosts.length - 1,
       })
-      const from = now()
+      const from = monotonicNow()
       await change()
       return Math.max(...(await written).values()) - from
     }

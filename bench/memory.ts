@@ -4,12 +4,12 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { childrenOf, cpuMs, memoryMb } from '../simulations/lab/processes.ts'
 import { openIdentity } from '../src/adapters/store/identity.ts'
 import { openStore } from '../src/adapters/store/store.ts'
 import type { NodeRecord } from '../src/core/records/record.ts'
-import { keyPairFromSeed, sealer } from '../src/wire/signature.ts'
+import { createEntrySigner, keyPairFromSeed } from '../src/wire/signature.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, startAgents, withCluster } from './cluster.ts'
 import { recordOf, seedOf } from './records.ts'
@@ -89,9 +89,9 @@ async function idle({ hosts }: Cluster, idleMs: number) {
   const used = () =>
     pids.map(({ agent, reader: child }) => ({ agent: cpuMs(agent), reader: cpuMs(child) }))
   const before = used()
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await pause(idleMs)
-  const elapsed = now() - startedAt
+  const elapsed = monotonicNow() - startedAt
   const cpu: { agent: number[]; reader: number[] } = { agent: [], reader: [] }
   for (const [index, after] of used().entries()) {
     for (const who of ['agent', 'reader'] as const) {
@@ -132,7 +132,7 @@ export async function remember(
   await store.persistKnown(
     Array.from({ length: count }, (_, index) => {
       const keys = keyPairFromSeed(seedOf(index))
-      const entry = sealer(keys)(recordOf(index, { ...more(index), origin: keys.id }))
+      const entry = createEntrySigner(keys)(recordOf(index, { ...more(index), origin: keys.id }))
       return { entry, remainMs: Number.POSITIVE_INFINITY }
     }),
   )

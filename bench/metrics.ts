@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, program, wipe, withCluster } from './cluster.ts'
@@ -86,9 +86,9 @@ async function idle(hosts: readonly LabHost[], idleMs: number): Promise<Taken[]>
     return agentPid
   })
   const before = pids.map(cpuMsExact)
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await pause(idleMs)
-  const elapsed = now() - startedAt
+  const elapsed = monotonicNow() - startedAt
   return pids.map((pid, index) => ({
     cpu: (100 * (cpuMsExact(pid) - (before[index] ?? 0))) / elapsed,
     memory: memoryMb(pid).rss,

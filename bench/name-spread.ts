@@ -5,12 +5,12 @@
  *     node --max-old-space-size=15000 --max-semi-space-size=128 bench/run.ts name-spread --hosts 1000
  */
 
-import { spreadTimes } from '../simulations/sim/spread.ts'
+import { measurePropagation } from '../simulations/sim/spread.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 
 export const nameSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 128 }) => {
   print(`${hosts} simulated hosts, each of which starts a container a minute`)
-  const takenMs = spreadTimes({
+  const takenMs = measurePropagation({
     nodes: hosts,
     samples: quick ? 2 : 200,
     knows: ({ names }, { naming }) =>

@@ -2,7 +2,7 @@
 
 import { Resolver } from 'node:dns/promises'
 import { createInterface } from 'node:readline'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 
 const resolver = new Resolver()
@@ -10,5 +10,5 @@ resolver.setServers(process.argv.slice(2))
 console.log('ready')
 for await (const name of createInterface({ input: process.stdin })) {
   await until(name, () => resolver.resolve4(name).catch(() => undefined), 10_000, { pauseMs: 10 })
-  console.log(now())
+  console.log(monotonicNow())
 }

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { dnsperf, startDnsAgent, startDnsmasq } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineProgram } from '../simulations/lab/line-program.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
 import { requirePackages } from '../simulations/lab/programs.ts'
@@ -136,7 +136,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
     await pause(5_000)
     for (const host of Array.from({ length: rounds }, () => cluster.hosts).flat()) {
       const name = `c${taken.length}`
-      const startedAt = now()
+      const startedAt = monotonicNow()
       await host.ask('AllocateLease', { id: name, name })
       for (const each of askers) each.send(`${name}.starling.internal`)
       await until(`all hosts know ${name}`, () => times.length === askers.length)

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { buildPage } from '../packaging/page.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuMs } from '../simulations/lab/processes.ts'
 import { type ApiClient, connectApi } from '../src/api/client.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -70,13 +70,13 @@ async function cpuOf(host: LabHost, client: ApiClient, forMs: number): Promise<n
   const pid = host.agentPid
   if (pid === undefined) throw new Error(`${host.name} has no agent`)
   const before = cpuMs(pid)
-  const startedAt = now()
-  for (let isAnnounced = false; now() - startedAt < forMs; isAnnounced = !isAnnounced) {
+  const startedAt = monotonicNow()
+  for (let isAnnounced = false; monotonicNow() - startedAt < forMs; isAnnounced = !isAnnounced) {
     const method = isAnnounced ? 'Withdraw' : 'Announce'
     await client.call(method, { prefix: '192.168.77.0/24' }, answerMs)
     await pause(1_000)
   }
-  return (100 * (cpuMs(pid) - before)) / (now() - startedAt)
+  return (100 * (cpuMs(pid) - before)) / (monotonicNow() - startedAt)
 }
 
 /** Resolves when the first data has arrived. */

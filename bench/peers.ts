@@ -2,7 +2,7 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { ip, routesIn } from '../simulations/lab/iproute.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, completion, everywhere, noObserver, withCluster } from './cluster.ts'
@@ -71,7 +71,7 @@ async function measure(cluster: Cluster, daemons: Daemons, size: Sizes): Promise
         routes: hosts.length - 1,
         protocol: daemons.protocol,
       })
-      const startedAt = now()
+      const startedAt = monotonicNow()
       const [completeAt] = await Promise.all([complete, daemons.start(hosts)])
       if (round > 0) start.push(completeAt - startedAt)
     }
@@ -87,9 +87,9 @@ async function measure(cluster: Cluster, daemons: Daemons, size: Sizes): Promise
 async function idleness({ hosts }: Cluster, { pidsOf }: Daemons, idleMs: number) {
   const used = () => hosts.map((host) => sum(pidsOf(host).map(cpuMsExact)))
   const before = used()
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await pause(idleMs)
-  const elapsed = now() - startedAt
+  const elapsed = monotonicNow() - startedAt
   return {
     cpu: used().map((after, index) => (100 * (after - (before[index] ?? 0))) / elapsed),
     memory: hosts.map((host) => sum(pidsOf(host).map((pid) => memoryMb(pid).rss))),
@@ -111,7 +111,7 @@ async function travels({ hosts, observer }: Cluster, daemons: Daemons, rounds: n
       ] as const) {
         await anyPhase(400)
         const arrived = everywhere(observer, { type, destination, places, protocol })
-        const startedAt = now()
+        const startedAt = monotonicNow()
         operators[round % hosts.length]?.[act](destination)
         taken[act].push(Math.max(...(await arrived).values()) - startedAt)
       }

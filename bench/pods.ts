@@ -1,15 +1,15 @@
 /** Measures two nodes with Pods: a new Pod's first connection, and a policy with thousands of networks. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { Caller } from '../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../simulations/lab/caller.ts'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import {
   type ApiObject,
-  PlayedKubernetes,
-  type Plural,
+  FakeKubernetes,
+  type ResourcePlural,
 } from '../simulations/lab/played-kubernetes.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -32,9 +32,9 @@ export const pods: Benchmark = async ({ quick, print }) => {
 async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   const [near, far] = hosts as [LabHost, LabHost]
   const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
-  await using first = await PlayedKubernetes.start(near, settings)
-  await using second = await PlayedKubernetes.start(far, settings)
-  const put = <T extends ApiObject>(plural: Plural, objects: readonly T[]) =>
+  await using first = await FakeKubernetes.start(near, settings)
+  await using second = await FakeKubernetes.start(far, settings)
+  const put = <T extends ApiObject>(plural: ResourcePlural, objects: readonly T[]) =>
     Promise.all([first, second].map((api) => api.put(plural, objects)))
   const admit = (rule: object) =>
     put('networkpolicies', [
@@ -71,11 +71,11 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
     const place = `${runtime.host.namespace}-${name}`
     await addNamespace(place)
     const prepared = await prepare?.(place)
-    const addedAt = now()
+    const addedAt = monotonicNow()
     const pod = await runPod(runtime, name)
-    return { ...pod, prepared, addMs: now() - addedAt }
+    return { ...pod, prepared, addMs: monotonicNow() - addedAt }
   }
-  const server = await start(here, 'server0', (place) => Caller.start(place, [80]))
+  const server = await start(here, 'server0', (place) => ConnectivityTester.start(place, [80]))
   for (let at = 1; at < (quick ? 2 : sharing); at += 1) await start(here, `server${at}`)
 
   const adds: number[] = []
@@ -83,16 +83,16 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
   const loads: number[] = []
   for (let at = 0; at < (quick ? 1 : 30); at += 1) {
     const { prepared: caller, addMs } = await start(there, `client${at}`, (place) =>
-      Caller.start(place, []),
+      ConnectivityTester.start(place, []),
     )
-    const from = now()
+    const from = monotonicNow()
     await caller?.call([{ to: server.address, port: 80, protocol: 'tcp', isExpected: true }])
-    connections.push(now() - from)
+    connections.push(monotonicNow() - from)
     adds.push(addMs)
     await caller?.stop()
   }
 
-  const client = await start(here, 'stranger', (place) => Caller.start(place, []))
+  const client = await start(here, 'stranger', (place) => ConnectivityTester.start(place, []))
   const knocking = setInterval(
     () =>
       client.prepared?.call([{ to: server.address, port: 80, protocol: 'udp', isExpected: false }]),
@@ -108,7 +108,7 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
       await pause(200)
       return received.length === 0
     })
-    const from = now()
+    const from = monotonicNow()
     await admit({
       from: [...cidrs, `${client.address}/32`].map((cidr) => ({ ipBlock: { cidr } })),
       ports: [...numbered, { port: 80, protocol: 'UDP' }],
@@ -117,7 +117,7 @@ async function measure({ hosts }: Cluster, quick: boolean): Promise<Figure[]> {
       pauseMs: 2,
       pauseMsMax: 2,
     })
-    loads.push(now() - from)
+    loads.push(monotonicNow() - from)
   }
   clearInterval(knocking)
   await Promise.all([client, server].map(({ prepared }) => prepared?.stop()))

@@ -6,8 +6,8 @@ import { echoProgram } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
 import { LineProgram } from '../simulations/lab/line-program.ts'
-import { now } from '../simulations/lab/observer.ts'
-import { PlayedKubernetes } from '../simulations/lab/played-kubernetes.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
+import { FakeKubernetes } from '../simulations/lab/played-kubernetes.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -66,7 +66,7 @@ export async function runPod(runtime: CniRuntime, name: string): Promise<Place> 
   return { namespace: place, address: ips[0]?.address.replace(/\/.*/, '') ?? '' }
 }
 
-async function fill(api: PlayedKubernetes, nodeName: string, policies: number): Promise<void> {
+async function fill(api: FakeKubernetes, nodeName: string, policies: number): Promise<void> {
   const serverOf = (at: number) => `server${Math.floor(at / policiesPerPod)}`
   await api.put('namespaces', [{ metadata: { name: namespace } }])
   for (let at = 0; at < policies; at += 1) {
@@ -88,7 +88,7 @@ async function fill(api: PlayedKubernetes, nodeName: string, policies: number): 
 
 async function measureAlone({ hosts }: Cluster, { policies, quick }: Size): Promise<Figure[]> {
   const [host, remote] = hosts as [LabHost, LabHost]
-  await using api = await PlayedKubernetes.start(host, {
+  await using api = await FakeKubernetes.start(host, {
     pool: '172.16.0.0/12',
     prefixLength: '22',
   })
@@ -162,7 +162,7 @@ async function idleCost({ agentPid = 0 }: LabHost, forMs: number) {
 
 /** Another host plays a remote Pod that calls the server every millisecond, while its label changes. */
 async function measureChanges(
-  api: PlayedKubernetes,
+  api: FakeKubernetes,
   { host, remote, server }: { host: LabHost; remote: LabHost; server: Place },
   rounds: number,
 ): Promise<number[]> {
@@ -174,7 +174,7 @@ async function measureChanges(
       remote.namespace,
       [echoProgram(), 'ping', server.address, '1', '1000000'],
       ([what]) => {
-        if (what === 'answer') answeredAt.push(now())
+        if (what === 'answer') answeredAt.push(monotonicNow())
       },
     ),
   ]
@@ -186,7 +186,7 @@ async function measureChanges(
     answeredAt = []
     await pause(50)
     if (answeredAt.length > 0) throw new Error('the server answers a Pod that no policy admits')
-    const changedAt = now()
+    const changedAt = monotonicNow()
     await label(`app${admitted}`)
     taken.push((await until('the server answers', () => answeredAt[0])) - changedAt)
     await pause(300)
@@ -231,7 +231,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
     count += 1
     const place = `${runtime.host.namespace}-job${count}`
     await addNamespace(place)
-    const startedAt = now()
+    const startedAt = monotonicNow()
     const args = 'IgnoreUnknown=1;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=web'
     await runtime.add({ id: `job${count}`, ifname: 'eth0', netns: `/run/netns/${place}`, args })
     return startedAt
@@ -243,7 +243,7 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
     await runtime.install()
     await add(runtime)
     const received = (words: readonly string[]) =>
-      void (words[4]?.startsWith('group_') && times.push(now()))
+      void (words[4]?.startsWith('group_') && times.push(monotonicNow()))
     monitors.push(await LineProgram.startIn(runtime.host.namespace, monitor, received))
   }
   await pause(5_000)

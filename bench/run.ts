@@ -1,7 +1,7 @@
 /** Implements `npm run bench [-- NAME ...]`: runs some or all benchmarks and prints a table or JSON. */
 
 import { parseArgs } from 'node:util'
-import { interrupted, runCommand } from '../simulations/lab/command.ts'
+import { interruptSignal, runCommand } from '../simulations/lab/command.ts'
 import { earlierVersion, inTurns } from './against.ts'
 import type { Benchmark, Report } from './benchmark.ts'
 import { program, warmUp } from './cluster.ts'
@@ -116,7 +116,7 @@ async function main(): Promise<number> {
       }
       reports[name] = await (earlier ? inTurns(measure, earlier, turns) : measure(program))
     } catch (error) {
-      interrupted.throwIfAborted()
+      interruptSignal.throwIfAborted()
       // Goes on with the other benchmarks.
       failures += 1
       console.error(error)

@@ -1,7 +1,7 @@
 /** Measures a cluster of 128 real agents that grows, loses a tenth of its hosts, and restarts all at once. */
 
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now, type Observer } from '../simulations/lab/observer.ts'
+import { monotonicNow, type RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { cpuMs, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, figure } from './benchmark.ts'
@@ -84,7 +84,7 @@ class Kernels {
   /** For each subnet, the hosts that lost their last route to it. */
   readonly removed = new Map<string, number[]>()
 
-  constructor(observer: Observer, count: number) {
+  constructor(observer: RouteObserver, count: number) {
     this.#tables = Array.from({ length: count }, () => new Map())
     observer.listen(({ place, type, destination, metric, protocol, isUnicast }) => {
       const table = this.#tables[place]
@@ -158,7 +158,7 @@ const logged = (hosts: readonly LabHost[], code: string): number =>
   hosts.flatMap(({ lines }) => lines).filter((line) => line.code === code).length
 
 async function timed(work: () => Promise<void>): Promise<number> {
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await work()
-  return now() - startedAt
+  return monotonicNow() - startedAt
 }

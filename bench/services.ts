@@ -4,12 +4,12 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { importPrograms } from '../simulations/chaos/image.ts'
-import { compiled } from '../simulations/lab/compiler.ts'
+import { compileProgram } from '../simulations/lab/compiler.ts'
 import { LabDockerd } from '../simulations/lab/dockerd.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { runIn } from '../simulations/lab/iproute.ts'
 import { LineProgram } from '../simulations/lab/line-program.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -56,7 +56,7 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
   await wellOff(host)
   const [{ prefix = '', gateway = '' } = {}] = (await host.ask('Status')).claims
   const client = await host.addContainer(prefix.replace('.0/', '.9/'), gateway)
-  const connects = compiled(new URL('./connects.c', import.meta.url))
+  const connects = compileProgram(new URL('./connects.c', import.meta.url))
   const server = await LineProgram.startIn(stage.namespace, [connects, 'serve', '81'])
   const direct: number[] = []
   const through: number[] = []
@@ -129,7 +129,7 @@ async function measureStops(
       LineProgram.startIn(
         each.namespace,
         monitor,
-        () => void times.set(each, times.get(each) ?? now()),
+        () => void times.set(each, times.get(each) ?? monotonicNow()),
       ),
     ),
   )
@@ -137,7 +137,7 @@ async function measureStops(
     await start('api')
     await pause(1_500)
     times.clear()
-    const startedAt = now()
+    const startedAt = monotonicNow()
     request(
       {
         socketPath: endpoint.replace('unix://', ''),

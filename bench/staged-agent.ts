@@ -8,9 +8,9 @@
 import { writeFileSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { dirname, join } from 'node:path'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { Gossip } from '../src/adapters/libp2p/gossip.ts'
-import { RouteWriter } from '../src/adapters/netlink/route-writer.ts'
+import { NetlinkRouteWriter } from '../src/adapters/netlink/route-writer.ts'
 import { DurableFile } from '../src/adapters/store/durable-file.ts'
 import { Agent } from '../src/core/agent.ts'
 import { type Passed, type Point, stagesFile } from './passed.ts'
@@ -19,14 +19,14 @@ import { type Passed, type Point, stagesFile } from './passed.ts'
 const passedMax = 100_000
 
 const passed: Passed[] = []
-const pass = (point: Point, at = now()) => {
+const pass = (point: Point, at = monotonicNow()) => {
   if (passed.length < passedMax) passed.push([point, at])
 }
 let receivedAt = 0
 
 const { push } = Socket.prototype
 Socket.prototype.push = function (this: Socket, ...words) {
-  receivedAt = now()
+  receivedAt = monotonicNow()
   return push.apply(this, words)
 }
 
@@ -54,8 +54,8 @@ Gossip.prototype.publish = function (this: Gossip, entry) {
   publish.call(this, entry)
 }
 
-const { write } = RouteWriter.prototype
-RouteWriter.prototype.write = async function (this: RouteWriter, changes) {
+const { write } = NetlinkRouteWriter.prototype
+NetlinkRouteWriter.prototype.write = async function (this: NetlinkRouteWriter, changes) {
   pass('writing')
   const written = await write.call(this, changes)
   pass('written')

@@ -10,7 +10,7 @@
 import { execFile } from 'node:child_process'
 import { Resolver } from 'node:dns/promises'
 import { promisify } from 'node:util'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 
 const [kind, target = '', ...words] = process.argv.slice(2)
 const resolver = new Resolver()
@@ -39,7 +39,7 @@ async function add(): Promise<void> {
 
 async function timed(request: () => Promise<unknown>): Promise<void> {
   count += 1
-  const startedAt = now()
+  const startedAt = monotonicNow()
   await request()
-  console.log(`${startedAt} ${now() - startedAt}`)
+  console.log(`${startedAt} ${monotonicNow() - startedAt}`)
 }

@@ -6,7 +6,7 @@ import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { startDnsAgent } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineProgram } from '../simulations/lab/line-program.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, owned, withCluster } from './cluster.ts'
@@ -44,9 +44,9 @@ async function measure(
 
   const phases = new Map<string, Span[]>()
   const during = async (what: string, work: () => Promise<unknown>): Promise<void> => {
-    const from = now()
+    const from = monotonicNow()
     await work()
-    phases.set(what, [...(phases.get(what) ?? []), { from, ms: now() - from }])
+    phases.set(what, [...(phases.get(what) ?? []), { from, ms: monotonicNow() - from }])
   }
   const turned = async (): Promise<void> => {
     const routes = new Set<string>()

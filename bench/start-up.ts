@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { cpuMs } from '../simulations/lab/processes.ts'
 import { defaultTiming } from '../src/core/config.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
@@ -94,20 +94,20 @@ async function inTurns(
 }
 
 async function runCli(variant: Variant, words: readonly string[]): Promise<Start> {
-  const startedAt = now()
+  const startedAt = monotonicNow()
   const child = spawn(process.execPath, [variant.program, ...words], {
     stdio: 'ignore',
     env: environment(variant),
   })
   await once(child, 'exit')
-  return { took: now() - startedAt, cpu: Number.NaN }
+  return { took: monotonicNow() - startedAt, cpu: Number.NaN }
 }
 
 async function runAgent(variant: Variant, host: LabHost, isFirst: boolean): Promise<Start> {
   const { agent, startedAt } = spawnAgent(variant, host)
   try {
     await confirmed(agent)
-    const start = { took: now() - startedAt, cpu: cpuMs(agent.pid ?? 0) }
+    const start = { took: monotonicNow() - startedAt, cpu: cpuMs(agent.pid ?? 0) }
     if (isFirst && variant.cached) await pause(keptMs)
     return start
   } finally {
@@ -128,7 +128,7 @@ async function withAgent<T>(host: LabHost, use: () => Promise<T>): Promise<T> {
 }
 
 function spawnAgent(variant: Variant, host: LabHost): { agent: ChildProcess; startedAt: number } {
-  const startedAt = now()
+  const startedAt = monotonicNow()
   const agent = spawn(
     'ip',
     [

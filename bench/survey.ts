@@ -1,7 +1,7 @@
 /** Measures `starling status --cluster` on one real agent, whose played neighbours bring it the reports of all other nodes. */
 
-import { env } from '../simulations/lab/agent-host.ts'
-import { now } from '../simulations/lab/observer.ts'
+import { labEnvironment } from '../simulations/lab/agent-host.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { run } from '../simulations/lab/programs.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 import { noObserver, withCluster } from './cluster.ts'
@@ -18,10 +18,12 @@ export const survey: Benchmark = async ({ quick, program }) => {
     await wellOff(host)
     const taken: number[] = []
     while (taken.length < (quick ? 1 : 9)) {
-      const askedAt = now()
+      const askedAt = monotonicNow()
       // The command fails unless every node has answered.
-      await run([program, 'status', '--cluster', '--socket', host.socket], { variables: env })
-      taken.push(now() - askedAt)
+      await run([program, 'status', '--cluster', '--socket', host.socket], {
+        variables: labEnvironment,
+      })
+      taken.push(monotonicNow() - askedAt)
     }
     return taken
   })

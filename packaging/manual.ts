@@ -2,14 +2,14 @@
 
 import type { Argument, Command, Option } from 'commander'
 import { createProgram } from '../src/cli/cli.ts'
-import { isShown } from '../src/cli/completion/grammar.ts'
-import { examplesWith } from '../src/cli/examples.ts'
-import { commandsOf } from '../src/cli/feature.ts'
-import { describeSettings } from '../src/cli/settings-help.ts'
+import { isVisibleCommand } from '../src/cli/completion/grammar.ts'
+import { parseExamples } from '../src/cli/examples.ts'
+import { loadFeatureCommands } from '../src/cli/feature.ts'
+import { addSettingsHelp } from '../src/cli/settings-help.ts'
 import { schemaOf } from '../src/config/schema.ts'
 import { features } from '../src/features/features.ts'
 
-const examples = examplesWith(await commandsOf(features))
+const examples = parseExamples(await loadFeatureCommands(features))
 
 /** Not known to any command. */
 const files: readonly (readonly [path: string, about: string])[] = [
@@ -37,7 +37,7 @@ export async function manual(date: Date): Promise<string> {
   const program = await createProgram(features)
   const agent = program.commands.find((command) => command.name() === 'agent')
   if (!agent) throw new Error('the command line has no agent')
-  describeSettings(program, schemaOf(features))
+  addSettingsHelp(program, schemaOf(features))
   const day = date.toLocaleDateString('en-US', { dateStyle: 'long', timeZone: 'UTC' })
   const lines = [
     `.Dd ${day}`,
@@ -100,7 +100,7 @@ const list = (items: readonly string[]): string[] => ['.Bl -tag -width Ds', ...i
 
 /** Returns all commands with their full names. Groups of commands do nothing themselves. */
 function leaves(command: Command, above = ''): { name: string; command: Command }[] {
-  return command.commands.filter(isShown).flatMap((each) => {
+  return command.commands.filter(isVisibleCommand).flatMap((each) => {
     const name = `${above}${each.name()}`
     return each.commands.length > 0 ? leaves(each, `${name} `) : [{ name, command: each }]
   })

@@ -14,7 +14,7 @@ import {
 } from 'node:fs/promises'
 import { basename, dirname, extname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
-import { unlessAbsent } from '../src/ports/thrown.ts'
+import { ignoreMissingFile } from '../src/ports/thrown.ts'
 import { foldersNeeded, lockOf } from './lock.ts'
 import { printed, shippedManifest } from './manifest.ts'
 import { type Platform, platformNamed } from './native.ts'
@@ -55,7 +55,7 @@ export async function addProgram(
   const addon = at(`node_modules/netlink/prebuilds/${platform}/node.napi.node`)
   const words = ['--strip-unneeded', '--remove-section=.comment', at('bin/node'), addon]
   // Without binutils, the files are only larger.
-  await promisify(execFile)(platformNamed(platform).strip, words).catch(unlessAbsent)
+  await promisify(execFile)(platformNamed(platform).strip, words).catch(ignoreMissingFile)
 }
 
 async function isLoaded(file: string): Promise<boolean> {

@@ -6,7 +6,7 @@ import { chmod, copyFile, cp, mkdtemp, readFile, rm, symlink, writeFile } from '
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { promisify } from 'node:util'
-import { installedHome } from '../src/cli/up/tarball.ts'
+import { installDirectory } from '../src/cli/up/tarball.ts'
 import { manifestOf } from './manifest.ts'
 import { platformNamed } from './native.ts'
 import { nodeLicence } from './node.ts'
@@ -78,8 +78,8 @@ async function addSystemFiles(root: string, project: string): Promise<void> {
     await place(root, path, join(project, from))
     const text = await readFile(join(root, path), 'utf8')
     const moved = text
-      .replaceAll('/usr/bin/starling', `${installedHome}/bin/starling`)
-      .replace('man:starling(1)', `file:${installedHome}/README.md`)
+      .replaceAll('/usr/bin/starling', `${installDirectory}/bin/starling`)
+      .replace('man:starling(1)', `file:${installDirectory}/README.md`)
     await writeFile(join(root, path), moved)
   }
 }

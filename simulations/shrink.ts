@@ -3,7 +3,7 @@
 /** One shrinking step. It returns a smaller run, or undefined if it does not apply. */
 export type Reduction<Run> = (run: Run) => Run | undefined
 
-export interface Trial<Run> {
+export interface ShrinkOptions<Run> {
   readonly fails: (run: Run) => boolean | Promise<boolean>
   /** True if there is time for another run, given the number tried so far. */
   readonly hasTime: (tries: number) => boolean
@@ -13,7 +13,7 @@ export interface Trial<Run> {
 export async function shrink<Run>(
   failing: Run,
   reductions: readonly Reduction<Run>[],
-  { fails, hasTime }: Trial<Run>,
+  { fails, hasTime }: ShrinkOptions<Run>,
 ): Promise<Run> {
   let smallest = failing
   let tries = 0

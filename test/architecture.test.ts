@@ -5,14 +5,14 @@ import { globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, describe, it } from 'node:test'
-import { architectureOf } from './architecture.ts'
+import { checkImportRules } from './architecture.ts'
 
 const project = join(import.meta.dirname, '..')
 
 describe('the architecture', () => {
   it('is followed by every file: no import crosses a border or closes a cycle', async () => {
     const folders = ['src', 'simulations']
-    const { files, violations } = await architectureOf(project, folders)
+    const { files, violations } = await checkImportRules(project, folders)
     // If dependency-cruiser does not know the compiler's version, it sees no files and finds no violation.
     const onDisk = globSync(
       folders.map((folder) => `${folder}/**/*.{ts,tsx}`),
@@ -38,7 +38,7 @@ describe('the rules of the architecture', () => {
       mkdirSync(dirname(file), { recursive: true })
       writeFileSync(file, source)
     }
-    const { violations } = await architectureOf(join(base, name), ['src', 'simulations'])
+    const { violations } = await checkImportRules(join(base, name), ['src', 'simulations'])
     return violations.join('\n')
   }
 

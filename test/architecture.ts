@@ -8,7 +8,7 @@ interface Rule {
 }
 
 /** The layers of src/core, lowest first. Each may import only the layers before it. */
-const floors = [
+const coreLayers = [
   'ip|text',
   'step',
   'kernel',
@@ -28,7 +28,7 @@ const vocabulary =
   '^src/core/(codes/|(config|effect|event|health|lists/pages|note|records/record|sync-message|view)[.]ts$)'
 
 /** The only imports that are allowed between features. */
-export const featurePairs: Readonly<Record<string, readonly string[]>> = {
+export const allowedFeatureImports: Readonly<Record<string, readonly string[]>> = {
   podman: ['cni'],
   policy: ['kubernetes'],
 }
@@ -59,9 +59,9 @@ const contracts = '^src/features/(feature|offers)[.]ts$'
 const closed: readonly Rule[] = [
   { from: '^src/core/(?!ip/)', to: ['^src/core/'] },
   { from: '^src/core/ip/', to: ['^src/core/ip/', folderOf('ip-num')] },
-  ...floors.map((floor, at) => ({
+  ...coreLayers.map((floor, at) => ({
     from: `^src/core/(?!ip/)(${floor})/`,
-    to: [`^src/core/(${floors.slice(0, at).join('|')}|$1)/`, vocabulary],
+    to: [`^src/core/(${coreLayers.slice(0, at).join('|')}|$1)/`, vocabulary],
   })),
   {
     from: '^src/features/(\\w+)/(core/|codes[.]ts)',
@@ -108,10 +108,10 @@ const bordered: readonly Rule[] = [
     to: [`^src/(${layers.slice(0, at + 1).join('|')})/`],
   })),
   {
-    from: `^src/features/(?!(?:${Object.keys(featurePairs).join('|')})/)(\\w+)/`,
+    from: `^src/features/(?!(?:${Object.keys(allowedFeatureImports).join('|')})/)(\\w+)/`,
     to: ['^src/(?!features/)\\w+/', contracts, '^src/features/$1/'],
   },
-  ...Object.entries(featurePairs).map(([name, others]) => ({
+  ...Object.entries(allowedFeatureImports).map(([name, others]) => ({
     from: `^src/features/${name}/`,
     to: ['^src/(?!features/)\\w+/', contracts, `^src/features/(${[name, ...others].join('|')})/`],
   })),
@@ -227,7 +227,7 @@ const forbidden: IForbiddenRuleType[] = [
   })),
 ]
 
-export interface Architecture {
+export interface ImportCheckResult {
   /** The files that the check has read. */
   readonly files: readonly string[]
   /** One line per broken rule. */
@@ -235,10 +235,10 @@ export interface Architecture {
 }
 
 /** Checks the import rules for `folders` of the project at `baseDir`. Type-only imports count too. */
-export async function architectureOf(
+export async function checkImportRules(
   baseDir: string,
   folders: readonly string[],
-): Promise<Architecture> {
+): Promise<ImportCheckResult> {
   const { modules, summary } = await cruiseResult(baseDir, folders)
   return {
     files: modules.map(({ source }) => source).filter((source) => source.match(ours)),

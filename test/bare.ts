@@ -9,8 +9,8 @@ import { existsSync } from 'node:fs'
 import { appendFile, cp, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { cleanup, runCommand } from '../simulations/lab/command.ts'
-import { end, run } from '../simulations/lab/programs.ts'
+import { registerCleanup, runCommand } from '../simulations/lab/command.ts'
+import { run, stopProcess } from '../simulations/lab/programs.ts'
 import { BareDebian } from './deploy/bare-debian.ts'
 import { project } from './tiers.ts'
 
@@ -26,7 +26,7 @@ async function main(command: string): Promise<number> {
     return 2
   }
   const directory = await mkdtemp(join(tmpdir(), 'starling-bare-'))
-  cleanup(() => rm(directory, { recursive: true, force: true }))
+  registerCleanup(() => rm(directory, { recursive: true, force: true }))
   // Debian's essential packages, and the library that Node needs.
   const { root } = await BareDebian.make(join(directory, 'root'), ['libstdc++6'])
   await cp(node, join(root, 'usr/local/bin/node'), { dereference: true })
@@ -72,7 +72,7 @@ async function runInside(root: string, command: string): Promise<number> {
   const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
   const words = [...namespaces, 'sh', '-ec', script, 'sh', root, command]
   const child = spawn('unshare', words, { stdio: 'inherit' })
-  cleanup(() => end(child, 'SIGKILL'))
+  registerCleanup(() => stopProcess(child, 'SIGKILL'))
   await once(child, 'exit')
   return child.exitCode ?? 1
 }

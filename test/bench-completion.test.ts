@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { completion } from '../bench/cluster.ts'
-import type { RouteChange } from '../simulations/lab/observer.ts'
+import type { ObservedRouteChange } from '../simulations/lab/observer.ts'
 
 test('a kernel has its route after a second one has covered a change of it', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
@@ -14,8 +14,8 @@ test('a kernel has its route after a second one has covered a change of it', asy
     ['added', 0],
     ['removed', 1],
   ] as const
-  const listeners: ((change: RouteChange) => void)[] = []
-  const listen = (listener: (change: RouteChange) => void) => {
+  const listeners: ((change: ObservedRouteChange) => void)[] = []
+  const listen = (listener: (change: ObservedRouteChange) => void) => {
     listeners.push(listener)
     return () => undefined
   }

@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { stripVTControlCharacters } from 'node:util'
-import { cleanup } from '../simulations/lab/command.ts'
+import { registerCleanup } from '../simulations/lab/command.ts'
 import { kill } from '../simulations/lab/remains.ts'
 
 export interface FileResult {
@@ -40,7 +40,7 @@ export async function runFile(
     env: { ...process.env, NODE_TEST_CONTEXT: undefined },
   })
   const exited = once(runner, 'exit')
-  const end = cleanup(async () => {
+  const end = registerCleanup(async () => {
     if (runner.pid === undefined) return
     kill(-runner.pid, 'SIGTERM')
     await Promise.race([exited, once(AbortSignal.timeout(graceMs), 'abort')])

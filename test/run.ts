@@ -3,23 +3,23 @@
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { interrupted, runCommand } from '../simulations/lab/command.ts'
-import { returnDistAtEnd } from '../simulations/lab/dist-owner.ts'
+import { interruptSignal, runCommand } from '../simulations/lab/command.ts'
+import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { collectCodes } from '../simulations/lab/seen-codes.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { runInLanes } from './lanes.ts'
 import {
   longestFirst,
-  needOf,
-  needsCore,
+  needsDedicatedCore,
   project,
-  select,
+  requirementOf,
+  selectTests,
   type Tier,
   testsIn,
   tierOf,
 } from './tiers.ts'
-import { uncausedProblems } from './uncaused.ts'
+import { untriggeredProblems } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
@@ -42,7 +42,7 @@ async function main(args: readonly string[]): Promise<number> {
   const flags = args.filter((arg) => arg.startsWith('-') && arg !== `--${tier}`)
   const named = args.filter((arg) => !arg.startsWith('-'))
   const paths = named.length > 0 ? named : ['test']
-  const files = new Set(paths.flatMap((path) => select(path, tier)))
+  const files = new Set(paths.flatMap((path) => selectTests(path, tier)))
   const tiers = new Set(files.values().map(tierOf))
   const hindrances = [
     ...paths.filter((path) => testsIn(path).length === 0).map((path) => `no tests in ${path}`),
@@ -60,7 +60,7 @@ async function main(args: readonly string[]): Promise<number> {
   const results = await runAll(files, flags)
   printSummary(results)
   const isWhole = tier === 'system' && named.length + flags.length === 0
-  const uncaused = isWhole ? uncausedProblems(seen()) : []
+  const uncaused = isWhole ? untriggeredProblems(seen()) : []
   for (const code of uncaused)
     console.log(`✖ no test has caused the problem ${code} on a real agent`)
   printLeft(new Set(paths.flatMap(testsIn).filter((file) => !files.has(file))))
@@ -78,7 +78,7 @@ function unmetNeeds(): string[] {
 
 async function build(): Promise<void> {
   await import('../build.ts')
-  returnDistAtEnd()
+  restoreDistOwnerOnExit()
   // Agents and commands run the built program, which starts in half the time.
   process.env.LAB_PROGRAM = join(project, 'dist/starling.js')
 }
@@ -88,14 +88,17 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
   const runOne = async (file: string): Promise<void> => {
     const fromMs = performance.now()
     const result = await runFile(file, limitsMs[tierOf(file)], flags)
-    interrupted.throwIfAborted()
+    interruptSignal.throwIfAborted()
     results.push(result)
     const progress = `[${results.length}/${files.size}]`
     console.log(`${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
     if (files.size === 1 && !result.failure) console.log(result.report)
   }
   await runInLanes(
-    longestFirst(files).map((file) => ({ run: () => runOne(file), needsCore: needsCore(file) })),
+    longestFirst(files).map((file) => ({
+      run: () => runOne(file),
+      needsCore: needsDedicatedCore(file),
+    })),
   )
   return results
 }
@@ -116,7 +119,7 @@ function printSummary(results: readonly FileResult[]): void {
 function printLeft(files: ReadonlySet<string>): void {
   for (const [tier, left] of Map.groupBy(files, tierOf)) {
     const command = tier === 'quick' ? 'npm test' : `npm run test:${tier}`
-    for (const [need, { length }] of Map.groupBy(left, needOf)) {
+    for (const [need, { length }] of Map.groupBy(left, requirementOf)) {
       const count = length === 1 ? '1 file' : `${length} files`
       console.log(`left to ${command}: ${count}${need === undefined ? '' : ` with ${need}`}`)
     }

@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { after, describe, it } from 'node:test'
 import { type FileResult, runFile } from './file-run.ts'
 import {
-  demandingTests,
+  cpuIntensiveTests,
   longestFirst,
   longTests,
   project,
-  select,
+  selectTests,
   slowestTests,
   systemTests,
   testsIn,
@@ -24,7 +24,7 @@ const read = (file: string): string => readFileSync(join(project, file), 'utf8')
 describe('the tiers', () => {
   it('together hold each file once', () => {
     const tiers = ['quick', 'long', 'system', 'runtimes', 'release'] as const
-    assert.deepEqual(tiers.flatMap((tier) => select(tests, tier)).sort(), testsIn(tests))
+    assert.deepEqual(tiers.flatMap((tier) => selectTests(tests, tier)).sort(), testsIn(tests))
   })
 
   it('take in new files', () => {
@@ -33,7 +33,12 @@ describe('the tiers', () => {
   })
 
   it('have no pattern that matches nothing', () => {
-    for (const glob of [...systemTests.values(), longTests, slowestTests, demandingTests].flat()) {
+    for (const glob of [
+      ...systemTests.values(),
+      longTests,
+      slowestTests,
+      cpuIntensiveTests,
+    ].flat()) {
       assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
     }
   })
@@ -46,8 +51,8 @@ describe('the tiers', () => {
 
   it('leave namespaces and browsers to the system tier', () => {
     const needsSystem = /from '.*\/(in-namespace|lab|iproute|topology|dockerd|browser)\.ts'/
-    const misplaced = [...select(tests, 'quick'), ...select(tests, 'long')].filter((file) =>
-      needsSystem.test(read(file)),
+    const misplaced = [...selectTests(tests, 'quick'), ...selectTests(tests, 'long')].filter(
+      (file) => needsSystem.test(read(file)),
     )
     assert.deepEqual(misplaced, [], 'add these to test/tiers.ts')
   })
@@ -66,8 +71,8 @@ describe('the tiers', () => {
   })
 
   it('let either command run a single file of the other', () => {
-    assert.deepEqual(select(join(tests, 'bench.test.ts'), 'quick'), ['test/bench.test.ts'])
-    assert.deepEqual(select(import.meta.filename, 'system'), ['test/tiers.test.ts'])
+    assert.deepEqual(selectTests(join(tests, 'bench.test.ts'), 'quick'), ['test/bench.test.ts'])
+    assert.deepEqual(selectTests(import.meta.filename, 'system'), ['test/tiers.test.ts'])
   })
 
   it("all run in CI, with README's commands", () => {

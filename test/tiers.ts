@@ -87,19 +87,19 @@ export const slowestTests: readonly string[] = [
 ]
 
 /** Files that assert a rate or a delay, or start many agents at once. At most one other file runs alongside them. */
-export const demandingTests: readonly string[] = [
+export const cpuIntensiveTests: readonly string[] = [
   'test/**/e2e/{churn,cluster,hostile-bytes,names,nat}.test.ts',
   'test/bench.test.ts',
   'test/simulations/chaos/programs.test.ts',
 ]
 
-export const needsCore = (file: string): boolean =>
-  demandingTests.some((glob) => matchesGlob(file, glob))
+export const needsDedicatedCore = (file: string): boolean =>
+  cpuIntensiveTests.some((glob) => matchesGlob(file, glob))
 
 export function longestFirst(files: Iterable<string>): string[] {
   const all = [...files]
   // Run the demanding files back to back, to shorten the time in which only two files can run.
-  const first = [...slowestTests, ...demandingTests].flatMap((glob) =>
+  const first = [...slowestTests, ...cpuIntensiveTests].flatMap((glob) =>
     all.filter((file) => matchesGlob(file, glob)),
   )
   return [...new Set([...first, ...all])]
@@ -109,11 +109,11 @@ export function tierOf(file: string): Tier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.startsWith('test/release/')) return 'release'
   if (longTests.some((glob) => matchesGlob(file, glob))) return 'long'
-  return needOf(file) === undefined ? 'quick' : 'system'
+  return requirementOf(file) === undefined ? 'quick' : 'system'
 }
 
 /** Returns the key in `systemTests`, or undefined for a file of another tier. */
-export const needOf = (file: string): string | undefined =>
+export const requirementOf = (file: string): string | undefined =>
   [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
 
 /** Returns the tests of a file, folder or glob, relative to the project. */
@@ -127,7 +127,7 @@ export function testsIn(path: string): string[] {
  * Returns the tests under `path` that belong to `tier`. If there are none, returns all of them, since the user must
  * mean another tier.
  */
-export function select(path: string, tier: Tier): string[] {
+export function selectTests(path: string, tier: Tier): string[] {
   const all = testsIn(path)
   const own = all.filter((file) => tierOf(file) === tier)
   return own.length > 0 ? own : all

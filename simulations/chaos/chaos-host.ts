@@ -6,9 +6,9 @@ import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { Docker } from '../lab/docker.ts'
 import { ip, type ShownRoute } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
-import { childrenOf, measure } from '../lab/processes.ts'
-import { addressOf, agentService, holderService } from './compose-file.ts'
-import { Guest } from './guest.ts'
+import { childrenOf, measureProcess } from '../lab/processes.ts'
+import { addressOf, agentService, namespaceHolderService } from './compose-file.ts'
+import { ChaosContainer } from './guest.ts'
 import { pool } from './pool.ts'
 
 /** How long an agent may take to start. */
@@ -31,9 +31,9 @@ export class ChaosHost extends AgentHost {
   readonly number: number
   readonly state: string
   /** The container that exchanges echoes with the containers of all other hosts. */
-  readonly guest: Guest
+  readonly guest: ChaosContainer
   /** The container that sends packets which should be answered with an ICMP error. */
-  readonly prober: Guest
+  readonly prober: ChaosContainer
   /** The MAC address of the host's interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
   protected override readonly callMs = 5_000
@@ -49,8 +49,8 @@ export class ChaosHost extends AgentHost {
     this.#docker = docker
     this.#project = project
     this.#runtime = new CniRuntime(this)
-    this.guest = new Guest(`${project}-w${number}`, this.#runtime)
-    this.prober = new Guest(`${project}-wp${number}`, this.#runtime)
+    this.guest = new ChaosContainer(`${project}-w${number}`, this.#runtime)
+    this.prober = new ChaosContainer(`${project}-wp${number}`, this.#runtime)
   }
 
   /** The name of the Docker container that runs the agent. */
@@ -59,7 +59,7 @@ export class ChaosHost extends AgentHost {
   }
 
   get holder(): string {
-    return `${this.#project}_${holderService(this.number)}_1`
+    return `${this.#project}_${namespaceHolderService(this.number)}_1`
   }
 
   // Observations
@@ -74,8 +74,8 @@ export class ChaosHost extends AgentHost {
   }
 
   /** Process id of the agent's kernel monitor, or 0. */
-  async readerPid(): Promise<number> {
-    return measure(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
+  async monitorPid(): Promise<number> {
+    return measureProcess(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
   }
 
   /** Returns starling's routes to other hosts, without the route for the whole pool. */
@@ -110,14 +110,14 @@ export class ChaosHost extends AgentHost {
   }
 
   /** Attaches both test containers to the host's subnet through CNI. */
-  async hang(): Promise<void> {
+  async attachContainers(): Promise<void> {
     if (this.#runtime.conflist.plugins.length === 0) await this.#runtime.install()
-    await this.guest.hang()
-    await this.prober.hang()
+    await this.guest.attach()
+    await this.prober.attach()
   }
 
-  async unhang(): Promise<void> {
-    await this.guest.unhang()
-    await this.prober.unhang()
+  async detachContainers(): Promise<void> {
+    await this.guest.detach()
+    await this.prober.detach()
   }
 }

@@ -4,9 +4,9 @@
  */
 
 import type { Docker } from '../lab/docker.ts'
-import { Host } from './host.ts'
+import { ComposeHost } from './host.ts'
 
-export interface ClusterOptions {
+export interface ComposeClusterOptions {
   readonly docker: Docker
   readonly project: string
   readonly image: string
@@ -15,13 +15,13 @@ export interface ClusterOptions {
 
 const composeFile = new URL('../../docker-compose.yml', import.meta.url).pathname
 
-export class Cluster {
+export class ComposeCluster {
   readonly project: string
   readonly #docker: Docker
   readonly #image: string
   readonly #file: string
 
-  constructor({ docker, project, image, file = composeFile }: ClusterOptions) {
+  constructor({ docker, project, image, file = composeFile }: ComposeClusterOptions) {
     this.#docker = docker
     this.#file = file
     this.project = project
@@ -48,18 +48,18 @@ export class Cluster {
   }
 
   /** Returns a service's containers in numerical order, including stopped ones. */
-  async hosts(service = 'host'): Promise<Host[]> {
+  async hosts(service = 'host'): Promise<ComposeHost[]> {
     const filters = [...this.#own(), '--filter', `label=com.docker.compose.service=${service}`]
     const format = '{{.ID}} {{.Label "com.docker.compose.container-number"}}'
     const shown = await this.#docker.run('ps', '--all', ...filters, '--format', format)
     return lines(shown)
       .map((line) => line.split(' ') as [string, string])
       .sort(([, a], [, b]) => Number(a) - Number(b))
-      .map(([id, number]) => new Host(this.#docker, id, `${service} ${number}`))
+      .map(([id, number]) => new ComposeHost(this.#docker, id, `${service} ${number}`))
   }
 
   /** Removes a container and its state, like `docker rm -f -v`. */
-  async remove(host: Host): Promise<void> {
+  async remove(host: ComposeHost): Promise<void> {
     await this.#docker.run('rm', '--force', '--volumes', host.id)
   }
 
@@ -87,7 +87,7 @@ export class Cluster {
 }
 
 /** Rejects if there is no such host. */
-export async function hostAt(cluster: Cluster, index: number): Promise<Host> {
+export async function hostAt(cluster: ComposeCluster, index: number): Promise<ComposeHost> {
   const host = (await cluster.hosts())[index]
   if (host) return host
   throw new Error(`${cluster.project} has no host number ${index + 1}`)

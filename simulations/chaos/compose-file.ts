@@ -5,13 +5,13 @@
 
 import { join } from 'node:path'
 
-export interface Project {
+export interface ChaosProject {
   readonly name: string
   readonly hosts: number
   /** Image of starling. */
   readonly image: string
   /** Overrides for individual hosts, by host number. */
-  readonly changes: ReadonlyMap<number, Change>
+  readonly changes: ReadonlyMap<number, AgentOverrides>
   /** The image for the containers that hold the namespaces. It must contain `sleep`. */
   readonly holderImage: string
   /** The directory that holds each host's /run/starling and /var/lib/starling. */
@@ -21,7 +21,7 @@ export interface Project {
   readonly isEncrypted: boolean
 }
 
-export interface Change {
+export interface AgentOverrides {
   /** Image of starling. */
   readonly image?: string
   /** Additional variables for this agent. */
@@ -29,19 +29,21 @@ export interface Change {
 }
 
 export const agentService = (host: number): string => `agent${host}`
-export const holderService = (host: number): string => `line${host}`
-export const runOf = (directory: string, host: number): string => join(directory, `run${host}`)
-export const stateOf = (directory: string, host: number): string => join(directory, `state${host}`)
+export const namespaceHolderService = (host: number): string => `line${host}`
+export const runDirectoryOf = (directory: string, host: number): string =>
+  join(directory, `run${host}`)
+export const stateDirectoryOf = (directory: string, host: number): string =>
+  join(directory, `state${host}`)
 /** The file in a host's /run/starling that contains its clock's offset. */
 export const clockFile = 'clock'
 /** The host's address on the shared network. */
 export const addressOf = (host: number): string => `192.168.77.${10 + host}`
 
 /** Returns the Compose file as JSON, which is also valid YAML. */
-export function composeFile(project: Project): string {
+export function composeFile(project: ChaosProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [holderService(host), holder(project, host)],
+    [namespaceHolderService(host), holder(project, host)],
     [agentService(host), agent(project, host)],
   ])
   return JSON.stringify({
@@ -51,7 +53,7 @@ export function composeFile(project: Project): string {
   })
 }
 
-const holder = ({ holderImage }: Project, host: number) => ({
+const holder = ({ holderImage }: ChaosProject, host: number) => ({
   image: holderImage,
   command: ['sleep', 'infinity'],
   // Process 1 would ignore other signals.
@@ -71,11 +73,11 @@ const clockEnvironment = {
 }
 
 const agent = (
-  { image, changes, directory, clockLibrary, isEncrypted }: Project,
+  { image, changes, directory, clockLibrary, isEncrypted }: ChaosProject,
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,
-  network_mode: `service:${holderService(host)}`,
+  network_mode: `service:${namespaceHolderService(host)}`,
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,
@@ -92,9 +94,9 @@ const agent = (
   read_only: true,
   healthcheck: { disable: true },
   volumes: [
-    `${runOf(directory, host)}:/run/starling`,
-    `${stateOf(directory, host)}:/var/lib/starling`,
-    ...(isEncrypted ? [`${runOf(directory, host)}:/var/run/wireguard`] : []),
+    `${runDirectoryOf(directory, host)}:/run/starling`,
+    `${stateDirectoryOf(directory, host)}:/var/lib/starling`,
+    ...(isEncrypted ? [`${runDirectoryOf(directory, host)}:/var/run/wireguard`] : []),
     ...(clockLibrary === undefined ? [] : [`${clockLibrary}:${preloaded}:ro`]),
   ],
   restart: 'on-failure',

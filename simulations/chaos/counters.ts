@@ -2,7 +2,7 @@
 
 import { runIn } from '../lab/iproute.ts'
 
-export interface Counters {
+export interface NftCounters {
   /** The sum of all counters. */
   read(): Promise<number>
   /** Removes the table and resolves with the final sum. */
@@ -16,7 +16,7 @@ export async function addCounters(
   namespace: string,
   { table, hook }: { readonly table: string; readonly hook: string },
   rules: readonly string[],
-): Promise<Counters> {
+): Promise<NftCounters> {
   const nft = (script: string): Promise<string> => runIn(namespace, 'nft', script)
   const chain = `chain counted { type filter hook ${hook}; ${rules.join('; ')}; }`
   await nft(`add table ${table}\ndelete table ${table}\ntable ${table} {\n${chain}\n}\n`)

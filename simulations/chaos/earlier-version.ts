@@ -10,29 +10,29 @@ import { provideImage } from './kept-image.ts'
 const repository = new URL('../..', import.meta.url).pathname
 
 /** The last release without WireGuard, and with a Kubernetes manifest that admits everyone. */
-export const beforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
+export const commitBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
 /** The last release without isolation. */
-export const beforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
+export const commitBeforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
 /** The release that isolates projects by their DNS names. It has no service addresses. */
-export const beforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
+export const commitBeforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /** The last 0.2.0 release. Its package prevents Docker from setting the FORWARD policy. */
-export const beforeTransit = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
+export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
 export const releases = [
-  beforeTransit,
-  beforeExactProjects,
-  beforePolicy,
-  beforeEncryption,
+  commitBeforeForwardPolicy,
+  commitBeforeExactProjects,
+  commitBeforePolicy,
+  commitBeforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
 export const [earlierCommit] = releases
 
 /** Extracts a commit's sources into `place`. Returns false if this clone lacks the commit. */
-export async function extractEarlier(place: string, commit: string): Promise<boolean> {
+export async function extractEarlierVersion(place: string, commit: string): Promise<boolean> {
   await mkdir(place, { recursive: true })
   const archive = `${place}.tar`
   try {
@@ -53,8 +53,11 @@ export async function extractEarlier(place: string, commit: string): Promise<boo
  * Builds a commit with the currently installed dependencies, and returns the executable's path. Returns undefined if
  * this clone lacks the commit.
  */
-export async function buildEarlier(place: string, commit: string): Promise<string | undefined> {
-  if (!(await extractEarlier(place, commit))) return undefined
+export async function buildEarlierVersion(
+  place: string,
+  commit: string,
+): Promise<string | undefined> {
+  if (!(await extractEarlierVersion(place, commit))) return undefined
   // Released versions need zod, which is why it is a development dependency.
   await symlink(join(repository, 'node_modules'), join(place, 'node_modules'))
   await run([process.execPath, 'build.ts'], { cwd: place })
@@ -66,7 +69,7 @@ export async function buildEarlierImage(docker: Docker, tag: string): Promise<bo
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')
   try {
-    const isKnown = await extractEarlier(sources, earlierCommit)
+    const isKnown = await extractEarlierVersion(sources, earlierCommit)
     if (isKnown) await provideImage(docker, tag, sources)
     return isKnown
   } finally {

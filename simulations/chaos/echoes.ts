@@ -2,7 +2,7 @@
 
 import { echoProgram } from '../lab/container.ts'
 import { LineProgram } from '../lab/line-program.ts'
-import type { Line, LossKind } from './judge/record.ts'
+import type { ChaosLogLine, LossKind } from './judge/record.ts'
 
 export interface EchoOptions {
   /** Number of the host. */
@@ -15,7 +15,7 @@ export interface EchoOptions {
   readonly mtu: number
   /** True if the container expects ICMP errors instead of replies. See `probePace`. */
   readonly isProbe: boolean
-  readonly report: (line: Line) => void
+  readonly report: (line: ChaosLogLine) => void
 }
 
 /** Interval between small echoes to one container, and between full-sized ones. */
@@ -23,7 +23,7 @@ const pace = { everyMs: 50, fullMs: 1_000 }
 /** The rate for probes that expect an ICMP error. Linux sends one only every 2 s, and none to a faster sender. */
 const probePace = { everyMs: 4_000, fullMs: 0 }
 
-export class Echoes {
+export class EchoClient {
   readonly #program: LineProgram
   readonly #summed: Promise<void>
   #connected = ''
@@ -34,7 +34,7 @@ export class Echoes {
   }
 
   /** Starts the program, and resolves once it is ready to answer echoes. */
-  static async start(options: EchoOptions): Promise<Echoes> {
+  static async start(options: EchoOptions): Promise<EchoClient> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
     const command = [echoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(String)
@@ -42,7 +42,7 @@ export class Echoes {
       if (words[0] === 'summed') summed.resolve()
       else options.report(lineOf(words, options))
     })
-    return new Echoes(program, summed.promise)
+    return new EchoClient(program, summed.promise)
   }
 
   /**
@@ -75,7 +75,10 @@ export class Echoes {
   }
 }
 
-function lineOf([what, ...words]: readonly string[], { self, next, isProbe }: EchoOptions): Line {
+function lineOf(
+  [what, ...words]: readonly string[],
+  { self, next, isProbe }: EchoOptions,
+): ChaosLogLine {
   if (what === 'moved') return { type: 'moved', from: self, to: next, count: Number(words[0]) }
   if (what === 'stalled' || what === 'broken' || what === 'disordered') {
     const [fromMs, toMs] = words.map(Number) as [number, number]

@@ -1,15 +1,15 @@
 /** Collects the events of all agents. */
 
 import type { ApiClient } from '../../src/api/client.ts'
-import { now } from '../lab/observer.ts'
+import { monotonicNow } from '../lab/observer.ts'
 import { repeat } from '../lab/poll.ts'
-import type { Site } from './site.ts'
+import type { ChaosCluster } from './site.ts'
 
 /** Interval between attempts to reach an agent. */
 const againMs = 200
 
 /** Subscribes to the events of every agent. Returns a function that unsubscribes. */
-export function collectEvents({ hosts, report }: Site): () => Promise<void> {
+export function collectEvents({ hosts, report }: ChaosCluster): () => Promise<void> {
   const ending = new AbortController()
   const stops = hosts.map((host) => {
     const watch = (api: ApiClient) =>
@@ -17,7 +17,7 @@ export function collectEvents({ hosts, report }: Site): () => Promise<void> {
         ending.signal,
         () => undefined,
         ({ code, level, message: text }) => {
-          report({ type: 'event', host: host.number, atMs: now(), code, level, text })
+          report({ type: 'event', host: host.number, atMs: monotonicNow(), code, level, text })
         },
       )
     // Resubscribe repeatedly, because the stream ends whenever the agent exits.

@@ -8,17 +8,17 @@ import { join } from 'node:path'
 import { isThere } from '../../setup/machine.ts'
 import { namespacesNamed } from '../lab/iproute.ts'
 import { execute } from '../lab/programs.ts'
-import { ifAbsent } from '../lab/remains.ts'
+import { fallbackIfMissing } from '../lab/remains.ts'
 
 /** Directories of settings that containers can change. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']
 
-export interface Footprint {
+export interface MachineSnapshot {
   readonly lines: ReadonlySet<string>
 }
 
 /** Takes a snapshot. It includes the network namespaces whose names start with `prefix`. */
-export async function footprint(prefix: string): Promise<Footprint> {
+export async function snapshotMachine(prefix: string): Promise<MachineSnapshot> {
   const lines = [
     ...(await shown('link', ['ip', '-o', 'link', 'show'])),
     ...(await shown('address', ['ip', '-o', 'address', 'show'])),
@@ -33,7 +33,7 @@ export async function footprint(prefix: string): Promise<Footprint> {
 }
 
 /** Returns a line for each difference. */
-export function changes(before: Footprint, after: Footprint): string[] {
+export function diffSnapshots(before: MachineSnapshot, after: MachineSnapshot): string[] {
   return [
     ...[...before.lines].filter((line) => !after.lines.has(line)).map((line) => `gone: ${line}`),
     ...[...after.lines].filter((line) => !before.lines.has(line)).map((line) => `new: ${line}`),
@@ -61,7 +61,7 @@ const steady = (line: string): string =>
 
 async function sysctls(folder: string): Promise<string[]> {
   const found: string[] = []
-  for (const entry of await readdir(folder, { withFileTypes: true }).catch(ifAbsent([]))) {
+  for (const entry of await readdir(folder, { withFileTypes: true }).catch(fallbackIfMissing([]))) {
     const file = join(folder, entry.name)
     if (entry.isDirectory()) found.push(...(await sysctls(file)))
     else found.push(`sysctl ${file.slice('/proc/sys/'.length)} ${await value(file)}`)
@@ -71,6 +71,6 @@ async function sysctls(folder: string): Promise<string[]> {
 
 async function value(file: string): Promise<string> {
   // Some settings are write-only, such as route/flush, and an interface may have just disappeared.
-  const unreadable = ifAbsent('-', ['EACCES', 'EPERM', 'EIO', 'EINVAL'])
+  const unreadable = fallbackIfMissing('-', ['EACCES', 'EPERM', 'EIO', 'EINVAL'])
   return (await readFile(file, 'utf8').catch(unreadable)).trim()
 }

@@ -6,13 +6,13 @@ import { addNamespace } from '../lab/iproute.ts'
 
 const ifname = 'eth0'
 
-export class Guest {
+export class ChaosContainer {
   readonly namespace: string
   /** The container's address, or undefined while it is detached. */
   address: string | undefined
   readonly #runtime: CniRuntime<AgentHost>
-  #hung: { readonly id: string; readonly result: CniResult } | undefined
-  #hangings = 0
+  #attachment: { readonly id: string; readonly result: CniResult } | undefined
+  #attachCount = 0
 
   constructor(namespace: string, runtime: CniRuntime<AgentHost>) {
     this.namespace = namespace
@@ -24,19 +24,19 @@ export class Guest {
   }
 
   /** Attaches the container through CNI, after releasing any previous address. */
-  async hang(): Promise<void> {
-    await this.unhang()
-    this.#hangings += 1
-    const id = `${this.namespace}-${this.#hangings}`
+  async attach(): Promise<void> {
+    await this.detach()
+    this.#attachCount += 1
+    const id = `${this.namespace}-${this.#attachCount}`
     const result = await this.#runtime.add({ id, ifname, netns: this.#path })
-    this.#hung = { id, result }
+    this.#attachment = { id, result }
     this.address = result.ips[0]?.address.split('/')[0]
   }
 
-  async unhang(): Promise<void> {
-    if (!this.#hung) return
-    const { id, result } = this.#hung
-    this.#hung = undefined
+  async detach(): Promise<void> {
+    if (!this.#attachment) return
+    const { id, result } = this.#attachment
+    this.#attachment = undefined
     this.address = undefined
     await this.#runtime.del({ id, ifname, netns: this.#path }, result)
   }

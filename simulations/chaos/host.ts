@@ -3,10 +3,10 @@
 import type { Docker } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
 import { addressIn, type ShownRoute } from '../lab/iproute.ts'
-import type { Observed, ReportedRoute, Status } from '../lab/observed.ts'
-import { type Outcome, run } from '../lab/programs.ts'
+import type { ObservedHost, ObservedStatus, ReportedRoute } from '../lab/observed.ts'
+import { type LabProgramResult, run } from '../lab/programs.ts'
 
-export class Host {
+export class ComposeHost {
   readonly id: string
   readonly name: string
   readonly #docker: Docker
@@ -18,18 +18,18 @@ export class Host {
   }
 
   /** Collects the host's status and routes. Rejects if the agent does not respond. */
-  async observe(): Promise<Observed> {
+  async observe(): Promise<ObservedHost> {
     return {
       name: this.name,
       address: await this.address(),
-      status: await this.#json<Status>('status'),
+      status: await this.#json<ObservedStatus>('status'),
       kernel: await this.routes(),
       reported: (await this.#json<{ routes: ReportedRoute[] }>('routes')).routes,
     }
   }
 
   /** Runs `starling WORDS` in the container. */
-  cli(...words: readonly string[]): Promise<Outcome> {
+  cli(...words: readonly string[]): Promise<LabProgramResult> {
     return this.#docker.attempt(['exec', this.id, 'starling', ...words])
   }
 

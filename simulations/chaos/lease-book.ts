@@ -2,16 +2,16 @@
 
 import { repeat } from '../lab/poll.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import type { Line } from './judge/record.ts'
+import type { ChaosLogLine } from './judge/record.ts'
 
 const turnMs = 1_000
 const callMs = 3_000
 /** Limit on simultaneous leases. */
 const heldMax = 4
 
-export class LeaseBook {
+export class LeaseChecker {
   readonly #host: ChaosHost
-  readonly #report: (line: Line) => void
+  readonly #report: (line: ChaosLogLine) => void
   /** The granted address by id. */
   readonly #held = new Map<string, string>()
   /** Ids whose release was confirmed. */
@@ -19,7 +19,7 @@ export class LeaseBook {
   readonly stop: () => Promise<void>
   #turn: Promise<void> = Promise.resolve()
 
-  constructor(host: ChaosHost, report: (line: Line) => void) {
+  constructor(host: ChaosHost, report: (line: ChaosLogLine) => void) {
     this.#host = host
     this.#report = report
     this.stop = repeat((turn) => {

@@ -2,27 +2,27 @@
 
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import { Echoes } from './echoes.ts'
-import { type Line, nobody } from './judge/record.ts'
-import { LeaseBook } from './lease-book.ts'
+import { EchoClient } from './echoes.ts'
+import { type ChaosLogLine, unclaimedHostNumber } from './judge/record.ts'
+import { LeaseChecker } from './lease-book.ts'
 
 /** Subnets at the end of the default pool. The last unclaimed one is probed. */
 const freePrefixes = ['172.31.248.0/22', '172.31.244.0/22', '172.31.240.0/22']
 
 interface Ends {
-  readonly echoes: Echoes
-  readonly probes: Echoes
-  readonly book: LeaseBook
+  readonly echoes: EchoClient
+  readonly probes: EchoClient
+  readonly book: LeaseChecker
 }
 
-export class Mesh {
+export class TrafficMesh {
   readonly #hosts: readonly ChaosHost[]
   readonly #mtu: number
-  readonly #report: (line: Line) => void
+  readonly #report: (line: ChaosLogLine) => void
   readonly #ends = new Map<ChaosHost, Ends>()
   #isOver = false
 
-  constructor(hosts: readonly ChaosHost[], mtu: number, report: (line: Line) => void) {
+  constructor(hosts: readonly ChaosHost[], mtu: number, report: (line: ChaosLogLine) => void) {
     this.#hosts = hosts
     this.#mtu = mtu
     // Ignore losses during shutdown, because the echo programs do not all stop at the same time.
@@ -41,7 +41,8 @@ export class Mesh {
     const prefix = freePrefixes.find((each) => !claims.includes(each)) ?? ''
     const network = parsePrefix(prefix)?.text.split('/')[0]?.replace(/0$/, '9')
     report({ type: 'free', prefix })
-    if (network) for (const { probes } of this.#ends.values()) probes.towards(nobody, network)
+    if (network)
+      for (const { probes } of this.#ends.values()) probes.towards(unclaimedHostNumber, network)
   }
 
   async #add(host: ChaosHost): Promise<void> {
@@ -51,11 +52,11 @@ export class Mesh {
     await prober.create()
     const options = { self, next: this.#next(host).number, mtu: this.#mtu, report }
     this.#ends.set(host, {
-      echoes: await Echoes.start({ ...options, namespace: guest.namespace, isProbe: false }),
-      probes: await Echoes.start({ ...options, namespace: prober.namespace, isProbe: true }),
-      book: new LeaseBook(host, report),
+      echoes: await EchoClient.start({ ...options, namespace: guest.namespace, isProbe: false }),
+      probes: await EchoClient.start({ ...options, namespace: prober.namespace, isProbe: true }),
+      book: new LeaseChecker(host, report),
     })
-    await host.hang()
+    await host.attachContainers()
   }
 
   /** Starts echoes between this host's containers and all others. */

@@ -2,7 +2,7 @@
 
 import { parseArgs } from 'node:util'
 import { scenarios } from './plan/scenarios.ts'
-import { drawSchedule, reduced, type Schedule } from './plan/schedule.ts'
+import { type ChaosSchedule, filterSchedule, randomSchedule } from './plan/schedule.ts'
 
 export const usage = `npm run chaos -- [options]
 
@@ -22,26 +22,26 @@ export const usage = `npm run chaos -- [options]
   --help
 `
 
-export interface Play {
+export interface ChaosPlayRequest {
   readonly type: 'play'
-  readonly schedule: Schedule
+  readonly schedule: ChaosSchedule
   readonly times: number
   readonly shrinkMs: number
   readonly out: string
   readonly report: string | undefined
 }
 
-export type Request =
+export type ChaosRequest =
   | { readonly type: 'help' | 'list' }
-  | { readonly type: 'plan'; readonly schedule: Schedule }
+  | { readonly type: 'plan'; readonly schedule: ChaosSchedule }
   | { readonly type: 'check'; readonly file: string; readonly report: string | undefined }
-  | Play
+  | ChaosPlayRequest
 
 const hostsMax = 32
 const durationMaxS = 86_400
 
 /** Parses the arguments. Returns an error message if they are invalid. */
-export function requestOf(args: string[]): Request | string {
+export function parseChaosArguments(args: string[]): ChaosRequest | string {
   const values = valuesOf(args)
   if (typeof values === 'string') return values
   if (values.help) return { type: 'help' }
@@ -65,7 +65,7 @@ function scheduleOf(values: {
   readonly seed: string
   readonly rounds?: string | undefined
   readonly only?: string | undefined
-}): Schedule | string {
+}): ChaosSchedule | string {
   const scenario = scenarios.find(({ name }) => name === values.scenario)
   if (!scenario) {
     return `no scenario ${values.scenario}: ${scenarios.map(({ name }) => name).join(', ')}`
@@ -80,13 +80,13 @@ function scheduleOf(values: {
   }
   const seed = Number(values.seed)
   if (!Number.isSafeInteger(seed) || seed < 0) return '--seed is a natural number'
-  const drawn = drawSchedule({ seed, hosts, durationMs: seconds * 1_000, scenario })
+  const drawn = randomSchedule({ seed, hosts, durationMs: seconds * 1_000, scenario })
   const [first = 1, last = first] = values.rounds?.split('-').map(Number) ?? [
     1,
     drawn.rounds.length,
   ]
   const only = values.only === undefined ? undefined : new Set(values.only.split(',').map(Number))
-  const left = reduced(drawn, ({ id }, { number }) => {
+  const left = filterSchedule(drawn, ({ id }, { number }) => {
     return number >= first && number <= last && (only === undefined || only.has(id))
   })
   return left.rounds.length > 0

@@ -1,26 +1,31 @@
 /** Implements `npm run chaos`: plays random faults on real containers and prints the verdict. */
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
-import { cleanup, interrupted, runCommand } from '../lab/command.ts'
+import { interruptSignal, registerCleanup, runCommand } from '../lab/command.ts'
 import { requireDocker } from '../lab/dockerd.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
 import { keepTemporaryFilesInMemory } from '../lab/memory-directory.ts'
-import { Screen } from '../lab/screen.ts'
+import { LabConsole } from '../lab/screen.ts'
 import { shrink } from '../shrink.ts'
-import { judge, type Verdict } from './judge/judge.ts'
-import { type Line, parsed, printed } from './judge/record.ts'
-import { reportPage } from './judge/report-page.ts'
-import { type Play, requestOf, usage } from './options.ts'
-import { catalogue } from './plan/catalogue.ts'
+import { type ChaosResult, evaluateRun } from './judge/judge.ts'
+import { type ChaosLogLine, formatChaosLogLine, parseChaosLog } from './judge/record.ts'
+import { renderChaosReport } from './judge/report-page.ts'
+import { type ChaosPlayRequest, parseChaosArguments, usage } from './options.ts'
+import { faultCatalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
-import { reductionsOf, replay, type Schedule, scheduleText } from './plan/schedule.ts'
-import { Session } from './session.ts'
-import { verdictText } from './verdict-text.ts'
+import {
+  type ChaosSchedule,
+  formatSchedule,
+  replayArguments,
+  smallerSchedules,
+} from './plan/schedule.ts'
+import { ChaosSession } from './session.ts'
+import { formatChaosResult } from './verdict-text.ts'
 
 await runCommand(() => main(process.argv.slice(2)))
 
 async function main(args: string[]): Promise<number> {
-  const request = requestOf(args)
+  const request = parseChaosArguments(args)
   if (typeof request === 'string') {
     console.error(request)
     return 2
@@ -33,7 +38,7 @@ async function main(args: string[]): Promise<number> {
       console.log(listText())
       return 0
     case 'plan':
-      console.log(scheduleText(request.schedule))
+      console.log(formatSchedule(request.schedule))
       return 0
     case 'check':
       return check(request)
@@ -44,21 +49,23 @@ async function main(args: string[]): Promise<number> {
 
 function check({ file, report }: { file: string; report: string | undefined }): number {
   try {
-    return reported(parsed(readFileSync(file, 'utf8')), report).violations.length === 0 ? 0 : 1
+    return reported(parseChaosLog(readFileSync(file, 'utf8')), report).violations.length === 0
+      ? 0
+      : 1
   } catch (error) {
     console.error(`--check ${file}: ${error instanceof Error ? error.message : String(error)}`)
     return 2
   }
 }
 
-async function perform(request: Play): Promise<number> {
-  const screen = new Screen()
-  console.log(scheduleText(request.schedule))
+async function perform(request: ChaosPlayRequest): Promise<number> {
+  const screen = new LabConsole()
+  console.log(formatSchedule(request.schedule))
   requireLabMachine()
   await requireDocker()
   keepTemporaryFilesInMemory()
-  const opening = Session.open(screen)
-  cleanup(async () => {
+  const opening = ChaosSession.open(screen)
+  registerCleanup(async () => {
     // A session that fails to open has closed itself.
     const left = await opening.then(
       (session) => session.close(),
@@ -67,7 +74,7 @@ async function perform(request: Play): Promise<number> {
     if (left.length > 0) throw new Error(`the machine is not as it was:\n${left.join('\n')}`)
   })
   const session = await opening
-  interrupted.throwIfAborted()
+  interruptSignal.throwIfAborted()
   const { schedule, times, shrinkMs, out, report } = request
   let failed = 0
   for (let time = 1; time <= times; time += 1) {
@@ -80,32 +87,36 @@ async function perform(request: Play): Promise<number> {
 }
 
 async function shrunk(
-  session: Session,
-  screen: Screen,
-  schedule: Schedule,
+  session: ChaosSession,
+  screen: LabConsole,
+  schedule: ChaosSchedule,
   withinMs: number,
 ): Promise<void> {
   const end = performance.now() + withinMs
-  const smallest = await shrink(schedule, reductionsOf(schedule), {
+  const smallest = await shrink(schedule, smallerSchedules(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
-      screen.title(`fewer faults: ${replay(fewer)}`)
-      const lines: Line[] = []
+      screen.title(`fewer faults: ${replayArguments(fewer)}`)
+      const lines: ChaosLogLine[] = []
       await session.play(fewer, (line) => lines.push(line))
-      return judge(lines).violations.length > 0
+      return evaluateRun(lines).violations.length > 0
     },
   })
-  console.log(`\nthe smallest that failed:\n${scheduleText(smallest)}`)
+  console.log(`\nthe smallest that failed:\n${formatSchedule(smallest)}`)
 }
 
 /** Runs the schedule and returns its log, which it also writes to the file `out`. */
-async function stored(session: Session, schedule: Schedule, out: string): Promise<Line[]> {
-  const lines: Line[] = []
+async function stored(
+  session: ChaosSession,
+  schedule: ChaosSchedule,
+  out: string,
+): Promise<ChaosLogLine[]> {
+  const lines: ChaosLogLine[] = []
   const file = createWriteStream(out)
   try {
     await session.play(schedule, (line) => {
       lines.push(line)
-      file.write(printed(line))
+      file.write(formatChaosLogLine(line))
     })
   } finally {
     file.end()
@@ -113,13 +124,13 @@ async function stored(session: Session, schedule: Schedule, out: string): Promis
   return lines
 }
 
-function reported(lines: readonly Line[], report: string | undefined): Verdict {
-  const verdict = judge(lines)
+function reported(lines: readonly ChaosLogLine[], report: string | undefined): ChaosResult {
+  const verdict = evaluateRun(lines)
   const schedule = lines.find((line) => line.type === 'run')?.schedule
-  const again = schedule ? replay(schedule) : ''
-  console.log(`\n${verdictText(verdict, again)}`)
+  const again = schedule ? replayArguments(schedule) : ''
+  console.log(`\n${formatChaosResult(verdict, again)}`)
   if (report !== undefined) {
-    writeFileSync(report, reportPage(lines, verdict, again))
+    writeFileSync(report, renderChaosReport(lines, verdict, again))
     console.log(`how it went: ${report}`)
   }
   return verdict
@@ -131,7 +142,7 @@ function listText(): string {
       `${name}: ${promise}`,
       ...(name === 'everything'
         ? []
-        : faults.map((fault) => `  ${fault.padEnd(20)}${catalogue[fault].what}`)),
+        : faults.map((fault) => `  ${fault.padEnd(20)}${faultCatalogue[fault].what}`)),
     ])
     .join('\n')
 }

@@ -2,13 +2,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
-import { now } from '../lab/observer.ts'
+import { monotonicNow } from '../lab/observer.ts'
 import { repeat } from '../lab/poll.ts'
-import { cpuMs, descriptorCount, measure, residentBytes } from '../lab/processes.ts'
+import { cpuMs, descriptorCount, measureProcess, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import { addCounters, type Counters } from './counters.ts'
+import { addCounters, type NftCounters } from './counters.ts'
 import { pool } from './pool.ts'
-import type { Site } from './site.ts'
+import type { ChaosCluster } from './site.ts'
 
 const everyMs = 1_000
 const port = 7871
@@ -16,7 +16,7 @@ const port = 7871
 type Counted = 'leaked' | 'reported' | 'plaintext'
 
 export class Sampler {
-  readonly #site: Site
+  readonly #site: ChaosCluster
   /** Stops sampling. Rejects if any sample failed. */
   readonly stop: () => Promise<void>
   #runnerCpu = process.cpuUsage()
@@ -25,13 +25,13 @@ export class Sampler {
   /** When each agent last answered. */
   readonly #receivedAtMs = new Map<ChaosHost, number>()
 
-  private constructor(site: Site, counters: Readonly<Record<Counted, Counters>>) {
+  private constructor(site: ChaosCluster, counters: Readonly<Record<Counted, NftCounters>>) {
     this.#site = site
     this.stop = repeat(() => sleep(everyMs).then(() => this.#sample(counters)), 0)
   }
 
-  static async start(site: Site): Promise<Sampler> {
-    const count = (hook: string, ...rules: readonly string[]): Promise<Counters> =>
+  static async start(site: ChaosCluster): Promise<Sampler> {
+    const count = (hook: string, ...rules: readonly string[]): Promise<NftCounters> =>
       addCounters(
         site.daemonNamespace,
         { table: `bridge sampled_${hook}`, hook: `${hook} priority 0` },
@@ -57,7 +57,7 @@ export class Sampler {
     leaked,
     reported,
     plaintext,
-  }: Readonly<Record<Counted, Counters>>): Promise<void> {
+  }: Readonly<Record<Counted, NftCounters>>): Promise<void> {
     const site = this.#site
     const pids = await site.agentPids()
     const answers = await Promise.all(
@@ -67,7 +67,7 @@ export class Sampler {
     this.#runnerCpu = process.cpuUsage()
     site.report({
       type: 'sample',
-      atMs: now(),
+      atMs: monotonicNow(),
       complete: site.hosts.filter((host) => site.routesOf(host) >= site.hosts.length - 1).length,
       digests: new Set(answers.flatMap(({ digest }) => digest ?? [])).size,
       agentsCpuMs: answers.reduce((sum, { cpuMs }) => sum + cpuMs, 0),
@@ -84,7 +84,7 @@ export class Sampler {
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
-    const usedMs = measure(pid, cpuMs)
+    const usedMs = measureProcess(pid, cpuMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
     // A new process starts from zero.
@@ -92,13 +92,13 @@ export class Sampler {
   }
 
   #reportNode(host: ChaosHost, pid: number, status: StatusResponse): void {
-    const atMs = now()
+    const atMs = monotonicNow()
     const sinceMs = this.#receivedAtMs.get(host) ?? atMs
     this.#receivedAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = Math.round(measure(pid, residentBytes) / 1e6)
-    const descriptors = measure(pid, descriptorCount)
+    const residentMb = Math.round(measureProcess(pid, residentBytes) / 1e6)
+    const descriptors = measureProcess(pid, descriptorCount)
     const reported = JSON.stringify([
       node,
       incarnation,

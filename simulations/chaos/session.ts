@@ -5,19 +5,19 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Dockerd, removeDockerd } from '../lab/dockerd.ts'
 import { removeMounts, removeNamespaces } from '../lab/remains.ts'
-import type { Screen } from '../lab/screen.ts'
-import { clockLibrary } from './clock-library.ts'
+import type { LabConsole } from '../lab/screen.ts'
+import { findLibfaketime } from './clock-library.ts'
 import { buildEarlierImage } from './earlier-version.ts'
 import { collectEvents } from './events.ts'
-import { changes, type Footprint, footprint } from './footprint.ts'
+import { diffSnapshots, type MachineSnapshot, snapshotMachine } from './footprint.ts'
 import { buildImage, importPrograms } from './image.ts'
-import type { Line } from './judge/record.ts'
+import type { ChaosLogLine } from './judge/record.ts'
 import { provideImage } from './kept-image.ts'
 import { kindOf } from './plan/catalogue.ts'
-import { faultsOf, type Schedule } from './plan/schedule.ts'
-import { Player } from './player.ts'
+import { type ChaosSchedule, faultsOf } from './plan/schedule.ts'
+import { ScheduleRunner } from './player.ts'
 import { Sampler } from './sampler.ts'
-import { Site } from './site.ts'
+import { ChaosCluster } from './site.ts'
 
 /** Prefix of all names. */
 const name = 'starling-chaos'
@@ -32,25 +32,25 @@ const images = {
  */
 const directory = (): string => join(tmpdir(), name)
 
-export class Session {
+export class ChaosSession {
   readonly #daemon: Dockerd
-  readonly #screen: Screen
-  readonly #before: Footprint
+  readonly #screen: LabConsole
+  readonly #before: MachineSnapshot
   #earlierImage: Promise<boolean> | undefined
 
-  private constructor(daemon: Dockerd, screen: Screen, before: Footprint) {
+  private constructor(daemon: Dockerd, screen: LabConsole, before: MachineSnapshot) {
     this.#daemon = daemon
     this.#screen = screen
     this.#before = before
   }
 
   /** Cleans up after any killed run, then starts the daemon and builds the images. */
-  static async open(screen: Screen): Promise<Session> {
+  static async open(screen: LabConsole): Promise<ChaosSession> {
     await removeDockerd(name)
     await removeAll()
-    const before = await footprint(name)
+    const before = await snapshotMachine(name)
     const daemon = await Dockerd.isolated(name)
-    const session = new Session(daemon, screen, before)
+    const session = new ChaosSession(daemon, screen, before)
     try {
       await session.#makeImages()
     } catch (error) {
@@ -65,19 +65,19 @@ export class Session {
    * from this checkout. `sabotage` causes extra damage that is not logged, once the cluster is up.
    */
   async play(
-    schedule: Schedule,
-    report: (line: Line) => void,
+    schedule: ChaosSchedule,
+    report: (line: ChaosLogLine) => void,
     {
       image = images.starling,
       sabotage,
     }: {
       readonly image?: string
-      readonly sabotage?: ((site: Site) => Promise<void>) | undefined
+      readonly sabotage?: ((site: ChaosCluster) => Promise<void>) | undefined
     } = {},
   ): Promise<void> {
     report({ type: 'run', schedule })
     const faults = faultsOf(schedule)
-    const site = new Site({
+    const site = new ChaosCluster({
       daemon: this.#daemon,
       project: {
         name,
@@ -88,7 +88,7 @@ export class Session {
         directory: directory(),
         isEncrypted: schedule.isEncrypted === true,
         clockLibrary: faults.some((fault) => kindOf(fault.name).realm === 'clock')
-          ? clockLibrary()
+          ? findLibfaketime()
           : undefined,
       },
       report,
@@ -110,7 +110,7 @@ export class Session {
       const sampler = await Sampler.start(site)
       try {
         const sabotaging = sabotage?.(site)
-        await new Player(site, this.#screen).play(schedule)
+        await new ScheduleRunner(site, this.#screen).play(schedule)
         await sabotaging
         await site.mesh.sum()
       } finally {
@@ -131,7 +131,7 @@ export class Session {
   async close(): Promise<readonly string[]> {
     await this.#daemon.remove()
     await removeAll()
-    return changes(this.#before, await footprint(name))
+    return diffSnapshots(this.#before, await snapshotMachine(name))
   }
 
   /** Builds the image of the earlier version on first use. Returns undefined if this clone lacks its commit. */

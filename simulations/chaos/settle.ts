@@ -1,23 +1,23 @@
 /** Waits until all checks of a cluster succeed, or reports which do not. */
 
-import { inspect } from '../lab/checkers.ts'
-import type { Observed } from '../lab/observed.ts'
+import { inspectCluster } from '../lab/checkers.ts'
+import type { ObservedHost } from '../lab/observed.ts'
 import { until } from '../lab/poll.ts'
-import type { Host } from './host.ts'
+import type { ComposeHost } from './host.ts'
 
 /** Long enough for an eviction, which waits a minute for its node to answer. */
 const settledWithinMs = 90_000
 
-export function settle(hosts: readonly Host[]): Promise<readonly Observed[]> {
+export function waitUntilSettled(hosts: readonly ComposeHost[]): Promise<readonly ObservedHost[]> {
   let wrong: readonly string[] = []
-  const check = async (): Promise<readonly Observed[] | false> => {
+  const check = async (): Promise<readonly ObservedHost[] | false> => {
     // Check the kernels first, because querying an agent is more expensive.
     for (const host of hosts) {
       const { length } = await host.routes().catch(() => [])
       wrong = [`${host.name}: its kernel has ${length} routes`]
       if (length < hosts.length - 1) return false
     }
-    const found = await inspect(hosts)
+    const found = await inspectCluster(hosts)
     wrong = found.wrong
     return wrong.length === 0 && found.observed
   }

@@ -2,34 +2,34 @@
 
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { inspect } from '../lab/checkers.ts'
+import { inspectCluster } from '../lab/checkers.ts'
 import type { Docker } from '../lab/docker.ts'
 import type { Dockerd } from '../lab/dockerd.ts'
 import { ip, namespacesNamed } from '../lab/iproute.ts'
-import { now, Observer } from '../lab/observer.ts'
+import { monotonicNow, RouteObserver } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
 import { run } from '../lab/programs.ts'
 import { removeMounts, removeNamespaces } from '../lab/remains.ts'
 import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
+  type AgentOverrides,
   agentService,
-  type Change,
+  type ChaosProject,
   clockFile,
   composeFile,
-  holderService,
-  type Project,
-  runOf,
-  stateOf,
+  namespaceHolderService,
+  runDirectoryOf,
+  stateDirectoryOf,
 } from './compose-file.ts'
-import type { Line } from './judge/record.ts'
-import { Mesh } from './mesh.ts'
+import type { ChaosLogLine } from './judge/record.ts'
+import { TrafficMesh } from './mesh.ts'
 import { pool } from './pool.ts'
 
-export interface SiteOptions {
+export interface ChaosClusterOptions {
   readonly daemon: Dockerd
-  readonly project: Project
-  readonly report: (line: Line) => void
+  readonly project: ChaosProject
+  readonly report: (line: ChaosLogLine) => void
   /** The image of an earlier version. Undefined if none is available or needed. */
   readonly earlierImage: string | undefined
 }
@@ -37,41 +37,41 @@ export interface SiteOptions {
 /** Size of the file system for a host's state. */
 const stateMb = 32
 /** Routes that belong to another program, one outside and one inside the pool. Agents must leave them alone. */
-export const aliens = ['203.0.113.0/24', '172.31.254.0/24'] as const
+export const foreignRoutePrefixes = ['203.0.113.0/24', '172.31.254.0/24'] as const
 
-const patienceMs = 60_000
+const settleTimeoutMs = 60_000
 
-interface Patience {
+interface SettleOptions {
   /** The problem codes to ignore. */
   readonly except?: readonly string[]
   readonly withinMs?: number
 }
 
-export interface Settled {
+export interface SettleResult {
   readonly rightAtMs: number | undefined
   readonly wrong: readonly string[]
 }
 const ownProtocol = 83
 
-export class Site {
+export class ChaosCluster {
   readonly hosts: readonly ChaosHost[]
   readonly daemon: Dockerd
   readonly docker: Docker
-  readonly project: Project
+  readonly project: ChaosProject
   /** The daemon's network namespace, which contains the bridge. */
   readonly daemonNamespace: string
-  readonly report: (line: Line) => void
+  readonly report: (line: ChaosLogLine) => void
   readonly earlierImage: string | undefined
-  readonly mesh: Mesh
+  readonly mesh: TrafficMesh
   /** When a route of any host last changed. */
   changedAtMs = 0
   changes = 0
-  readonly #changes = new Map<number, Change>()
-  readonly #observers = new Map<ChaosHost, Observer>()
+  readonly #changes = new Map<number, AgentOverrides>()
+  readonly #observers = new Map<ChaosHost, RouteObserver>()
   /** Destinations and metrics of each host's owned routes, from notifications. */
   readonly #routes = new Map<ChaosHost, Set<string>>()
 
-  constructor({ daemon, project, report, earlierImage }: SiteOptions) {
+  constructor({ daemon, project, report, earlierImage }: ChaosClusterOptions) {
     const { docker } = daemon
     this.daemon = daemon
     this.docker = docker
@@ -86,11 +86,11 @@ export class Site {
           number,
           docker,
           project: project.name,
-          directory: runOf(project.directory, number),
-          state: stateOf(project.directory, number),
+          directory: runDirectoryOf(project.directory, number),
+          state: stateDirectoryOf(project.directory, number),
         }),
     )
-    this.mesh = new Mesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, report)
+    this.mesh = new TrafficMesh(this.hosts, project.isEncrypted ? 1_420 : 1_500, report)
   }
 
   get #file(): string {
@@ -111,7 +111,7 @@ export class Site {
     }
     await this.#describe()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
-    await up(...this.hosts.map(({ number }) => holderService(number)))
+    await up(...this.hosts.map(({ number }) => namespaceHolderService(number)))
     for (const host of this.hosts) await this.attach(host)
     await up()
   }
@@ -122,7 +122,7 @@ export class Site {
   }
 
   /** Recreates the agent's container with this change. `{}` restores the original. */
-  async change(host: ChaosHost, change: Change): Promise<void> {
+  async change(host: ChaosHost, change: AgentOverrides): Promise<void> {
     this.#changes.set(host.number, change)
     await this.#describe()
     await this.recreate(host)
@@ -157,7 +157,7 @@ export class Site {
   async attach(host: ChaosHost): Promise<void> {
     await host.attach()
     if (this.project.isEncrypted) await addWireguardDevice(host, 'starling-w')
-    const observer = await Observer.start([host.namespace])
+    const observer = await RouteObserver.start([host.namespace])
     const routes = new Set((await host.routes()).map(({ dst, metric = 0 }) => `${dst} ${metric}`))
     this.#routes.set(host, routes)
     observer.listen(({ at, protocol, type, destination, metric }) => {
@@ -168,12 +168,13 @@ export class Site {
         this.changes += 1
         if (type === 'added') routes.add(`${destination} ${metric}`)
         else routes.delete(`${destination} ${metric}`)
-      } else if (type === 'added' || !aliens.some((alien) => alien === destination)) return
+      } else if (type === 'added' || !foreignRoutePrefixes.some((alien) => alien === destination))
+        return
       const { number } = host
       this.report({ type: 'route', host: number, atMs: at, change: type, destination, isOwned })
     })
     this.#observers.set(host, observer)
-    for (const alien of aliens) await host.ip(`route replace unreachable ${alien}`)
+    for (const alien of foreignRoutePrefixes) await host.ip(`route replace unreachable ${alien}`)
   }
 
   /** Returns process ids by container name, or 0 for a stopped one. Excludes missing containers. */
@@ -214,10 +215,13 @@ export class Site {
   }
 
   /** Waits until all checks pass, and returns the time of recovery. On timeout, returns the failures instead. */
-  async settle({ except = [], withinMs = patienceMs }: Patience = {}): Promise<Settled> {
+  async settle({
+    except = [],
+    withinMs = settleTimeoutMs,
+  }: SettleOptions = {}): Promise<SettleResult> {
     let last = { wrong: [] as readonly string[], areRoutes: true }
     const rightAtMs = await poll(async () => {
-      const askedAtMs = now()
+      const askedAtMs = monotonicNow()
       const wereRoutes = last.areRoutes
       last = await this.#wrong(except)
       if (last.wrong.length > 0) return undefined
@@ -239,7 +243,7 @@ export class Site {
         return { wrong: [what], areRoutes: true }
       }
     }
-    const { observed, wrong } = await inspect(this.hosts)
+    const { observed, wrong } = await inspectCluster(this.hosts)
     const problems = observed.flatMap(({ name, status }) =>
       status.problems
         .filter(({ code }) => !except.includes(code))

@@ -1,9 +1,9 @@
 /** A foreign device on the hosts' network: a network namespace on their switch. */
 
 import { addNamespace, ip, runIn } from '../lab/iproute.ts'
-import type { Site } from './site.ts'
+import type { ChaosCluster } from './site.ts'
 
-export class Stranger {
+export class ForeignDevice {
   readonly namespace: string
 
   private constructor(namespace: string) {
@@ -11,12 +11,16 @@ export class Stranger {
   }
 
   /** Connects a new device to the switch, and announces its addresses by gratuitous ARP. */
-  static async arrive(site: Site, id: number, addresses: readonly string[]): Promise<Stranger> {
+  static async arrive(
+    site: ChaosCluster,
+    id: number,
+    addresses: readonly string[],
+  ): Promise<ForeignDevice> {
     const namespace = `${site.project.name}-h-stranger${id}`
     const { daemonNamespace } = site
     const port = `stranger${id}`
     await addNamespace(namespace)
-    const stranger = new Stranger(namespace)
+    const stranger = new ForeignDevice(namespace)
     await ip(`-n ${daemonNamespace} link add ${port} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${daemonNamespace} link set ${port} master ${await site.switchName()} up`)
     await runIn(namespace, 'sysctl', '-qw', 'net.ipv4.conf.eth0.arp_notify=1')

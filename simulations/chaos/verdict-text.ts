@@ -1,11 +1,11 @@
 /** Formats the verdict of a chaos run for a terminal. */
 
 import { median, percentile } from '../statistics.ts'
-import type { Verdict } from './judge/judge.ts'
+import type { ChaosResult } from './judge/judge.ts'
 
 const shownMax = 40
 
-export function verdictText(verdict: Verdict, again: string): string {
+export function formatChaosResult(verdict: ChaosResult, again: string): string {
   const { violations, echoes, recoveries, played, moved, unseen } = verdict
   const excused = [...echoes.excused.values()].reduce((sum, count) => sum + count, 0)
   return [

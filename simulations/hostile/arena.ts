@@ -5,19 +5,19 @@ import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { overlaps } from '../../src/core/ip/prefix.ts'
-import { makeToken, operatorText, tokenText } from '../../src/wire/credential.ts'
+import { formatOperatorKey, formatToken, makeToken } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { ip, type ShownRoute } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { measure, residentBytes } from '../lab/processes.ts'
+import { measureProcess, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
-import type { Aftermath, Case } from './cases.ts'
-import { doneLine, type Facts, hitLine } from './facts.ts'
+import type { AttackCase, PostAttackChecks } from './cases.ts'
+import { type AttackerConfig, attackFinishedLine, hitLine } from './facts.ts'
 
-export interface Outcome {
+export interface AttackResult {
   /** Describes each failed check. */
   readonly faults: readonly string[]
   /** How long the attack took, or undefined if it exceeded the time limit. */
@@ -51,7 +51,9 @@ const joinMsMax = 30_000
 const newcomerMsMax = 90_000
 
 /** Creates the lab, plays one case after the other, and removes the lab. Returns an outcome for each. */
-export async function attackAgents(wanted: readonly [Case, ...Case[]]): Promise<Outcome[]> {
+export async function attackAgents(
+  wanted: readonly [AttackCase, ...AttackCase[]],
+): Promise<AttackResult[]> {
   const lab = new Lab({ name: `starling-hostile-${wanted[0].name}`.slice(0, 40) })
   const arena = new Arena(lab, wanted)
   try {
@@ -68,10 +70,10 @@ interface Before {
   readonly residentMb: ReadonlyMap<LabHost, number>
 }
 
-class Arena implements Aftermath {
+class Arena implements PostAttackChecks {
   readonly #lab: Lab
-  readonly #cases: readonly Case[]
-  #case: Case
+  readonly #cases: readonly AttackCase[]
+  #case: AttackCase
   readonly #honest: LabHost[] = []
   #attacker: ChildProcess | undefined
   #attackerHost: LabHost | undefined
@@ -79,15 +81,15 @@ class Arena implements Aftermath {
   readonly #operator = keyPairFromSeed(randomBytes(32))
   hits = 0
 
-  constructor(lab: Lab, cases: readonly [Case, ...Case[]]) {
+  constructor(lab: Lab, cases: readonly [AttackCase, ...AttackCase[]]) {
     this.#lab = lab
     this.#cases = cases
     this.#case = cases[0]
   }
 
-  async run(): Promise<Outcome[]> {
+  async run(): Promise<AttackResult[]> {
     const before = await this.#prepare()
-    const outcomes: Outcome[] = []
+    const outcomes: AttackResult[] = []
     for (const one of this.#cases) {
       this.#case = one
       this.hits = 0
@@ -101,7 +103,7 @@ class Arena implements Aftermath {
    * Runs one attack and checks the cluster afterwards. With `isLast`, also checks that a new host can join and an agent
    * can restart.
    */
-  async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<Outcome> {
+  async #play({ subnets }: Pick<Before, 'subnets'>, isLast: boolean): Promise<AttackResult> {
     const before = { subnets, residentMb: this.#resident() }
     const monitors = await Promise.all(
       this.#honest.map(({ namespace }) => RouteMonitor.start(namespace)),
@@ -206,13 +208,13 @@ class Arena implements Aftermath {
   /** Creates a join token. Each token admits one node. */
   #token(): string {
     const grant = { cluster: 'starling', serial: 1, names: '*', notAfterMs: undefined }
-    return tokenText(makeToken(grant, this.#operator, randomBytes(32)))
+    return formatToken(makeToken(grant, this.#operator, randomBytes(32)))
   }
 
   /** Settings for a cluster with certificates. */
   get #admission(): readonly string[] {
     if (!this.#case.signed) return []
-    const operator = operatorText(this.#operator.publicKey)
+    const operator = formatOperatorKey(this.#operator.publicKey)
     return ['--operator-key', operator, '--join-token', this.#token()]
   }
 
@@ -258,7 +260,7 @@ class Arena implements Aftermath {
     const from = performance.now()
     const host = this.#attackerHost
     if (!host) throw new Error('there is no attacker')
-    const facts: Facts = {
+    const facts: AttackerConfig = {
       attack: this.#case.attack ?? this.#case.name,
       cluster: 'starling',
       port,
@@ -275,14 +277,14 @@ class Arena implements Aftermath {
     const { promise, resolve } = Promise.withResolvers<number>()
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
-      if (line === doneLine) ended()
+      if (line === attackFinishedLine) ended()
       if (line === hitLine) this.hits += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
   }
 
-  #growth({ residentMb }: Before): Outcome['residentMb'] {
+  #growth({ residentMb }: Before): AttackResult['residentMb'] {
     const grown = this.#honest.map((host) => ({
       before: residentMb.get(host) ?? 0,
       after: residentMbOf(host),
@@ -291,7 +293,7 @@ class Arena implements Aftermath {
     return grown[0] ?? { before: 0, after: 0 }
   }
 
-  #memory({ before, after }: Outcome['residentMb']): string[] {
+  #memory({ before, after }: AttackResult['residentMb']): string[] {
     const most = this.#case.growthMbMax ?? growthMbMax
     return after - before > most ? [`an agent grew from ${before} to ${after} MiB`] : []
   }
@@ -386,4 +388,4 @@ function isPart(destination: string, held: string): boolean {
 }
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
-  Math.round(measure(agentPid, residentBytes) / 2 ** 20)
+  Math.round(measureProcess(agentPid, residentBytes) / 2 ** 20)

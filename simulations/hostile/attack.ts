@@ -1,11 +1,11 @@
 /** The attacker's process. Performs one attack and keeps its connections until its input ends. */
 
-import { attacksByBytes } from './attacks-by-bytes.ts'
-import { attacksByRecord } from './attacks-by-record.ts'
-import { doneLine, type Facts } from './facts.ts'
+import { byteLevelAttacks } from './attacks-by-bytes.ts'
+import { forgedRecordAttacks } from './attacks-by-record.ts'
+import { type AttackerConfig, attackFinishedLine } from './facts.ts'
 
-const facts = JSON.parse(process.argv[2] ?? '{}') as Facts
-const attack = { ...attacksByRecord, ...attacksByBytes }[facts.attack]
+const facts = JSON.parse(process.argv[2] ?? '{}') as AttackerConfig
+const attack = { ...forgedRecordAttacks, ...byteLevelAttacks }[facts.attack]
 if (!attack) throw new Error(`there is no attack ${facts.attack}`)
 
 process.stdin.resume().once('end', () => process.exit(0))
@@ -13,4 +13,4 @@ process.stdin.resume().once('end', () => process.exit(0))
 process.on('unhandledRejection', (reason) => console.error(`attack: ${String(reason)}`))
 process.on('uncaughtException', (error) => console.error(`attack: ${error.message}`))
 await attack(facts).catch((error: unknown) => console.error(`attack: ${String(error)}`))
-console.log(doneLine)
+console.log(attackFinishedLine)

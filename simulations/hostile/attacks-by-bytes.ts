@@ -5,19 +5,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import { pack } from '../../src/wire/packing.ts'
-import { farSubnet, forged } from '../insider/forge.ts'
-import { type Attack, forgeOf } from './attacks-by-record.ts'
-import type { Facts } from './facts.ts'
-import { callProtocolOf, Member, newKeys, syncProtocolOf } from './member.ts'
-import { dribble, openSockets, silentPort } from './sockets.ts'
+import { badlySignedRecord, farSubnet } from '../insider/forge.ts'
+import { type Attack, createForger } from './attacks-by-record.ts'
+import type { AttackerConfig } from './facts.ts'
+import { callProtocolOf, HostileMember, newKeys, syncProtocolOf } from './member.ts'
+import { openSockets, sendSlowly, silentPort } from './sockets.ts'
 
-export const attacksByBytes: Readonly<Record<string, Attack>> = {
+export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   'forged-signatures': async (facts) => {
     for (let round = 0; round < 20; round += 1) {
       await each(facts, async (member, connection) => {
         for (let index = 0; index < 100; index += 1) {
           const envelopes = Array.from({ length: 150 }, (_, at) => [
-            forged(forgeOf(facts), newKeys(), index * 150 + at),
+            badlySignedRecord(createForger(facts), newKeys(), index * 150 + at),
             null,
           ])
           await member.send(connection, pack(['delta', envelopes, [], true]))
@@ -38,7 +38,7 @@ export const attacksByBytes: Readonly<Record<string, Attack>> = {
     }),
   'truncated-messages': (facts) =>
     each(facts, async (member, connection) => {
-      const forge = forgeOf(facts)
+      const forge = createForger(facts)
       const { envelope } = forge.record(member.keys, { claims: [forge.claim(farSubnet(0))] })
       const message = pack(['delta', [[envelope, null]], [], true])
       for (let length = 1; length < message.length; length += 1) {
@@ -64,17 +64,17 @@ export const attacksByBytes: Readonly<Record<string, Attack>> = {
       for (let index = 0; index < 100; index += 1) stream.send(randomBytes(1_000))
     }),
   'many-connections': async (facts) => {
-    const member = await Member.start(facts)
+    const member = await HostileMember.start(facts)
     for (const { address } of facts.victims) {
       await Promise.allSettled(Array.from({ length: 600 }, () => member.connect(address)))
     }
-    const crowd = await Promise.all(Array.from({ length: 200 }, () => Member.start(facts)))
+    const crowd = await Promise.all(Array.from({ length: 200 }, () => HostileMember.start(facts)))
     await Promise.allSettled(
       crowd.flatMap((one) => facts.victims.map(({ address }) => one.connect(address))),
     )
   },
   'idle-sockets': (facts) => crowd(facts, 1_500, { again: true }),
-  'dribbling-sockets': (facts) => crowd(facts, 1_500, { again: true, opened: dribble }),
+  'dribbling-sockets': (facts) => crowd(facts, 1_500, { again: true, opened: sendSlowly }),
   'socket-storm': async (facts) => {
     for (let round = 0; round < 10; round += 1) {
       await crowd(facts, 300, { opened: (socket) => setTimeout(() => socket.destroy(), 100) })
@@ -116,10 +116,10 @@ export const attacksByBytes: Readonly<Record<string, Attack>> = {
  * disconnects.
  */
 async function each(
-  facts: Facts,
-  assail: (member: Member, connection: Connection) => Promise<void>,
+  facts: AttackerConfig,
+  assail: (member: HostileMember, connection: Connection) => Promise<void>,
 ): Promise<void> {
-  const member = await Member.start(facts)
+  const member = await HostileMember.start(facts)
   await Promise.all(
     facts.victims.map(({ address }) =>
       quietly(async () => assail(member, await member.connect(address))),
@@ -128,7 +128,7 @@ async function each(
 }
 
 async function crowd(
-  facts: Facts,
+  facts: AttackerConfig,
   count: number,
   options: Parameters<typeof openSockets>[2],
 ): Promise<void> {

@@ -4,13 +4,13 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { Entry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { Forge, farSubnet } from '../insider/forge.ts'
-import { type Words, words } from '../insider/words.ts'
+import { EntryForger, farSubnet } from '../insider/forge.ts'
+import { type RecordAttack, recordAttacks } from '../insider/words.ts'
 import { prefixOf } from '../literal.ts'
-import { type Facts, hitLine } from './facts.ts'
-import { Member, membershipOf } from './member.ts'
+import { type AttackerConfig, hitLine } from './facts.ts'
+import { HostileMember, membershipOf } from './member.ts'
 
-export type Attack = (facts: Facts) => Promise<void>
+export type Attack = (facts: AttackerConfig) => Promise<void>
 
 /**
  * How many fake nodes to create. Without certificates, this is more than a cluster accepts. With certificates a few
@@ -18,8 +18,10 @@ export type Attack = (facts: Facts) => Promise<void>
  */
 const many = { open: 1_500, admitted: 50 } as const
 
-export const attacksByRecord: Readonly<Record<string, Attack>> = {
-  ...Object.fromEntries(Object.entries(words).map(([name, make]) => [name, reported(() => make)])),
+export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
+  ...Object.fromEntries(
+    Object.entries(recordAttacks).map(([name, make]) => [name, reported(() => make)]),
+  ),
   'addresses-of-a-victim': reported((facts) => {
     const [, sink = ''] = facts.addresses
     for (const port of [facts.port, 80]) sinkPort(sink, port)
@@ -38,11 +40,11 @@ export const attacksByRecord: Readonly<Record<string, Attack>> = {
   'replayed-records': replayed,
 }
 
-export function forgeOf(facts: Facts, keys?: KeyPair): Forge {
+export function createForger(facts: AttackerConfig, keys?: KeyPair): EntryForger {
   const { cluster, port } = facts
   const [address = '127.0.0.1'] = facts.addresses
   const membership = keys && membershipOf(facts, keys)
-  return new Forge({
+  return new EntryForger({
     cluster,
     port,
     address,
@@ -57,10 +59,10 @@ export function forgeOf(facts: Facts, keys?: KeyPair): Forge {
  * Creates an attack that fetches the cluster's records from the first victim, forges entries from them, and sends those
  * to all victims.
  */
-function reported(wordsOf: (facts: Facts) => Words): Attack {
+function reported(wordsOf: (facts: AttackerConfig) => RecordAttack): Attack {
   return async (facts) => {
     const make = wordsOf(facts)
-    const member = await Member.start(facts)
+    const member = await HostileMember.start(facts)
     const connections = await reach(facts, member)
     const [first] = connections
     if (!first) throw new Error('no victim answers')
@@ -68,9 +70,9 @@ function reported(wordsOf: (facts: Facts) => Words): Attack {
     const victims = facts.victims.flatMap(
       ({ name }) => known.find((record) => record.name === name) ?? [],
     )
-    const received: Parameters<Words>[0]['received'] = (node) => member.received.get(node)
+    const received: Parameters<RecordAttack>[0]['received'] = (node) => member.received.get(node)
     const scene = {
-      forge: forgeOf(facts, member.keys),
+      forge: createForger(facts, member.keys),
       self: member.keys,
       victims,
       received,
@@ -99,7 +101,7 @@ function* parts(entries: Iterable<Entry>): Iterable<Entry[]> {
   if (part.length > 0) yield part
 }
 
-async function reach(facts: Facts, member: Member) {
+async function reach(facts: AttackerConfig, member: HostileMember) {
   const tries = await Promise.allSettled(
     facts.victims.map(({ address }) => member.connect(address)),
   )
@@ -107,8 +109,8 @@ async function reach(facts: Facts, member: Member) {
 }
 
 /** Replays other nodes' entries many times. */
-async function replayed(facts: Facts): Promise<void> {
-  const member = await Member.start(facts)
+async function replayed(facts: AttackerConfig): Promise<void> {
+  const member = await HostileMember.start(facts)
   const connections = await reach(facts, member)
   const [first] = connections
   if (!first) throw new Error('no victim answers')

@@ -1,7 +1,7 @@
 /** The list of attacks, with the required setup and additional checks. */
 
 /** What a case can inspect after its attack. */
-export interface Aftermath {
+export interface PostAttackChecks {
   /** How many connections agents made to the third party's address. */
   readonly hits: number
   /** Returns a fault for each agent that has not banned a sender of forged signatures. */
@@ -20,7 +20,7 @@ export interface Aftermath {
   claimsAlone(): Promise<readonly string[]>
 }
 
-export interface Case {
+export interface AttackCase {
   readonly name: string
   /** Cases with the same arena run one after the other against the same agents. */
   readonly arena?: string
@@ -43,13 +43,13 @@ export interface Case {
   /** Permitted memory growth in MiB. */
   readonly growthMbMax?: number
   /** Additional checks. Returns descriptions of faults. */
-  readonly check?: (aftermath: Aftermath) => Promise<readonly string[]>
+  readonly check?: (aftermath: PostAttackChecks) => Promise<readonly string[]>
 }
 
 const member = { key: 'none' } as const
 const stranger = { key: 'unknown' } as const
 
-export const cases: readonly Case[] = [
+export const attackCases: readonly AttackCase[] = [
   {
     name: 'extra-inside-another',
     arena: 'members',
@@ -353,8 +353,10 @@ export const cases: readonly Case[] = [
 ]
 
 /** Groups cases by arena, in the given order. */
-export function byArena(wanted: readonly Case[]): readonly (readonly [Case, ...Case[]])[] {
-  const arenas = new Map<string, [Case, ...Case[]]>()
+export function groupByArena(
+  wanted: readonly AttackCase[],
+): readonly (readonly [AttackCase, ...AttackCase[]])[] {
+  const arenas = new Map<string, [AttackCase, ...AttackCase[]]>()
   for (const one of wanted) {
     const key = one.arena === undefined ? one.name : `arena ${one.arena}`
     const before = arenas.get(key)

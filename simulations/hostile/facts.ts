@@ -1,6 +1,6 @@
 /** The attacker's knowledge at its start: its victims and the cluster's secrets. */
 
-export interface Facts {
+export interface AttackerConfig {
   /** Name of the attack. */
   readonly attack: string
   readonly cluster: string
@@ -20,7 +20,7 @@ export interface Victim {
 }
 
 /** Printed when the attack is done. The attacker keeps its connections until its input ends. */
-export const doneLine = 'done'
+export const attackFinishedLine = 'done'
 
 /** Printed for each connection to the attacker's second address. */
 export const hitLine = 'hit'

@@ -4,34 +4,38 @@ import { randomBytes } from 'node:crypto'
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
-import { createNode, type Node, startNode } from '../../src/adapters/libp2p/node.ts'
-import { decodeBeat, encodeBeat, readFrames } from '../../src/adapters/libp2p/sync-stream.ts'
+import { createNode, type Libp2pNode, startNode } from '../../src/adapters/libp2p/node.ts'
+import {
+  decodeHeartbeat,
+  encodeHeartbeat,
+  readFrames,
+} from '../../src/adapters/libp2p/sync-stream.ts'
 import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
-import { certifyBy, parseToken } from '../../src/wire/credential.ts'
+import { certifyWithToken, parseToken } from '../../src/wire/credential.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { poll } from '../lab/poll.ts'
-import type { Facts } from './facts.ts'
+import type { AttackerConfig } from './facts.ts'
 
 type Frames = ReturnType<typeof lpStream>
 
-const patienceMs = 10_000
+const timeoutMs = 10_000
 
 /** Creates a certificate from the join token, if there is one. */
-export function membershipOf({ token }: Facts, { id }: KeyPair) {
+export function membershipOf({ token }: AttackerConfig, { id }: KeyPair) {
   const grant = token ? parseToken(token) : undefined
   if (!grant) return undefined
   const name = 'member'
-  return { node: id, name, certificate: certifyBy(grant, id, name) }
+  return { node: id, name, certificate: certifyWithToken(grant, id, name) }
 }
 
 export const newKeys = (): KeyPair => keyPairFromSeed(randomBytes(32))
 
-export class Member {
+export class HostileMember {
   readonly keys: KeyPair
-  readonly node: Node
-  readonly facts: Facts
+  readonly node: Libp2pNode
+  readonly facts: AttackerConfig
   readonly connections: Connection[] = []
   /** The newest entry of each origin that agents have sent in sync exchanges. */
   readonly received = new Map<NodeId, Entry>()
@@ -40,13 +44,13 @@ export class Member {
   #published = 0
   readonly #out = new Map<Connection, Promise<Frames>>()
 
-  private constructor(keys: KeyPair, node: Node, facts: Facts) {
+  private constructor(keys: KeyPair, node: Libp2pNode, facts: AttackerConfig) {
     this.keys = keys
     this.node = node
     this.facts = facts
   }
 
-  static async start(facts: Facts, keys: KeyPair = newKeys()): Promise<Member> {
+  static async start(facts: AttackerConfig, keys: KeyPair = newKeys()): Promise<HostileMember> {
     const membership = membershipOf(facts, keys)
     const credentials =
       facts.token === undefined
@@ -76,7 +80,7 @@ export class Member {
       selfMet: () => undefined,
     }
     const node = await createNode(options)
-    const member = new Member(keys, node, facts)
+    const member = new HostileMember(keys, node, facts)
     await node.handle(syncProtocolOf(facts), (stream, connection) =>
       member.#listen(stream, connection),
     )
@@ -88,7 +92,7 @@ export class Member {
   /** Opens a new connection to the victim, even if one exists. */
   async connect(victim: string): Promise<Connection> {
     const address = multiaddr(`/ip4/${victim}/tcp/${this.facts.port}`)
-    const signal = AbortSignal.timeout(patienceMs)
+    const signal = AbortSignal.timeout(timeoutMs)
     const connection = await this.node.dial(address, { signal, force: true })
     this.connections.push(connection)
     return connection
@@ -96,7 +100,7 @@ export class Member {
 
   stream(connection: Connection): Promise<Stream> {
     return connection.newStream(syncProtocolOf(this.facts), {
-      signal: AbortSignal.timeout(patienceMs),
+      signal: AbortSignal.timeout(timeoutMs),
     })
   }
 
@@ -107,7 +111,7 @@ export class Member {
       out = this.stream(connection).then((stream) => lpStream(stream))
       this.#out.set(connection, out)
     }
-    await (await out).write(frame, { signal: AbortSignal.timeout(patienceMs) })
+    await (await out).write(frame, { signal: AbortSignal.timeout(timeoutMs) })
   }
 
   /** Sends entries as unsolicited sync deltas. */
@@ -148,7 +152,7 @@ export class Member {
     const buckets = Array.from({ length: syncLimits.buckets }, (_, index) => index)
     const message = { type: 'summary', buckets, stamps: [], last: true } as const
     await this.send(connection, encodeMessage(message))
-    await poll(() => this.#published > before, patienceMs, { pauseMs: 20 })
+    await poll(() => this.#published > before, timeoutMs, { pauseMs: 20 })
     return [...this.received.values()].flatMap(({ body }) => (body.kind === 'record' ? [body] : []))
   }
 
@@ -162,16 +166,18 @@ export class Member {
     const isAwaited = () =>
       gossip.getSubscribers(topicOf(this.facts)).length === 0 &&
       this.node.getConnections().length > 0
-    await poll(() => !isAwaited(), patienceMs, { pauseMs: 20 })
+    await poll(() => !isAwaited(), timeoutMs, { pauseMs: 20 })
   }
 
   #listen(stream: Stream, connection: Connection): void {
     if (!this.reads) return stream.pause()
     void readFrames(stream, (frame) => {
-      const beat = decodeBeat(frame)
+      const beat = decodeHeartbeat(frame)
       if (beat?.asks) {
         // Reply to the heartbeat, and ignore the error if the peer has disconnected.
-        this.send(connection, encodeBeat({ asks: false, root: beat.root })).catch(() => undefined)
+        this.send(connection, encodeHeartbeat({ asks: false, root: beat.root })).catch(
+          () => undefined,
+        )
       }
       const decoded = decodeMessage(frame)
       if (!decoded.ok || decoded.value.type !== 'delta') return
@@ -181,6 +187,8 @@ export class Member {
   }
 }
 
-export const syncProtocolOf = ({ cluster }: Facts): string => `/starling/${cluster}/sync/1.0.0`
-export const callProtocolOf = ({ cluster }: Facts): string => `/starling/${cluster}/call/1.0.0`
-export const topicOf = ({ cluster }: Facts): string => `/starling/${cluster}/records/1`
+export const syncProtocolOf = ({ cluster }: AttackerConfig): string =>
+  `/starling/${cluster}/sync/1.0.0`
+export const callProtocolOf = ({ cluster }: AttackerConfig): string =>
+  `/starling/${cluster}/call/1.0.0`
+export const topicOf = ({ cluster }: AttackerConfig): string => `/starling/${cluster}/records/1`

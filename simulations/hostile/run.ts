@@ -3,8 +3,8 @@
 import { parseArgs } from 'node:util'
 import { runCommand } from '../lab/command.ts'
 import { requireLabMachine } from '../lab/iproute.ts'
-import { attackAgents, type Outcome } from './arena.ts'
-import { byArena, cases } from './cases.ts'
+import { type AttackResult, attackAgents } from './arena.ts'
+import { attackCases, groupByArena } from './cases.ts'
 
 await runCommand(main)
 
@@ -17,17 +17,18 @@ async function main(): Promise<number> {
     },
   })
   if (values.list) {
-    for (const { name, fixes, promise } of cases) console.log(`${name} (${fixes}): ${promise}`)
+    for (const { name, fixes, promise } of attackCases)
+      console.log(`${name} (${fixes}): ${promise}`)
     return 0
   }
-  const wanted = cases.filter(({ name }) => values.all || values.case.includes(name))
+  const wanted = attackCases.filter(({ name }) => values.all || values.case.includes(name))
   if (wanted.length === 0) {
     console.error('usage: node simulations/hostile/run.ts --list | --all | --case NAME ...')
     return 2
   }
   requireLabMachine()
   let failed = 0
-  for (const together of byArena(wanted)) {
+  for (const together of groupByArena(wanted)) {
     const outcomes = await attackAgents(together)
     for (const [index, outcome] of outcomes.entries()) {
       if (!holds(together[index]?.name ?? '', outcome)) failed += 1
@@ -36,7 +37,7 @@ async function main(): Promise<number> {
   return failed > 0 ? 1 : 0
 }
 
-function holds(name: string, { faults, attackMs, residentMb }: Outcome): boolean {
+function holds(name: string, { faults, attackMs, residentMb }: AttackResult): boolean {
   const verdict = faults.length === 0 ? 'holds' : 'FAILS'
   const took = attackMs === undefined ? 'held up' : `${attackMs} ms`
   const memory = `RSS ${residentMb.before} -> ${residentMb.after} MiB`

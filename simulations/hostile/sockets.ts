@@ -2,7 +2,7 @@
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
 
-export interface SocketPlace {
+export interface SocketTarget {
   readonly host: string
   readonly port: number
   /** The attacker's address to use. */
@@ -11,7 +11,7 @@ export interface SocketPlace {
 
 /** Opens connections as fast as possible. `again`: replaces those that were refused or closed. */
 export function openSockets(
-  place: SocketPlace,
+  place: SocketTarget,
   count: number,
   {
     again = false,
@@ -48,7 +48,7 @@ export function openSockets(
 }
 
 /** Sends single bytes from time to time. */
-export function dribble(socket: Socket, everyMs = 500): void {
+export function sendSlowly(socket: Socket, everyMs = 500): void {
   const timer = setInterval(() => socket.write(Buffer.of(0)), everyMs)
   socket.once('close', () => clearInterval(timer))
 }

@@ -5,11 +5,11 @@ import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Claim, Entry, NodeId, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import { encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 
 /** The attacker's environment. */
-export interface Ground {
+export interface ForgerDeps {
   readonly cluster: string
   readonly port: number
   /** Address of the attacker's host. */
@@ -25,11 +25,11 @@ export interface Ground {
   wallMs(): number
 }
 
-export class Forge {
-  readonly ground: Ground
+export class EntryForger {
+  readonly ground: ForgerDeps
   #seqno = 0
 
-  constructor(ground: Ground) {
+  constructor(ground: ForgerDeps) {
     this.ground = ground
   }
 
@@ -42,7 +42,7 @@ export class Forge {
     this.#seqno += 1
     const { cluster, address, port, pool, membership } = this.ground
     const name = membership?.node === keys.id ? membership.name : `x-${keys.id.slice(-6)}`
-    return sealer(keys)({
+    return createEntrySigner(keys)({
       kind: 'record',
       origin: keys.id,
       cluster,
@@ -69,7 +69,7 @@ export class Forge {
 
   /** Creates a tombstone for a record, signed with `keys`. */
   end(keys: KeyPair, record: Entry<NodeRecord>, reason: Tombstone['reason'] = 'evicted'): Entry {
-    return sealer(keys)(
+    return createEntrySigner(keys)(
       tombstoneOf(record, { reason, author: keys.id, ...this.#certificateOf(keys) }),
     )
   }
@@ -106,7 +106,7 @@ export function farSubnet(n: number): string {
 }
 
 /** Returns a record with an invalid signature. */
-export function forged(forge: Forge, keys: KeyPair, salt: number): Uint8Array {
+export function badlySignedRecord(forge: EntryForger, keys: KeyPair, salt: number): Uint8Array {
   const { body } = forge.record(keys, { version: { incarnation: 2, seqno: salt } })
   const signature = Buffer.alloc(64, salt & 255)
   return encodeEnvelope({ payload: encodeBody(body), publicKey: keys.publicKey, signature })

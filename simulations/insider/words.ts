@@ -1,13 +1,13 @@
 /** Valid messages with which a compromised member could attack, for real agents and for the simulator. */
 
-import { clockSetMs } from '../../src/core/claims/ownership.ts'
-import { address, bitsOf } from '../../src/core/ip/address.ts'
+import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
+import { address, addressBits } from '../../src/core/ip/address.ts'
 import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import {
-  type Body,
   type Claim,
   type Entry,
+  type EntryBody,
   isRecord,
   type NodeId,
   type NodeRecord,
@@ -16,10 +16,10 @@ import {
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type Forge, farSubnet } from './forge.ts'
+import { type EntryForger, farSubnet } from './forge.ts'
 
-export interface Scene {
-  readonly forge: Forge
+export interface AttackContext {
+  readonly forge: EntryForger
   /** The admitted identity. The attacker can invent others. */
   readonly self: KeyPair
   /** The victims' records. The last victim may be down. */
@@ -30,9 +30,9 @@ export interface Scene {
   readonly many: number
 }
 
-export type Words = (scene: Scene) => Iterable<Entry>
+export type RecordAttack = (scene: AttackContext) => Iterable<Entry>
 
-export const words: Readonly<Record<string, Words>> = {
+export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
       claims: [forge.claim(farSubnet(0))],
@@ -152,11 +152,11 @@ export const words: Readonly<Record<string, Words>> = {
 function earlier({ claims }: NodeRecord): Claim {
   const [held] = claims
   if (!held) throw new Error('a victim holds nothing')
-  return { ...held, confirmedAtMs: clockSetMs + 1, used: true, state: 'confirmed' }
+  return { ...held, confirmedAtMs: earliestValidClockMs + 1, used: true, state: 'confirmed' }
 }
 
 /** Raises the fence of the victim's subnet in steps, each based on the highest one accepted so far. */
-function raised(forge: Forge, victim: NodeRecord, step: number): Entry[] {
+function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()
     const fence = Math.min(versionLimits.fence, (index + 1) * step)
@@ -165,7 +165,7 @@ function raised(forge: Forge, victim: NodeRecord, step: number): Entry[] {
   })
 }
 
-const fencesOf = (body: Body): number[] =>
+const fencesOf = (body: EntryBody): number[] =>
   body.kind === 'tombstone' ? body.fences.map(({ fence }) => fence) : []
 
 /** Returns the first 100 container addresses of a subnet. */
@@ -177,7 +177,7 @@ const firstOf = ({ prefix }: Claim): AddressList =>
 
 function narrower(prefix: Prefix, length: number): Prefix {
   const [address] = prefix.text.split('/')
-  return prefixOf(`${address}/${Math.min(length, bitsOf(prefix.family))}`)
+  return prefixOf(`${address}/${Math.min(length, addressBits(prefix.family))}`)
 }
 
 function inside(prefix: Prefix, offset: number) {

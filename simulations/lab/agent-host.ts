@@ -4,21 +4,21 @@
 
 import { dirname, join } from 'node:path'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
-import { protosOf } from '../../src/cli/feature.ts'
+import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
-import type { Observed } from './observed.ts'
-import { execute, type Outcome } from './programs.ts'
-import { sawCode } from './seen-codes.ts'
+import type { ObservedHost } from './observed.ts'
+import { execute, type LabProgramResult } from './programs.ts'
+import { recordSeenCode } from './seen-codes.ts'
 
-export type HostPlace = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
+export type HostLocation = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
 /** A compile cache that all lab agents share, so that the code is compiled only once. */
 export const compileCache = new URL('../../node_modules/.cache/starling-lab', import.meta.url)
   .pathname
 
-export const env: NodeJS.ProcessEnv = {
+export const labEnvironment: NodeJS.ProcessEnv = {
   NODE_COMPILE_CACHE: compileCache,
   ...process.env,
   // Child processes must use the same Node binary as this process.
@@ -26,7 +26,7 @@ export const env: NodeJS.ProcessEnv = {
 }
 
 /** The starling executable: the sources, unless LAB_PROGRAM selects a build. */
-export const executable =
+export const starlingExecutable =
   process.env.LAB_PROGRAM ?? new URL('../../src/starling.ts', import.meta.url).pathname
 
 export class AgentHost {
@@ -38,7 +38,7 @@ export class AgentHost {
   /** The default time limit of `ask`. */
   protected readonly callMs: number = 10_000
 
-  constructor({ name, namespace, address, directory }: HostPlace) {
+  constructor({ name, namespace, address, directory }: HostLocation) {
     this.name = name
     this.namespace = namespace
     this.address = address
@@ -53,22 +53,22 @@ export class AgentHost {
     timeoutMs = this.callMs,
   ): Promise<Calls[Name][1]> {
     const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
-    if ('problems' in answer) for (const { code } of answer.problems) sawCode(code)
+    if ('problems' in answer) for (const { code } of answer.problems) recordSeenCode(code)
     return answer
   }
 
   async withApi<T>(use: (api: ApiClient) => Promise<T>): Promise<T> {
-    const api = await connectApi(this.socket, await protosOf(features))
+    const api = await connectApi(this.socket, await loadFeatureProtos(features))
     return use(api).finally(() => api.close())
   }
 
   /** Runs a starling command against this agent. */
-  cli(...words: string[]): Promise<Outcome> {
+  cli(...words: string[]): Promise<LabProgramResult> {
     return this.#client([], words)
   }
 
   /** Like `cli`, but runs inside the host's network namespace, for commands that inspect interfaces. */
-  cliInside(...words: string[]): Promise<Outcome> {
+  cliInside(...words: string[]): Promise<LabProgramResult> {
     return this.#client(['ip', 'netns', 'exec', this.namespace], words)
   }
 
@@ -82,14 +82,21 @@ export class AgentHost {
   }
 
   /** Collects the state that the checkers need. Rejects if the agent does not respond. */
-  async observe(): Promise<Observed & { readonly status: StatusResponse }> {
+  async observe(): Promise<ObservedHost & { readonly status: StatusResponse }> {
     const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
     const [kernel, address] = await Promise.all([this.routes(), addressIn(this)])
     return { name: this.name, address, status, kernel, reported: routes }
   }
 
-  #client(wrapper: readonly string[], words: readonly string[]): Promise<Outcome> {
-    const command = [...wrapper, process.execPath, executable, ...words, '--socket', this.socket]
-    return execute(command, { variables: env })
+  #client(wrapper: readonly string[], words: readonly string[]): Promise<LabProgramResult> {
+    const command = [
+      ...wrapper,
+      process.execPath,
+      starlingExecutable,
+      ...words,
+      '--socket',
+      this.socket,
+    ]
+    return execute(command, { variables: labEnvironment })
   }
 }

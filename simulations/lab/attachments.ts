@@ -9,9 +9,9 @@ import { type CniResult, CniRuntime } from './cni-runtime.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
-import type { Screen } from './screen.ts'
+import type { LabConsole } from './screen.ts'
 
-export interface Attachments {
+export interface ContainerAttacher {
   /** Creates a container with an address of the host's subnet. */
   attach(host: LabHost, id: string): Promise<Container>
   /** Removes the container and releases its address. */
@@ -21,7 +21,7 @@ export interface Attachments {
 const project = join(import.meta.dirname, '../..')
 
 /** Chooses the CNI plugins if they are installed. Otherwise uses the API, and prints which package is missing. */
-export async function chooseAttachments(screen: Screen): Promise<Attachments> {
+export async function chooseAttachments(screen: LabConsole): Promise<ContainerAttacher> {
   const missing = lacking(['containernetworking-plugins'])
   if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)
   const program = join(project, 'dist/native', `linux-${process.arch}`, 'starling-ipam')
@@ -34,12 +34,12 @@ export async function chooseAttachments(screen: Screen): Promise<Attachments> {
   return new ByApi(screen)
 }
 
-class ByPlugin implements Attachments {
-  readonly #screen: Screen
+class ByPlugin implements ContainerAttacher {
+  readonly #screen: LabConsole
   readonly #runtimes = new Map<string, CniRuntime>()
   readonly #results = new Map<string, CniResult>()
 
-  constructor(screen: Screen) {
+  constructor(screen: LabConsole) {
     this.#screen = screen
   }
 
@@ -75,10 +75,10 @@ class ByPlugin implements Attachments {
   }
 }
 
-class ByApi implements Attachments {
-  readonly #screen: Screen
+class ByApi implements ContainerAttacher {
+  readonly #screen: LabConsole
 
-  constructor(screen: Screen) {
+  constructor(screen: LabConsole) {
     this.#screen = screen
   }
 

@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Call, Question } from './caller.ts'
+import type { ConnectionBatch, TestConnection } from './caller.ts'
 
 const expectedMs = 8_000
 const unexpectedMs = 100
@@ -32,7 +32,7 @@ console.log('ready')
 for await (const line of createInterface({ input: process.stdin })) void answer(JSON.parse(line))
 process.exit()
 
-async function answer({ id, calls }: Question): Promise<void> {
+async function answer({ id, calls }: ConnectionBatch): Promise<void> {
   const ends: (() => void)[] = []
   const answered = calls.map(() => 0)
   const tries = calls.map(async (call, at) => {
@@ -46,7 +46,7 @@ async function answer({ id, calls }: Question): Promise<void> {
   for (const end of ends) end()
 }
 
-function callTcp(call: Call, ends: (() => void)[]): Promise<unknown> {
+function callTcp(call: TestConnection, ends: (() => void)[]): Promise<unknown> {
   const { to: host, port, from: localAddress, fromPort: localPort } = call
   const socket =
     kept.get(call.kept ?? '') ??
@@ -63,7 +63,7 @@ function callTcp(call: Call, ends: (() => void)[]): Promise<unknown> {
 }
 
 function callUdp(
-  { to, port, from, fromPort = 0, bytes = 1 }: Call,
+  { to, port, from, fromPort = 0, bytes = 1 }: TestConnection,
   ends: (() => void)[],
 ): Promise<unknown> {
   const socket = createSocket(to.includes(':') ? 'udp6' : 'udp4').on('error', ignore)

@@ -4,7 +4,7 @@
 
 import { LineProgram } from './line-program.ts'
 
-export interface Call {
+export interface TestConnection {
   readonly to: string
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
@@ -16,27 +16,27 @@ export interface Call {
   readonly bytes?: number
 }
 
-export interface Question {
+export interface ConnectionBatch {
   readonly id: number
-  readonly calls: readonly (Call & { readonly isExpected: boolean })[]
+  readonly calls: readonly (TestConnection & { readonly isExpected: boolean })[]
 }
 
 const inside = new URL('./caller-inside.ts', import.meta.url).pathname
 
-export class Caller {
+export class ConnectivityTester {
   readonly namespace: string
   /** The source address of each incoming call, whether or not the reply reached the caller. */
   readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()
   #program: LineProgram | undefined
-  #asked = 0
+  #lastRequestId = 0
 
   private constructor(namespace: string) {
     this.namespace = namespace
   }
 
-  static async start(namespace: string, ports: readonly number[]): Promise<Caller> {
-    const caller = new Caller(namespace)
+  static async start(namespace: string, ports: readonly number[]): Promise<ConnectivityTester> {
+    const caller = new ConnectivityTester(namespace)
     const command = [process.execPath, inside, ...ports.map(String)]
     caller.#program = await LineProgram.startIn(
       namespace,
@@ -53,9 +53,9 @@ export class Caller {
    * Makes the calls and returns which were answered. Waits several seconds for those expected to succeed. The others
    * get only 100 ms more, because a veth delivers packets synchronously.
    */
-  call(calls: Question['calls']): Promise<boolean[]> {
-    this.#asked += 1
-    const id = this.#asked
+  call(calls: ConnectionBatch['calls']): Promise<boolean[]> {
+    this.#lastRequestId += 1
+    const id = this.#lastRequestId
     this.#program?.send(JSON.stringify({ id, calls }))
     return new Promise<boolean[]>((resolve) => this.#waiting.set(id, resolve)).finally(() =>
       this.#waiting.delete(id),

@@ -2,17 +2,17 @@
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ShownRoute } from './iproute.ts'
-import type { Absent, Observed } from './observed.ts'
+import type { AbsentHosts, ObservedHost } from './observed.ts'
 
-interface Observable<Seen extends Observed> {
+interface Observable<Seen extends ObservedHost> {
   readonly name: string
   observe(): Promise<Seen>
 }
 
 /** Queries all agents and returns the violated invariants. If any agent does not respond, reports only that. */
-export async function inspect<Seen extends Observed>(
+export async function inspectCluster<Seen extends ObservedHost>(
   hosts: readonly Observable<Seen>[],
-  absent: Absent = {},
+  absent: AbsentHosts = {},
 ): Promise<{ readonly observed: readonly Seen[]; readonly wrong: readonly string[] }> {
   const answers = await Promise.allSettled(hosts.map((host) => host.observe()))
   const silent = answers.flatMap((answer, index) =>
@@ -23,11 +23,11 @@ export async function inspect<Seen extends Observed>(
   return { observed, wrong: check(observed, absent) }
 }
 
-export function expect(found: unknown, wanted: unknown, what: string): void {
+export function expectEqual(found: unknown, wanted: unknown, what: string): void {
   if (found !== wanted) throw new Error(`${what}: expected ${wanted}, saw ${found}`)
 }
 
-function check(hosts: readonly Observed[], absent: Absent = {}): string[] {
+function check(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return [
     ...[agreement, uniqueness, claiming].flatMap((checker) => checker(hosts)),
     ...convergence(hosts, absent),
@@ -35,7 +35,7 @@ function check(hosts: readonly Observed[], absent: Absent = {}): string[] {
 }
 
 /** All nodes have the same digest. */
-function agreement(hosts: readonly Observed[]): string[] {
+function agreement(hosts: readonly ObservedHost[]): string[] {
   const [first, ...others] = hosts
   if (!first) return []
   return others
@@ -46,7 +46,7 @@ function agreement(hosts: readonly Observed[]): string[] {
 }
 
 /** No two confirmed claims overlap. */
-function uniqueness(hosts: readonly Observed[]): string[] {
+function uniqueness(hosts: readonly ObservedHost[]): string[] {
   const held = hosts.flatMap((host) => confirmed(host).map((prefix) => ({ host, prefix })))
   return held.flatMap(({ host, prefix }, index) =>
     held
@@ -57,29 +57,33 @@ function uniqueness(hosts: readonly Observed[]): string[] {
 }
 
 /** Every node has a confirmed claim. */
-function claiming(hosts: readonly Observed[]): string[] {
+function claiming(hosts: readonly ObservedHost[]): string[] {
   return hosts
     .filter((host) => confirmed(host).length === 0)
     .map((host) => violation('claiming', host, 'it has no confirmed claim'))
 }
 
 /** Every kernel has exactly the owned routes that follow from all claims, and `starling routes` agrees. */
-function convergence(hosts: readonly Observed[], absent: Absent = {}): string[] {
+function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): string[] {
   return hosts.flatMap((host) => {
     const reported = host.reported.map(({ prefix, state }) => `${prefix} ${state}`)
     const installed = host.kernel.map(({ dst }) => `${dst} installed`)
     return [
-      ...difference(expectedRoutes(host, hosts, absent), host.kernel.map(routeText), 'the kernel'),
+      ...difference(
+        expectedRoutes(host, hosts, absent),
+        host.kernel.map(formatShownRoute),
+        'the kernel',
+      ),
       ...difference(installed, reported, 'starling routes'),
     ].map((what) => violation('convergence', host, what))
   })
 }
 
-/** Returns the routes that a host should have, in the format of `routeText`. */
+/** Returns the routes that a host should have, in the format of `formatShownRoute`. */
 export function expectedRoutes(
-  host: Observed,
-  hosts: readonly Observed[],
-  { gone = [], silent = [] }: Absent,
+  host: ObservedHost,
+  hosts: readonly ObservedHost[],
+  { gone = [], silent = [] }: AbsentHosts,
 ): string[] {
   const present = [...hosts, ...silent].filter(({ name }) => name !== host.name)
   return [
@@ -93,7 +97,7 @@ export function expectedRoutes(
   ]
 }
 
-export const routeText = ({ dst, gateway, type, dev }: ShownRoute): string =>
+export const formatShownRoute = ({ dst, gateway, type, dev }: ShownRoute): string =>
   gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
 function difference(expected: readonly string[], found: readonly string[], where: string) {
@@ -103,10 +107,10 @@ function difference(expected: readonly string[], found: readonly string[], where
   ]
 }
 
-const confirmed = ({ status }: Observed): Prefix[] =>
+const confirmed = ({ status }: ObservedHost): Prefix[] =>
   status.claims
     .filter(({ state }) => state === 'confirmed')
     .flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
-const violation = (checker: string, host: Observed, what: string): string =>
+const violation = (checker: string, host: ObservedHost, what: string): string =>
   `${checker}: ${host.name}: ${what}`

@@ -88,7 +88,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
    * Runs ADD. If a plugin fails, runs DEL as a runtime would, and retries on "try again later". Other failures reject
    * with the plugin's output.
    */
-  async add(attachment: CniAttachment, patienceMs = triesMs): Promise<CniResult> {
+  async add(attachment: CniAttachment, timeoutMs = triesMs): Promise<CniResult> {
     let failure: unknown
     const undo = async (error: unknown): Promise<undefined> => {
       failure = error
@@ -96,7 +96,7 @@ export class CniRuntime<Host extends AgentHost = LabHost> {
       if (!tryAgainLater.test(String(error))) throw error
     }
     const attempt = () => this.#tryToAdd(attachment).catch(undo)
-    return (await poll(attempt, patienceMs, { pauseMs: betweenTriesMs })) ?? Promise.reject(failure)
+    return (await poll(attempt, timeoutMs, { pauseMs: betweenTriesMs })) ?? Promise.reject(failure)
   }
 
   async #tryToAdd(attachment: CniAttachment): Promise<CniResult> {

@@ -1,14 +1,14 @@
 /** Runs a test rig's main function, and cleans up however it exits. After SIGKILL, the next run cleans up. */
 
 import { once } from 'node:events'
-import { Screen } from './screen.ts'
+import { LabConsole } from './screen.ts'
 
 const hostsMax = 64
 const interruption = new AbortController()
 const cleanups = new Set<() => Promise<void>>()
 
 /** Aborts on a signal, or when the output is closed as in `npm run demo | head`. The abort reason is the exit code. */
-export const interrupted: AbortSignal = interruption.signal
+export const interruptSignal: AbortSignal = interruption.signal
 
 /** Runs `main` and exits with its result. If that is 'stay', keeps running until interrupted and then exits with 0. */
 export async function runCommand(main: () => Promise<number | 'stay'>): Promise<never> {
@@ -16,7 +16,7 @@ export async function runCommand(main: () => Promise<number | 'stay'>): Promise<
     process.on(signal, () => interruption.abort(130))
   for (const output of [process.stdout, process.stderr])
     output.on('error', () => interruption.abort(141))
-  const ended = once(interrupted, 'abort').then(() => Number(interrupted.reason))
+  const ended = once(interruptSignal, 'abort').then(() => Number(interruptSignal.reason))
   const result = await Promise.race([main(), ended]).catch(failed)
   let exitCode = result === 'stay' ? await ended.then(() => 0) : result
   // Ignore the failures of abandoned operations, which are expected once their hosts are removed.
@@ -29,7 +29,7 @@ export async function runCommand(main: () => Promise<number | 'stay'>): Promise<
  * Registers a cleanup, and returns a function that runs it at most once. Any that have not run by exit are run then,
  * oldest first.
  */
-export function cleanup(remove: () => Promise<void>): () => Promise<void> {
+export function registerCleanup(remove: () => Promise<void>): () => Promise<void> {
   let removal: Promise<void> | undefined
   const removeOnce = (): Promise<void> => {
     removal ??= remove().finally(() => cleanups.delete(removeOnce))
@@ -40,13 +40,13 @@ export function cleanup(remove: () => Promise<void>): () => Promise<void> {
 }
 
 /** Parses the value of `--hosts`. */
-export function hostCount(text: string, least: number): number {
+export function parseHostCount(text: string, least: number): number {
   const count = Number(text)
   if (Number.isInteger(count) && count >= least && count <= hostsMax) return count
   throw new Error(`--hosts ${text}: give a whole number from ${least} to ${hostsMax}`)
 }
 
 function failed(error: unknown): number {
-  new Screen().bad(error instanceof Error ? error.message : String(error))
+  new LabConsole().bad(error instanceof Error ? error.message : String(error))
   return 1
 }

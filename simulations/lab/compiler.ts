@@ -12,7 +12,7 @@ const directory = new URL('../../node_modules/.cache/starling-programs', import.
 export const canCompile = (): boolean => lacking(['gcc', 'libc6-dev']).length === 0
 
 /** Returns the path of the program, which is named after the first source. Throws if it cannot be compiled. */
-export function compiled(...urls: readonly URL[]): string {
+export function compileProgram(...urls: readonly URL[]): string {
   const sources = urls.map((url) => fileURLToPath(url))
   const program = join(directory, basename(sources[0] ?? '', '.c'))
   if (sources.every((source) => changedAt(program) > changedAt(source))) return program

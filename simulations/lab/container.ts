@@ -1,7 +1,7 @@
 /** A container of the lab: a network namespace that sends and answers echoes. */
 
 import { median } from '../statistics.ts'
-import { compiled } from './compiler.ts'
+import { compileProgram } from './compiler.ts'
 import { LineProgram } from './line-program.ts'
 
 export interface PingResult {
@@ -13,7 +13,7 @@ export interface PingResult {
 
 /** Compiles the echo program and returns its path. See echo.c for its usage. */
 export const echoProgram = (): string =>
-  compiled(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
+  compileProgram(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
 
 export class Container {
   readonly name: string

@@ -8,8 +8,8 @@ import { copyPrograms } from '../chaos/image.ts'
 import type { Container } from './container.ts'
 import { startDaemon } from './daemon.ts'
 import type { LabHost } from './host.ts'
-import { end, run } from './programs.ts'
-import { removeRemains } from './remains.ts'
+import { run, stopProcess } from './programs.ts'
+import { removeLeftovers } from './remains.ts'
 
 /** CRI needs a plugin for the loopback interface. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const
@@ -115,8 +115,8 @@ export class LabContainerd {
   /** Stops containerd and removes everything, including the host's namespace. */
   async remove(): Promise<void> {
     await Promise.all(this.#host.containers.map((container) => container.stop()))
-    await end(this.#daemon)
-    await removeRemains({ namespace: this.#host.namespace, directory: this.#directory })
+    await stopProcess(this.#daemon)
+    await removeLeftovers({ namespace: this.#host.namespace, directory: this.#directory })
   }
 
   /** Returns nsenter's arguments for running `ctr` in the daemon's network and mount namespaces. */

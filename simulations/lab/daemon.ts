@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { path } from '../../setup/machine.ts'
 import { poll } from './poll.ts'
-import { end, isRunning } from './programs.ts'
+import { isRunning, stopProcess } from './programs.ts'
 
 const readyWithinMs = 120_000
 
@@ -24,6 +24,6 @@ export async function startDaemon(words: readonly string[], ready: string): Prom
   })
   await poll(() => log.includes(ready) || !isRunning(child), readyWithinMs)
   if (log.includes(ready)) return child
-  await end(child, 'SIGKILL')
+  await stopProcess(child, 'SIGKILL')
   throw new Error(`the daemon never logged "${ready}":\n${log.split('\n').slice(-10).join('\n')}`)
 }

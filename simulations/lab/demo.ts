@@ -6,17 +6,17 @@
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { buildPage } from '../../packaging/page.ts'
-import { type Attachments, chooseAttachments } from './attachments.ts'
-import { expect } from './checkers.ts'
+import { type ContainerAttacher, chooseAttachments } from './attachments.ts'
+import { expectEqual } from './checkers.ts'
 import { runCommand } from './command.ts'
 import type { Container } from './container.ts'
-import { returnDistAtEnd } from './dist-owner.ts'
-import { Forward } from './forward.ts'
+import { restoreDistOwnerOnExit } from './dist-owner.ts'
+import { PortForwarder } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
 import { ip, requireLabMachine } from './iproute.ts'
 import { requirePackages } from './programs.ts'
 import { RouteMonitor } from './route-monitor.ts'
-import { Screen } from './screen.ts'
+import { LabConsole } from './screen.ts'
 import { Lab } from './topology.ts'
 
 /** Events that are worth showing. */
@@ -25,7 +25,7 @@ const shownCodes = new Set([
   ...['routes-written', 'bridge-configured', 'pruned', 'peer-connected'],
 ])
 
-const screen = new Screen()
+const screen = new LabConsole()
 const { values: options } = parseArgs({ options: { ui: { type: 'boolean', default: false } } })
 /** The port of the page, in each host's namespace and on this machine. */
 const uiPort = 7_880
@@ -34,7 +34,7 @@ const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 await runCommand(main)
 
 async function main(): Promise<number | 'stay'> {
-  returnDistAtEnd()
+  restoreDistOwnerOnExit()
   requireLabMachine()
   requirePackages(['gcc', 'libc6-dev'])
   await lab.up()
@@ -62,7 +62,7 @@ async function gather(): Promise<[LabHost, LabHost, LabHost]> {
   const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.8.0/22']
   for (const [index, host] of [h1, h2, h3].entries()) {
     await start(host, h1)
-    expect(await subnetOf(host), subnets[index], `${host.name}'s subnet`)
+    expectEqual(await subnetOf(host), subnets[index], `${host.name}'s subnet`)
     if (options.ui && host === h1) await showPage(host)
   }
   screen.title('Every kernel has a route to every other subnet.')
@@ -70,25 +70,28 @@ async function gather(): Promise<[LabHost, LabHost, LabHost]> {
     await converged(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
     screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
-    expect((await host.routes()).length, 2, `routes on ${host.name}`)
+    expectEqual((await host.routes()).length, 2, `routes on ${host.name}`)
   }
   screen.shown('starling status          # on h1', (await h1.cli('status')).stdout)
   return [h1, h2, h3]
 }
 
 async function showPage({ name, namespace }: LabHost): Promise<void> {
-  const forward = await Forward.start(namespace, uiPort, uiPort)
+  const forward = await PortForwarder.start(namespace, uiPort, uiPort)
   screen.title(`The page of ${name}: http://127.0.0.1:${forward.port}/`)
 }
 
-async function connect(hosts: readonly LabHost[], attachments: Attachments): Promise<Container[]> {
+async function connect(
+  hosts: readonly LabHost[],
+  attachments: ContainerAttacher,
+): Promise<Container[]> {
   const containers: Container[] = []
   for (const host of hosts) containers.push(await attachments.attach(host, webOn(host)))
   for (const from of containers) {
     for (const to of containers) {
       if (from === to) continue
       const { sent, received, medianMs } = await from.ping(to, 3)
-      expect(received, sent, `echoes ${from.name} -> ${to.name}`)
+      expectEqual(received, sent, `echoes ${from.name} -> ${to.name}`)
       screen.good(
         `${from.name} ${from.address} -> ${to.name} ${to.address}: ${received}/${sent}, ${medianMs?.toFixed(2)} ms`,
       )
@@ -115,51 +118,55 @@ async function crash(hosts: readonly LabHost[], containers: readonly Container[]
   const stop = await c1.stream(c3, 20)
   await h3.stopAgent('SIGKILL')
   screen.event('h3', 'agent killed')
-  expect((await h3.routes()).length, 2, 'routes on h3 without an agent')
+  expectEqual((await h3.routes()).length, 2, 'routes on h3 without an agent')
   await c1.ping(c3, 25)
   screen.title('It is started again: the same subnet, and not one route changes.')
   await start(h3, h1)
-  expect(await subnetOf(h3), '172.16.8.0/22', "h3's subnet after the restart")
+  expectEqual(await subnetOf(h3), '172.16.8.0/22', "h3's subnet after the restart")
   await converged(h3)
   const { sent, received } = await stop()
-  expect(received, sent, 'echoes over kill and restart')
+  expectEqual(received, sent, 'echoes over kill and restart')
   screen.good(`${received} of ${sent} echoes at 20 ms arrived over kill and restart`)
   for (const monitor of monitors) {
     const changes = await monitor.stop()
-    expect(changes.join('; '), '', `route changes seen by ip monitor on ${monitor.namespace}`)
+    expectEqual(changes.join('; '), '', `route changes seen by ip monitor on ${monitor.namespace}`)
   }
   screen.good('ip monitor route: no change on h1 and h3')
 }
 
-async function leave(hosts: readonly LabHost[], attachments: Attachments): Promise<void> {
+async function leave(hosts: readonly LabHost[], attachments: ContainerAttacher): Promise<void> {
   const [h1, h2, h3] = hosts
   if (!h1 || !h2 || !h3) throw new Error('three hosts are needed')
   screen.title('The container on h2 ends.')
   await attachments.detach(h2, webOn(h2))
   const { stdout: leases } = await h2.cli('ip', 'list')
   screen.shown('starling ip list        # on h2', leases)
-  expect(leases.startsWith('nobody holds an address'), true, 'no lease is left on h2')
+  expectEqual(leases.startsWith('nobody holds an address'), true, 'no lease is left on h2')
   screen.title('h2 leaves: its subnet is free at once, its routes vanish everywhere.')
   const before = [h1, h3].map((host) => host.lines.length)
   const left = await h2.cli('leave')
   screen.shown('starling leave            # on h2', left.stdout || left.stderr)
-  expect(left.exitCode, 0, 'exit code of starling leave')
-  expect(await h2.agentEnded(), 0, "exit code of h2's agent")
-  expect((await h2.routes()).length, 0, 'owned routes left on h2')
+  expectEqual(left.exitCode, 0, 'exit code of starling leave')
+  expectEqual(await h2.agentEnded(), 0, "exit code of h2's agent")
+  expectEqual((await h2.routes()).length, 0, 'owned routes left on h2')
   for (const [index, host] of [h1, h3].entries()) {
     await host.note('routes-written', { after: before[index] ?? 0 })
     await converged(host)
     const routes = await ip(`-n ${host.namespace} route show proto 83`)
     screen.shown(`ip route show proto 83   # on ${host.name}`, routes)
-    expect(routes.includes('172.16.4.0/22'), false, `the route to 172.16.4.0/22 on ${host.name}`)
+    expectEqual(
+      routes.includes('172.16.4.0/22'),
+      false,
+      `the route to 172.16.4.0/22 on ${host.name}`,
+    )
   }
   screen.title('The next one to join takes the free subnet.')
   const h4 = await lab.addHost()
   await start(h4, h1)
-  expect(await subnetOf(h4), '172.16.4.0/22', "h4's subnet")
+  expectEqual(await subnetOf(h4), '172.16.4.0/22', "h4's subnet")
   for (const host of [h1, h3, h4]) {
     await converged(host)
-    expect((await host.routes()).length, 2, `routes on ${host.name}`)
+    expectEqual((await host.routes()).length, 2, `routes on ${host.name}`)
   }
 }
 

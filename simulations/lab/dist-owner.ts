@@ -3,14 +3,14 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { cleanup } from './command.ts'
+import { registerCleanup } from './command.ts'
 
 const project = join(import.meta.dirname, '../..')
 const dist = join(project, 'dist')
 
-export function returnDistAtEnd(): void {
+export function restoreDistOwnerOnExit(): void {
   if (process.getuid?.() !== 0) return
-  cleanup(async () => {
+  registerCleanup(async () => {
     if (existsSync(dist)) execFileSync('chown', ['-R', `--reference=${project}`, dist])
   })
 }

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { path } from '../../setup/machine.ts'
 import { executable, type LabHost } from './host.ts'
 import { until } from './poll.ts'
-import { end, execute, run } from './programs.ts'
+import { execute, run, stopProcess } from './programs.ts'
 
 interface Place {
   readonly namespace: string
@@ -73,7 +73,7 @@ export async function startDnsmasq(
   const words = [...inside(place), 'dnsmasq', '--keep-in-foreground', ...alone, ...options]
   const child = spawn('ip', words.slice(1), { env: { PATH: path }, stdio: 'inherit' })
   await until('dnsmasq answers', async () => (await dig(place, address, 'up.test')).status !== '')
-  return { [Symbol.asyncDispose]: () => end(child) }
+  return { [Symbol.asyncDispose]: () => stopProcess(child) }
 }
 
 /** Runs dnsperf with the queries in `file`, keeping at most `open` queries outstanding. */

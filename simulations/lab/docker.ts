@@ -1,6 +1,6 @@
 /** Runs the docker and Compose clients. */
 
-import { execute, type Outcome, type RunOptions, run } from './programs.ts'
+import { execute, type LabProgramResult, type RunOptions, run } from './programs.ts'
 
 export class Docker {
   readonly variables: NodeJS.ProcessEnv
@@ -17,7 +17,10 @@ export class Docker {
   }
 
   /** Runs `docker` and resolves regardless of the exit code. */
-  attempt(words: readonly string[], options?: Pick<RunOptions, 'timeoutMs'>): Promise<Outcome> {
+  attempt(
+    words: readonly string[],
+    options?: Pick<RunOptions, 'timeoutMs'>,
+  ): Promise<LabProgramResult> {
     return execute(['docker', ...words], { ...options, variables: this.variables })
   }
 

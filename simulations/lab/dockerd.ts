@@ -4,15 +4,15 @@ import type { ChildProcess } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { cleanup } from './command.ts'
+import { registerCleanup } from './command.ts'
 import type { Container } from './container.ts'
 import { startDaemon } from './daemon.ts'
 import { Docker } from './docker.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
 import { LineProgram } from './line-program.ts'
-import { end, requirePackages } from './programs.ts'
-import { type Place, removeRemains } from './remains.ts'
+import { requirePackages, stopProcess } from './programs.ts'
+import { type DockerdLocation, removeLeftovers } from './remains.ts'
 
 /** Rejects with an error that names what is missing. */
 export async function requireDocker(): Promise<void> {
@@ -23,7 +23,7 @@ export class Dockerd {
   readonly docker: Docker
   /** In the format of DOCKER_HOST. */
   readonly endpoint: string
-  readonly place: Place
+  readonly place: DockerdLocation
   /**
    * A process that holds the mount namespace open, if there is one, so that containers survive a restart of dockerd.
    */
@@ -32,13 +32,13 @@ export class Dockerd {
   #child: ChildProcess | undefined
 
   /** Stops dockerd and removes everything, including the network namespace. */
-  readonly remove: () => Promise<void> = cleanup(async () => {
+  readonly remove: () => Promise<void> = registerCleanup(async () => {
     await this.stop()
     await this.keeper?.stop()
-    await removeRemains(this.place)
+    await removeLeftovers(this.place)
   })
 
-  protected constructor(place: Place, flags: readonly string[] = []) {
+  protected constructor(place: DockerdLocation, flags: readonly string[] = []) {
     this.place = place
     this.#flags = flags
     this.endpoint = `unix://${join(place.directory, 'docker.sock')}`
@@ -85,7 +85,7 @@ export class Dockerd {
   }
 
   stop(signal?: NodeJS.Signals): Promise<void> {
-    return end(this.#child, signal)
+    return stopProcess(this.#child, signal)
   }
 }
 
@@ -130,9 +130,9 @@ export class LabDockerd extends Dockerd {
 }
 
 /** Removes the leftovers of a killed run's isolated dockerd. */
-export const removeDockerd = (name: string): Promise<void> => removeRemains(placeOf(name))
+export const removeDockerd = (name: string): Promise<void> => removeLeftovers(placeOf(name))
 
-const placeOf = (name: string): Place => ({
+const placeOf = (name: string): DockerdLocation => ({
   namespace: `${name}-docker`,
   directory: join(tmpdir(), `${name}-docker`),
 })

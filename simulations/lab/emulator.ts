@@ -4,7 +4,7 @@ import { copyFile, mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, relative } from 'node:path'
 import { type StockKernel, stockKernel } from '../../setup/stock-kernel.ts'
-import { execute, type Outcome, requirePackages, run } from './programs.ts'
+import { execute, type LabProgramResult, requirePackages, run } from './programs.ts'
 
 /** The modules needed to mount the root file system. All others load on demand, as on a real host. */
 const bootModules = ['virtio_pci', '9pnet_virtio', '9p', 'overlay']
@@ -58,7 +58,7 @@ const boards = {
 export function runOnStockKernel(
   command: readonly string[],
   timeoutMs: number,
-): Promise<Omit<Outcome, 'stderr'>> {
+): Promise<Omit<LabProgramResult, 'stderr'>> {
   requirePackages(['qemu-system-x86', 'kmod', 'busybox-static'])
   const guest = { board: boards.amd64, root: '/', kernel: stockKernel(), cwd: process.cwd() }
   return boot(guest, command, timeoutMs)
@@ -72,7 +72,7 @@ export async function runOnArm64(
   root: string,
   command: readonly string[],
   timeoutMs: number,
-): Promise<Omit<Outcome, 'stderr'>> {
+): Promise<Omit<LabProgramResult, 'stderr'>> {
   requirePackages(['qemu-system-arm', 'kmod', 'busybox-static'])
   const [release = ''] = await readdir(join(root, 'lib/modules'))
   await run(['depmod', '--basedir', root, release])
@@ -87,7 +87,7 @@ async function boot(
   guest: Guest,
   command: readonly string[],
   timeoutMs: number,
-): Promise<Omit<Outcome, 'stderr'>> {
+): Promise<Omit<LabProgramResult, 'stderr'>> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-emulator-'))
   try {
     await packInitrd(directory, guest, command)

@@ -4,15 +4,15 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { expect } from './checkers.ts'
+import { expectEqual } from './checkers.ts'
 import { ip } from './iproute.ts'
-import type { Stage } from './stage.ts'
+import type { ScenarioCluster } from './stage.ts'
 
 export interface FailureScenario {
   readonly name: string
   readonly promise: string
   /** Runs the scenario. The second parameter is the minimum time for which an agent is frozen. */
-  play(stage: Stage, patienceMs: number): Promise<void>
+  play(stage: ScenarioCluster, frozenMs: number): Promise<void>
 }
 
 /** The scenarios, in the order in which they run. Each leaves the hosts as it found them. */
@@ -64,7 +64,7 @@ export const failureScenarios: readonly FailureScenario[] = [
   },
 ]
 
-async function crashRestart(stage: Stage): Promise<void> {
+async function crashRestart(stage: ScenarioCluster): Promise<void> {
   const { victim, seed } = stage
   await stage.unchanged(async () => {
     await victim.stopAgent('SIGKILL')
@@ -81,11 +81,11 @@ async function crashRestart(stage: Stage): Promise<void> {
   })
 }
 
-async function freeze(stage: Stage, patienceMs: number): Promise<void> {
+async function freeze(stage: ScenarioCluster, frozenMs: number): Promise<void> {
   const { victim, seed } = stage
   await stage.unchanged(async () => {
     process.kill(victim.agentPid ?? 0, 'SIGSTOP')
-    await sleep(patienceMs)
+    await sleep(frozenMs)
     await stage.shows(seed, ['peers'], new RegExp(`^${victim.name} +agent down`))
     await stage.settle('while it stands still', { silent: [victim] })
     process.kill(victim.agentPid ?? 0, 'SIGCONT')
@@ -94,7 +94,7 @@ async function freeze(stage: Stage, patienceMs: number): Promise<void> {
   })
 }
 
-async function linkDown(stage: Stage): Promise<void> {
+async function linkDown(stage: ScenarioCluster): Promise<void> {
   const { victim } = stage
   await ip(`-n ${victim.namespace} link set eth0 down`)
   await stage.settle('without the link', { gone: [victim] })
@@ -102,7 +102,7 @@ async function linkDown(stage: Stage): Promise<void> {
   await stage.settle('the link is back')
 }
 
-async function hostsDie(stage: Stage): Promise<void> {
+async function hostsDie(stage: ScenarioCluster): Promise<void> {
   const { seed } = stage
   const victims = stage.hosts.slice(-Math.max(1, Math.floor(stage.hosts.length / 5)))
   const [first] = victims
@@ -118,7 +118,7 @@ async function hostsDie(stage: Stage): Promise<void> {
   await stage.settle('they are back')
 }
 
-async function partitionAndHeal(stage: Stage): Promise<void> {
+async function partitionAndHeal(stage: ScenarioCluster): Promise<void> {
   const { seed, hosts } = stage
   const half = Math.ceil(hosts.length / 2)
   const here = hosts.slice(0, half)
@@ -132,7 +132,7 @@ async function partitionAndHeal(stage: Stage): Promise<void> {
   await stage.settle('they meet')
 }
 
-async function oneWay(stage: Stage): Promise<void> {
+async function oneWay(stage: ScenarioCluster): Promise<void> {
   const { victim } = stage
   // Drops everything that the host sends, including ARP, on the switch. Packets to it still arrive.
   await ip(
@@ -143,7 +143,7 @@ async function oneWay(stage: Stage): Promise<void> {
   await stage.settle('it is heard')
 }
 
-async function massRestart(stage: Stage): Promise<void> {
+async function massRestart(stage: ScenarioCluster): Promise<void> {
   await stage.unchanged(async () => {
     await Promise.all(stage.hosts.map((host) => host.stopAgent('SIGKILL')))
     for (const host of stage.hosts) await stage.start(host)
@@ -151,17 +151,17 @@ async function massRestart(stage: Stage): Promise<void> {
   })
 }
 
-async function addressChanges(stage: Stage): Promise<void> {
+async function addressChanges(stage: ScenarioCluster): Promise<void> {
   const { victim } = stage
   const subnet = stage.subnetOf(victim)
   await stage.readdress(victim, '10.0.1.250')
   await stage.settle('it is elsewhere')
   await stage.readdress(victim, victim.address)
   await stage.settle('it is where it was')
-  expect(stage.subnetOf(victim), subnet, `the subnet of ${victim.name}`)
+  expectEqual(stage.subnetOf(victim), subnet, `the subnet of ${victim.name}`)
 }
 
-async function setUpAnew(stage: Stage): Promise<void> {
+async function setUpAnew(stage: ScenarioCluster): Promise<void> {
   const { victim, seed, hosts } = stage
   for (let round = 1; round <= 2; round += 1) {
     const after = seed.lines.length
@@ -169,5 +169,5 @@ async function setUpAnew(stage: Stage): Promise<void> {
     await seed.note('node-evicted', { after, timeoutMs: 90_000 })
     await stage.settle(`set up anew, ${round === 1 ? 'once' : 'twice'}`)
   }
-  expect((await seed.ask('Claims')).claims.length, hosts.length, 'claims')
+  expectEqual((await seed.ask('Claims')).claims.length, hosts.length, 'claims')
 }

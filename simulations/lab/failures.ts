@@ -1,18 +1,18 @@
 /** Implements `npm run failures -- --hosts 16`, which repeats failures of the simulator with real hosts. */
 
 import { parseArgs } from 'node:util'
-import { hostCount, runCommand } from './command.ts'
+import { parseHostCount, runCommand } from './command.ts'
 import { failureScenarios } from './failure-scenarios.ts'
 import { requireLabMachine } from './iproute.ts'
-import { Screen } from './screen.ts'
-import { Stage } from './stage.ts'
+import { LabConsole } from './screen.ts'
+import { ScenarioCluster } from './stage.ts'
 import { Lab } from './topology.ts'
 
 const hostsMin = 4
 /** How long an agent is frozen. */
 const frozenMs = 60_000
 
-const screen = new Screen()
+const screen = new LabConsole()
 
 await runCommand(main)
 
@@ -21,7 +21,7 @@ async function main(): Promise<number> {
   const { values } = parseArgs({
     options: { hosts: { type: 'string', default: '16' }, scenario: { type: 'string' } },
   })
-  const count = hostCount(values.hosts, hostsMin)
+  const count = parseHostCount(values.hosts, hostsMin)
   const chosen = failureScenarios.filter(({ name }) => name === (values.scenario ?? name))
   if (chosen.length === 0) {
     const names = failureScenarios.map(({ name }) => name).join(', ')
@@ -30,7 +30,7 @@ async function main(): Promise<number> {
   const lab = new Lab({ name: 'starling-failures' })
   await lab.up()
   screen.title(`${count} hosts on one switch`)
-  const stage = await Stage.set(lab, count, screen)
+  const stage = await ScenarioCluster.set(lab, count, screen)
   for (const { name, promise, play } of chosen) {
     screen.title(`${name}: ${promise}`)
     await stage.undisturbed(() => play(stage, frozenMs))

@@ -3,11 +3,11 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
-import { end } from './programs.ts'
+import { stopProcess } from './programs.ts'
 
 const inside = new URL('./forward-inside.ts', import.meta.url).pathname
 
-export class Forward {
+export class PortForwarder {
   /** The listening port on this machine's loopback interface. */
   readonly port: number
   readonly #server: Server
@@ -20,7 +20,7 @@ export class Forward {
   }
 
   /** `wanted`: the port on this machine, or 0 for any free one. */
-  static async start(namespace: string, port: number, wanted = 0): Promise<Forward> {
+  static async start(namespace: string, port: number, wanted = 0): Promise<PortForwarder> {
     const words = ['netns', 'exec', namespace, process.execPath, inside, `${port}`]
     const child = spawn('ip', words, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
     // Pause new connections, so that no data is read before they are handed to the child process.
@@ -31,11 +31,11 @@ export class Forward {
     server.listen(wanted, '127.0.0.1')
     await once(server, 'listening')
     const address = server.address()
-    return new Forward(typeof address === 'object' ? (address?.port ?? 0) : 0, server, child)
+    return new PortForwarder(typeof address === 'object' ? (address?.port ?? 0) : 0, server, child)
   }
 
   async stop(): Promise<void> {
     this.#server.close()
-    await end(this.#child)
+    await stopProcess(this.#child)
   }
 }

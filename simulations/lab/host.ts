@@ -6,13 +6,13 @@ import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { AgentHost, env, executable, type HostPlace } from './agent-host.ts'
-import { interrupted } from './command.ts'
+import { AgentHost, type HostLocation, labEnvironment, starlingExecutable } from './agent-host.ts'
+import { interruptSignal } from './command.ts'
 import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
-import { end, ended, isRunning } from './programs.ts'
-import { sawCode } from './seen-codes.ts'
-import { withOwnSockets } from './wireguard.ts'
+import { isRunning, stopProcess, waitForExit } from './programs.ts'
+import { recordSeenCode } from './seen-codes.ts'
+import { withPrivateWireguardSockets } from './wireguard.ts'
 
 export interface LogLine {
   readonly level: string
@@ -21,13 +21,13 @@ export interface LogLine {
   readonly [field: string]: unknown
 }
 
-interface LabHostOptions extends HostPlace {
+interface LabHostOptions extends HostLocation {
   /** The name of the host's port on the switch. */
   readonly port: string
   readonly switch: string
 }
 
-export { executable }
+export { starlingExecutable as executable }
 
 /** How many lines of an agent's log are kept. */
 const linesMax = 20_000
@@ -56,22 +56,24 @@ export class LabHost extends AgentHost {
   }
 
   /** Starts the agent with the additional arguments in `options`. `program` can select another version of starling. */
-  async startAgent(options: readonly string[] = [], program = executable): Promise<void> {
-    interrupted.throwIfAborted()
+  async startAgent(options: readonly string[] = [], program = starlingExecutable): Promise<void> {
+    interruptSignal.throwIfAborted()
     await mkdir(this.directory, { recursive: true })
     const flags = [
       ...['--name', this.name, '--state-dir', join(this.directory, 'state')],
       ...['--socket', this.socket, '--log-format', 'json', ...options],
     ]
     // Each wrapper execs the next program, so the child's pid is the agent's.
-    const wrapper = options.includes('--encrypt') ? withOwnSockets(this) : []
+    const wrapper = options.includes('--encrypt') ? withPrivateWireguardSockets(this) : []
     if (existsSync(this.hostsFile))
       wrapper.push('sh', '-c', 'mount --bind "$0" /etc/hosts && exec "$@"', this.hostsFile)
     const words = ['netns', 'exec', this.namespace, ...wrapper, program, 'agent', ...flags]
     // Another build must use its own compile cache, because it would overwrite the other agents' entry in the shared
     // cache.
-    const isOtherBuild = program !== executable && program.endsWith('/dist/starling.js')
-    const variables = isOtherBuild ? { ...env, NODE_COMPILE_CACHE: undefined } : env
+    const isOtherBuild = program !== starlingExecutable && program.endsWith('/dist/starling.js')
+    const variables = isOtherBuild
+      ? { ...labEnvironment, NODE_COMPILE_CACHE: undefined }
+      : labEnvironment
     const agent = spawn('ip', words, { env: variables, stdio: ['ignore', 'inherit', 'pipe'] })
     this.#agent = agent
     createInterface({ input: agent.stderr }).on('line', (line) => this.#add(parseLogLine(line)))
@@ -82,13 +84,13 @@ export class LabHost extends AgentHost {
 
   /** Resolves with the exit code or the signal's name. */
   async stopAgent(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | string> {
-    await end(this.#agent, signal)
+    await stopProcess(this.#agent, signal)
     return this.#agent?.exitCode ?? this.#agent?.signalCode ?? 0
   }
 
   /** Waits for the agent to exit by itself, and resolves with its exit code. */
   async agentEnded(): Promise<number> {
-    return (this.#agent && (await ended(this.#agent))) ?? -1
+    return (this.#agent && (await waitForExit(this.#agent))) ?? -1
   }
 
   /** Detaches the host from the switch while keeping its carrier up, like a failing switch. */
@@ -171,7 +173,7 @@ export class LabHost extends AgentHost {
   }
 
   #add(line: LogLine): void {
-    sawCode(line.code)
+    recordSeenCode(line.code)
     this.lines.push(line)
     if (this.lines.length > linesMax) this.lines.shift()
     this.#news.emit('line', line)

@@ -1,7 +1,7 @@
 /** Runs iproute2. Every call starts one `ip` process. */
 
 import { execFileSync } from 'node:child_process'
-import { interrupted } from './command.ts'
+import { interruptSignal } from './command.ts'
 import { requirePackages, run } from './programs.ts'
 
 /** Throws an error that names what is missing. */
@@ -25,7 +25,7 @@ export async function addressIn(host: { readonly ip: typeof ip }): Promise<strin
 /** Creates a network namespace with a working loopback interface. */
 export async function addNamespace(name: string): Promise<void> {
   // Check and create synchronously, so that no namespace can appear after the cleanup has listed them.
-  interrupted.throwIfAborted()
+  interruptSignal.throwIfAborted()
   execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' })
   await ip(`-n ${name} link set lo up`)
 }

@@ -9,9 +9,9 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { hostCount, runCommand } from './command.ts'
+import { parseHostCount, runCommand } from './command.ts'
 import { requireLabMachine } from './iproute.ts'
-import { Screen } from './screen.ts'
+import { LabConsole } from './screen.ts'
 import { Lab } from './topology.ts'
 
 const name = 'starling-lab'
@@ -26,13 +26,13 @@ async function main(): Promise<number | 'stay'> {
     options: { hosts: { type: 'string', default: '3' } },
   })
   const [verb, host] = positionals
-  if (verb === undefined) return keepUp(hostCount(values.hosts, 1))
+  if (verb === undefined) return keepUp(parseHostCount(values.hosts, 1))
   if (verb === 'enter' && host) return enter(host)
   throw new Error('usage: npm run lab -- [--hosts N] | enter HOST')
 }
 
 async function keepUp(count: number): Promise<'stay'> {
-  const screen = new Screen()
+  const screen = new LabConsole()
   const lab = new Lab({ name })
   screen.title(`Setting up ${count} hosts`)
   await lab.up()

@@ -3,7 +3,7 @@
 import type { ShownRoute } from './iproute.ts'
 
 /** The fields of `starling status --json` that are used here. */
-export interface Status {
+export interface ObservedStatus {
   readonly node: string
   readonly name: string
   readonly digest: string
@@ -18,10 +18,10 @@ export interface ReportedRoute {
 }
 
 /** The input of the checkers. */
-export interface Observed {
+export interface ObservedHost {
   readonly name: string
   readonly address: string
-  readonly status: Status
+  readonly status: ObservedStatus
   /** starling's routes according to `ip -j route`. */
   readonly kernel: readonly ShownRoute[]
   /** The routes according to `starling routes --json`. */
@@ -29,9 +29,9 @@ export interface Observed {
 }
 
 /** Hosts that are not checked, in their last known state. */
-export interface Absent {
+export interface AbsentHosts {
   /** Hosts that are down. The routes to them must be `unreachable`. */
-  readonly gone?: readonly Observed[]
+  readonly gone?: readonly ObservedHost[]
   /** Hosts whose agents are down. The routes to them must remain. */
-  readonly silent?: readonly Observed[]
+  readonly silent?: readonly ObservedHost[]
 }

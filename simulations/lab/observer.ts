@@ -1,9 +1,9 @@
 /** Observes the route tables of namespaces with a separate program. */
 
-import { compiled } from './compiler.ts'
+import { compileProgram } from './compiler.ts'
 import { LineProgram } from './line-program.ts'
 
-export interface RouteChange {
+export interface ObservedRouteChange {
   /** Index of the namespace in the observed list. */
   readonly place: number
   readonly type: 'added' | 'removed'
@@ -12,27 +12,27 @@ export interface RouteChange {
   readonly protocol: number
   /** False for `unreachable` and the like. */
   readonly isUnicast: boolean
-  /** The time of the change in ms, on the clock of `now`. */
+  /** The time of the change in ms, on the clock of `monotonicNow`. */
   readonly at: number
 }
 
 /** Returns CLOCK_MONOTONIC in ms, which is the same for all processes of a machine. */
-export const now = (): number => Number(process.hrtime.bigint()) / 1e6
+export const monotonicNow = (): number => Number(process.hrtime.bigint()) / 1e6
 
-export class Observer {
+export class RouteObserver {
   #program: LineProgram | undefined
-  readonly #listeners = new Set<(change: RouteChange) => void>()
+  readonly #listeners = new Set<(change: ObservedRouteChange) => void>()
 
   /** Starts the observer, and resolves once it is listening. */
-  static async start(namespaces: readonly string[]): Promise<Observer> {
-    const observer = new Observer()
-    const command = [compiled(new URL('./observer.c', import.meta.url)), ...namespaces]
+  static async start(namespaces: readonly string[]): Promise<RouteObserver> {
+    const observer = new RouteObserver()
+    const command = [compileProgram(new URL('./observer.c', import.meta.url)), ...namespaces]
     observer.#program = await LineProgram.start(command, (words) => observer.#read(words))
     return observer
   }
 
   /** Returns a function that stops the listener. */
-  listen(listener: (change: RouteChange) => void): () => void {
+  listen(listener: (change: ObservedRouteChange) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
@@ -43,7 +43,7 @@ export class Observer {
 
   #read(words: readonly string[]): void {
     const [place, sign, destination = '', metric, protocol, kind, nanoseconds] = words
-    const change: RouteChange = {
+    const change: ObservedRouteChange = {
       place: Number(place),
       type: sign === '+' ? 'added' : 'removed',
       destination,

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { executable, type LabHost } from './host.ts'
 import { LineProgram } from './line-program.ts'
 
-export type Plural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
+export type ResourcePlural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
 
 export interface ApiObject {
   readonly metadata: { readonly name: string; readonly namespace?: string }
@@ -13,7 +13,7 @@ export interface ApiObject {
 
 const inside = new URL('./played-kubernetes-inside.ts', import.meta.url).pathname
 
-export class PlayedKubernetes implements AsyncDisposable {
+export class FakeKubernetes implements AsyncDisposable {
   readonly #host: LabHost
   readonly #program: LineProgram
   readonly #waiting: (() => void)[]
@@ -28,32 +28,32 @@ export class PlayedKubernetes implements AsyncDisposable {
   static async start(
     host: LabHost,
     settings: Readonly<Record<string, string>>,
-  ): Promise<PlayedKubernetes> {
+  ): Promise<FakeKubernetes> {
     const account = join(host.directory, 'account')
     await mkdir(account, { recursive: true })
     const waiting: (() => void)[] = []
     const command = [process.execPath, inside, account, JSON.stringify(settings)]
     const program = await LineProgram.startIn(host.namespace, command, () => waiting.shift()?.())
-    const api = new PlayedKubernetes(host, program, waiting)
+    const api = new FakeKubernetes(host, program, waiting)
     const status = { addresses: [{ type: 'InternalIP', address: host.address }] }
     await api.put('nodes', [{ metadata: { name: host.name }, status }])
     return api
   }
 
-  put<T extends ApiObject>(plural: Plural, objects: readonly T[]): Promise<void> {
+  put<T extends ApiObject>(plural: ResourcePlural, objects: readonly T[]): Promise<void> {
     return this.#send(['MODIFIED', plural, objects])
   }
 
-  delete(plural: Plural, objects: readonly ApiObject[]): Promise<void> {
+  delete(plural: ResourcePlural, objects: readonly ApiObject[]): Promise<void> {
     return this.#send(['DELETED', plural, objects])
   }
 
   /** Leaves requests for the kind unanswered, until `answer`. */
-  ignore(plural: Plural): Promise<void> {
+  ignore(plural: ResourcePlural): Promise<void> {
     return this.#send(['IGNORE', plural, []])
   }
 
-  answer(plural: Plural): Promise<void> {
+  answer(plural: ResourcePlural): Promise<void> {
     return this.#send(['ANSWER', plural, []])
   }
 

@@ -5,7 +5,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 /** A function to poll. It returns undefined or false until the condition holds. */
 type Ask<T> = () => T | undefined | false | Promise<T | undefined | false>
 
-export interface Pauses {
+export interface PollOptions {
   readonly pauseMs?: number
   /**
    * If set, the pause grows to a tenth of the time waited so far, up to this limit, which saves CPU time in long waits.
@@ -17,7 +17,7 @@ export interface Pauses {
 export async function poll<T>(
   ask: Ask<T>,
   timeoutMs: number,
-  { pauseMs = 100, pauseMsMax = pauseMs }: Pauses = {},
+  { pauseMs = 100, pauseMsMax = pauseMs }: PollOptions = {},
 ): Promise<T | undefined> {
   const fromMs = performance.now()
   for (;;) {
@@ -36,7 +36,7 @@ export async function until<T>(
   what: string | (() => string),
   ask: Ask<T>,
   timeoutMs = 30_000,
-  options: Pauses = {},
+  options: PollOptions = {},
 ): Promise<T> {
   const answer = await poll(ask, timeoutMs, options)
   if (answer !== undefined) return answer

@@ -4,7 +4,7 @@ import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { lacking, type Package, path, textOf } from '../../setup/machine.ts'
 
-export interface Outcome {
+export interface LabProgramResult {
   readonly exitCode: number
   readonly stdout: string
   readonly stderr: string
@@ -36,7 +36,7 @@ export async function run(command: readonly string[], options?: RunOptions): Pro
 export function execute(
   [program = '', ...words]: readonly string[],
   { variables, timeoutMs = 300_000, cwd }: RunOptions = {},
-): Promise<Outcome> {
+): Promise<LabProgramResult> {
   const env = { ...process.env, PATH: path, ...variables }
   const options = { env, cwd, timeout: timeoutMs, maxBuffer: 64 * 1024 * 1024 }
   return new Promise((resolve, reject) => {
@@ -52,11 +52,14 @@ export const isRunning = (child: ChildProcess): boolean =>
   child.exitCode === null && child.signalCode === null
 
 /** Waits for the child to exit. Resolves with the exit code, or null if a signal killed it. */
-export async function ended(child: ChildProcess): Promise<number | null> {
+export async function waitForExit(child: ChildProcess): Promise<number | null> {
   if (isRunning(child)) await once(child, 'exit')
   return child.exitCode
 }
 
-export async function end(child: ChildProcess | undefined, signal?: NodeJS.Signals): Promise<void> {
-  if (child?.kill(signal)) await ended(child)
+export async function stopProcess(
+  child: ChildProcess | undefined,
+  signal?: NodeJS.Signals,
+): Promise<void> {
+  if (child?.kill(signal)) await waitForExit(child)
 }

@@ -4,16 +4,16 @@ import { spawn } from 'node:child_process'
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import { Forward } from './forward.ts'
+import { PortForwarder } from './forward.ts'
 import type { LabHost } from './host.ts'
 
 /** A result of an instant query. */
-export interface Sample {
+export interface PrometheusSample {
   readonly metric: Readonly<Record<string, string>>
   readonly value: number
 }
 
-export interface Scraping {
+export interface ScrapeOptions {
   /** Content of a rules file. */
   readonly rules: string
   readonly job: string
@@ -25,14 +25,17 @@ export interface Scraping {
 const port = 9_090
 
 export class LabPrometheus {
-  readonly #forward: Forward
+  readonly #forward: PortForwarder
 
-  private constructor(forward: Forward) {
+  private constructor(forward: PortForwarder) {
     this.#forward = forward
   }
 
   /** Starts Prometheus, which scrapes and evaluates rules every second. The lab kills it when the host is removed. */
-  static async start(host: LabHost, { rules, job, targets }: Scraping): Promise<LabPrometheus> {
+  static async start(
+    host: LabHost,
+    { rules, job, targets }: ScrapeOptions,
+  ): Promise<LabPrometheus> {
     const directory = join(host.directory, 'prometheus')
     await mkdir(directory, { recursive: true })
     const config = {
@@ -49,7 +52,7 @@ export class LabPrometheus {
       `--web.listen-address=127.0.0.1:${port}`,
     ]
     spawn('ip', ['netns', 'exec', host.namespace, ...words], { stdio: 'ignore' })
-    return new LabPrometheus(await Forward.start(host.namespace, port))
+    return new LabPrometheus(await PortForwarder.start(host.namespace, port))
   }
 
   async stop(): Promise<void> {
@@ -57,7 +60,7 @@ export class LabPrometheus {
   }
 
   /** Runs an instant query. Rejects if Prometheus is not ready or the expression is invalid. */
-  async query(expression: string): Promise<readonly Sample[]> {
+  async query(expression: string): Promise<readonly PrometheusSample[]> {
     const query = encodeURIComponent(expression)
     const answer = await fetch(`http://127.0.0.1:${this.#forward.port}/api/v1/query?query=${query}`)
     const { status, error, data } = (await answer.json()) as {

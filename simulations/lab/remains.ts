@@ -8,7 +8,7 @@ import { basename, join } from 'node:path'
 import { ip, namespacesNamed, pidsIn } from './iproute.ts'
 import { run } from './programs.ts'
 
-export interface Place {
+export interface DockerdLocation {
   /** The network namespace. The control group of the containers has the same name. */
   readonly namespace: string
   readonly directory: string
@@ -18,7 +18,7 @@ export interface Place {
  * Removes everything that a dockerd left behind. Killing repeats until no process is left, because new processes may
  * start meanwhile.
  */
-export async function removeRemains(place: Place): Promise<void> {
+export async function removeLeftovers(place: DockerdLocation): Promise<void> {
   const isThere = (await namespacesNamed(place.namespace)).includes(place.namespace)
   for (let left = await processes(place, isThere); left.length > 0; ) {
     for (const pid of left) kill(pid)
@@ -31,11 +31,11 @@ export async function removeRemains(place: Place): Promise<void> {
 }
 
 /** Lists the pids to kill. The daemon and its shims are found by network namespace, the containers by control group. */
-async function processes(place: Place, isThere: boolean): Promise<number[]> {
+async function processes(place: DockerdLocation, isThere: boolean): Promise<number[]> {
   const found = isThere ? await pidsIn(place.namespace) : []
   for (const name of await readdir('/proc')) {
     if (!/^[0-9]+$/.test(name)) continue
-    const groups = await readFile(`/proc/${name}/cgroup`, 'utf8').catch(ifAbsent(''))
+    const groups = await readFile(`/proc/${name}/cgroup`, 'utf8').catch(fallbackIfMissing(''))
     if (groups.includes(`/${place.namespace}/`)) found.push(Number(name))
   }
   return found
@@ -80,7 +80,7 @@ export async function removeControlGroups(name: string): Promise<void> {
 }
 
 async function groupsFrom(top: string): Promise<string[]> {
-  const entries = await readdir(top, { withFileTypes: true }).catch(ifAbsent(undefined))
+  const entries = await readdir(top, { withFileTypes: true }).catch(fallbackIfMissing(undefined))
   if (!entries) return []
   const below = entries.filter((entry) => entry.isDirectory())
   const nested = await Promise.all(below.map(({ name }) => groupsFrom(join(top, name))))
@@ -92,7 +92,7 @@ export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
     process.kill(pid, signal)
   } catch (error) {
     // The process has already ended.
-    ifAbsent(undefined)(error)
+    fallbackIfMissing(undefined)(error)
   }
 }
 
@@ -100,7 +100,10 @@ export function kill(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
  * Creates a `catch` handler that returns `fallback` if the process or file does not exist, or if the error has one of
  * `codes`. It rethrows other errors.
  */
-export function ifAbsent<T>(fallback: T, codes: readonly string[] = []): (error: unknown) => T {
+export function fallbackIfMissing<T>(
+  fallback: T,
+  codes: readonly string[] = [],
+): (error: unknown) => T {
   return (error) => {
     const { code = '' } = error as NodeJS.ErrnoException
     if (['ENOENT', 'ESRCH', 'ENOTDIR', ...codes].includes(code)) return fallback

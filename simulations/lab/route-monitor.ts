@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { ip } from './iproute.ts'
 import { until } from './poll.ts'
-import { end } from './programs.ts'
+import { stopProcess } from './programs.ts'
 
 /** The monitor adds and removes this route to test itself. It is outside every pool. */
 const probe = '192.0.2.1/32'
@@ -37,7 +37,7 @@ export class RouteMonitor {
   /** Stops the monitor and resolves with one line for each change to starling's routes. */
   async stop(): Promise<readonly string[]> {
     await this.#catchUp()
-    await end(this.#process)
+    await stopProcess(this.#process)
     return this.#changes
   }
 

@@ -2,7 +2,7 @@
 
 import { styleText } from 'node:util'
 
-export class Screen {
+export class LabConsole {
   title(text: string): void {
     console.log(`\n${styleText('bold', text)}`)
   }

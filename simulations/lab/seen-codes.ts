@@ -14,7 +14,7 @@ export function collectCodes(): () => ReadonlySet<string> {
   return () => new Set(readFileSync(file, 'utf8').split('\n'))
 }
 
-export function sawCode(code: string | undefined): void {
+export function recordSeenCode(code: string | undefined): void {
   const file = process.env.LAB_SEEN_CODES
   if (!file || !code || seen.has(code)) return
   seen.add(code)

@@ -5,18 +5,18 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expectedRoutes, inspect, routeText } from './checkers.ts'
+import { expectedRoutes, formatShownRoute, inspectCluster } from './checkers.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { ip } from './iproute.ts'
-import type { Absent, Observed } from './observed.ts'
+import type { AbsentHosts, ObservedHost } from './observed.ts'
 import { until } from './poll.ts'
 import { RouteMonitor } from './route-monitor.ts'
-import type { Screen } from './screen.ts'
+import type { LabConsole } from './screen.ts'
 import type { Lab } from './topology.ts'
 
 /** Hosts that are expected to be absent, and are left out of the checks. */
-export interface Away {
+export interface ExcludedHosts {
   readonly gone?: readonly LabHost[]
   readonly silent?: readonly LabHost[]
 }
@@ -26,17 +26,17 @@ const settledWithinMs = 120_000
 /** The interval between echo requests. */
 const intervalMs = 20
 
-export class Stage {
+export class ScenarioCluster {
   readonly hosts: readonly LabHost[]
-  readonly screen: Screen | undefined
+  readonly screen: LabConsole | undefined
   readonly #options: readonly string[]
-  readonly #seen = new Map<LabHost, Observed>()
+  readonly #seen = new Map<LabHost, ObservedHost>()
   #containers: readonly [Container, Container] | undefined
 
   private constructor(
     hosts: readonly LabHost[],
     options: readonly string[],
-    screen: Screen | undefined,
+    screen: LabConsole | undefined,
   ) {
     this.hosts = hosts
     this.#options = options
@@ -46,11 +46,11 @@ export class Stage {
   /**
    * Starts `count` hosts, at least four, and waits until they have settled. The first one is the seed of all others.
    */
-  static async set(lab: Lab, count: number, screen?: Screen): Promise<Stage> {
+  static async set(lab: Lab, count: number, screen?: LabConsole): Promise<ScenarioCluster> {
     const hosts: LabHost[] = []
     for (let index = 0; index < count; index += 1) hosts.push(await lab.addHost())
     const options = ['--seed', hosts[0]?.address ?? '', '--displaced-after', '1s']
-    const stage = new Stage(hosts, [...options, '--tenure-ms', '1s'], screen)
+    const stage = new ScenarioCluster(hosts, [...options, '--tenure-ms', '1s'], screen)
     for (const host of hosts) await stage.start(host)
     await stage.settle('start')
     stage.#containers = [await stage.#container(0), await stage.#container(1)]
@@ -96,7 +96,7 @@ export class Stage {
   }
 
   /** Waits until all checks pass on the hosts that are not in `away`. Rejects on timeout. */
-  async settle(what: string, away: Away = {}): Promise<void> {
+  async settle(what: string, away: ExcludedHosts = {}): Promise<void> {
     const from = performance.now()
     const hosts = this.except(...(away.gone ?? []), ...(away.silent ?? []))
     const absent = {
@@ -171,7 +171,7 @@ export class Stage {
     return host
   }
 
-  #last(host: LabHost): Observed {
+  #last(host: LabHost): ObservedHost {
     const seen = this.#seen.get(host)
     if (!seen) throw new Error(`${host.name} was not seen yet`)
     return seen
@@ -184,12 +184,12 @@ export class Stage {
     return host.addContainer(`${base}.77/${length}`, `${base}.1`)
   }
 
-  async #missingRoutes(hosts: readonly LabHost[], absent: Absent): Promise<string[]> {
+  async #missingRoutes(hosts: readonly LabHost[], absent: AbsentHosts): Promise<string[]> {
     const last = hosts.flatMap((host) => this.#seen.get(host) ?? [])
     if (last.length < hosts.length) return []
     const kernels = await Promise.all(hosts.map((host) => host.routes()))
     return last.flatMap((host, index) => {
-      const found = new Set(kernels[index]?.map(routeText))
+      const found = new Set(kernels[index]?.map(formatShownRoute))
       return expectedRoutes(host, last, absent).flatMap((route) =>
         found.has(route) ? [] : `${host.name}: the kernel lacks ${route}`,
       )
@@ -200,8 +200,8 @@ export class Stage {
    * Runs all checks and returns the failures. Saves the observed state only if all pass, because claims may still
    * change until then.
    */
-  async #check(hosts: readonly LabHost[], absent: Absent): Promise<readonly string[]> {
-    const { observed, wrong } = await inspect(hosts, absent)
+  async #check(hosts: readonly LabHost[], absent: AbsentHosts): Promise<readonly string[]> {
+    const { observed, wrong } = await inspectCluster(hosts, absent)
     if (wrong.length > 0) return wrong
     for (const [index, host] of hosts.entries()) {
       const seen = observed[index]

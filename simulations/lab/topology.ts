@@ -6,7 +6,7 @@
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { cleanup } from './command.ts'
+import { registerCleanup } from './command.ts'
 import { LabHost } from './host.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { removeNamespaces } from './remains.ts'
@@ -36,7 +36,7 @@ export class Lab {
   /** Cleans up after any earlier run, and creates the switch. */
   async up(): Promise<void> {
     await this.#remove()
-    this.#down = cleanup(() => this.#remove())
+    this.#down = registerCleanup(() => this.#remove())
     await addNamespace(this.#switch)
     await ip(`-n ${this.#switch} link add br0 type bridge`)
     await ip(`-n ${this.#switch} link set br0 up`)

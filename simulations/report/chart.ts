@@ -43,7 +43,7 @@ const ticksWanted = 6
 
 export function chartSvg(chart: Chart): string {
   const { title, lines = {}, x, lanes, marks = [], bands = [] } = chart
-  const y = chart.y ?? { to: highest(Object.values(lines).flat()) }
+  const y = chart.y ?? { to: maxY(Object.values(lines).flat()) }
   const toX = (value: number) => edge.left + share(x, value) * (width - edge.left - edge.right)
   const bottom = edge.top + (lanes ? lanes.length * laneHeight : plotHeight)
   const height = bottom + edge.bottom
@@ -63,7 +63,7 @@ export function chartSvg(chart: Chart): string {
     const across = Math.max(1.5, round(toX(to)) - left)
     const top = edge.top + lane * laneHeight + 2
     const tall = (lanes ? laneHeight : plotHeight) - 4
-    return `<rect class="${lanes ? 'lane' : 'band'} c${colour}" x="${left}" y="${top}" width="${round(across)}" height="${tall}"><title>${escaped(what)}</title></rect>`
+    return `<rect class="${lanes ? 'lane' : 'band'} c${colour}" x="${left}" y="${top}" width="${round(across)}" height="${tall}"><title>${escapeHtml(what)}</title></rect>`
   })
   const drawn = Object.values(lines).map((points, colour) => {
     const path = points.map(([px, py]) => `${round(toX(px))},${round(toY(py))}`).join(' ')
@@ -71,18 +71,18 @@ export function chartSvg(chart: Chart): string {
   })
   const ticked = marks.map(({ at, what }) => {
     const left = round(toX(at))
-    return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escaped(`${round(at)}: ${what}`)}</title></g>`
+    return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escapeHtml(`${round(at)}: ${what}`)}</title></g>`
   })
-  return `<figure><figcaption><b>${escaped(title)}</b> ${legend(Object.keys(lines))}</figcaption>
-<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escaped(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escaped(x.label ?? '')}</text></svg></figure>`
+  return `<figure><figcaption><b>${escapeHtml(title)}</b> ${legend(Object.keys(lines))}</figcaption>
+<svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escapeHtml(x.label ?? '')}</text></svg></figure>`
 }
 
 /** Shows the names in the page's colours, in order. */
 export const legend = (names: readonly string[]): string =>
-  names.map((name, colour) => `<span class="key c${colour}">${escaped(name)}</span>`).join(' ')
+  names.map((name, colour) => `<span class="key c${colour}">${escapeHtml(name)}</span>`).join(' ')
 
 /** Returns the largest y value, but at least 1. */
-export const highest = (points: readonly Point[]): number =>
+export const maxY = (points: readonly Point[]): number =>
   points.reduce((most, [, y]) => Math.max(most, y), 1)
 
 /** Turns a counter into its growth per unit of x. */
@@ -120,5 +120,5 @@ function ticksOf({ from = 0, to, scale = 'linear' }: Axis): number[] {
 
 const round = (value: number): number => Math.round(value * 100) / 100
 
-export const escaped = (text: string): string =>
+export const escapeHtml = (text: string): string =>
   text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('"', '&quot;')

@@ -1,15 +1,15 @@
 /** The self-contained HTML page on which the simulator and chaos report a run. */
 
-import { escaped } from './chart.ts'
+import { escapeHtml } from './chart.ts'
 
 const violationsMax = 30
 
 /** Renders a complete page. `parts` are inserted as HTML, without escaping. */
-export const page = (title: string, parts: readonly string[]): string => `<!doctype html>
+export const renderPage = (title: string, parts: readonly string[]): string => `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
-<title>${escaped(title)}</title><style>${style}</style></head>
-<body><h1>${escaped(title)}</h1>
+<title>${escapeHtml(title)}</title><style>${style}</style></head>
+<body><h1>${escapeHtml(title)}</h1>
 ${parts.join('\n')}
 </body></html>
 `
@@ -23,23 +23,30 @@ export function violationList<T>(
   const shown = all.slice(0, violationsMax).map(describe)
   return [
     `<p class="verdict bad">${all.length} violation${all.length === 1 ? '' : 's'}</p>`,
-    ...shown.map(([what = '', ...evidence]) => details(what, evidence, 'open class="bad"')),
+    ...shown.map(([what = '', ...evidence]) => renderDetails(what, evidence, 'open class="bad"')),
     all.length > shown.length ? `<p>and ${all.length - shown.length} more</p>` : '',
   ].join('\n')
 }
 
-export const details = (summary: string, lines: readonly string[], attributes: string): string =>
-  `<details ${attributes}><summary>${escaped(summary)}</summary><pre>${escaped(lines.join('\n'))}</pre></details>`
+export const renderDetails = (
+  summary: string,
+  lines: readonly string[],
+  attributes: string,
+): string =>
+  `<details ${attributes}><summary>${escapeHtml(summary)}</summary><pre>${escapeHtml(lines.join('\n'))}</pre></details>`
 
 /** Renders a table whose first row and first column are headings. */
-export function table(caption: string, rows: readonly (readonly (string | number)[])[]): string {
+export function renderTable(
+  caption: string,
+  rows: readonly (readonly (string | number)[])[],
+): string {
   const cell = (text: string, row: number, column: number): string =>
     row > 0 && column > 0
       ? `<td>${text}</td>`
       : `<th scope="${row > 0 ? 'row' : 'col'}">${text}</th>`
   const lines = rows.map(
     (cells, row) =>
-      `<tr>${cells.map((each, column) => cell(escaped(`${each}`), row, column)).join('')}</tr>`,
+      `<tr>${cells.map((each, column) => cell(escapeHtml(`${each}`), row, column)).join('')}</tr>`,
   )
   return `<div class="wide"><table><caption>${caption}</caption>${lines.join('\n')}</table></div>`
 }

@@ -4,11 +4,11 @@
  */
 
 import type { AgentView } from '../../src/core/view.ts'
-import type { Host } from './host.ts'
-import { encrypt } from './make-host.ts'
+import type { SimulatedHost } from './host.ts'
+import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
 import { keepAlive } from './sites.ts'
-import type { Swarm } from './swarm.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 /**
  * How long to wait for stale state to expire. The longest-lived state is the problem that reports a rejected
@@ -17,7 +17,7 @@ import type { Swarm } from './swarm.ts'
 const expiryMs = 600_000
 const startMs = 45_000
 
-export function afresh(swarm: Swarm): Violation[] {
+export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
   followAdvice(swarm)
   const fresh = swarm.twin()
   for (const [index, host] of swarm.hosts.entries()) placeLike(fresh, fresh.host(index), host)
@@ -46,7 +46,7 @@ export function afresh(swarm: Swarm): Violation[] {
  * time. Evicts nodes that have ceased to exist, because only an operator can know that a host behind NAT is gone for
  * good.
  */
-function followAdvice(swarm: Swarm): void {
+function followAdvice(swarm: SimulatedCluster): void {
   const misled = swarm.running.filter(({ agentSkewMs }) => Math.abs(agentSkewMs) > 1_000)
   for (const host of misled) swarm.crash(host)
   swarm.start(misled, 0)
@@ -57,12 +57,12 @@ function followAdvice(swarm: Swarm): void {
       seed.command({ type: 'evict', node: record.origin })
 }
 
-function placeLike(swarm: Swarm, host: Host, model: Host): void {
+function placeLike(swarm: SimulatedCluster, host: SimulatedHost, model: SimulatedHost): void {
   host.location = model.location
   host.kernel.conditions = model.kernel.conditions
   swarm.place(host, model.place)
   swarm.connectPrivately(host, model.privateAddress)
-  if (model.encryption) encrypt(host, model.encryption.offer, swarm.world.random.bytes(32))
+  if (model.encryption) enableEncryption(host, model.encryption.offer, swarm.world.random.bytes(32))
 }
 
 /**

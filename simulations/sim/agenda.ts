@@ -2,21 +2,21 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 
-export interface Planned {
+export interface ScheduledAction {
   readonly at: Millis
   readonly seq: number
   readonly action: () => void
 }
 
 /** A binary heap. */
-export class Agenda {
-  readonly #heap: Planned[] = []
+export class EventHeap {
+  readonly #heap: ScheduledAction[] = []
 
-  get first(): Planned | undefined {
+  get first(): ScheduledAction | undefined {
     return this.#heap[0]
   }
 
-  add(planned: Planned): void {
+  add(planned: ScheduledAction): void {
     const heap = this.#heap
     let hole = heap.length
     heap.push(planned)
@@ -30,7 +30,7 @@ export class Agenda {
     heap[hole] = planned
   }
 
-  take(): Planned | undefined {
+  take(): ScheduledAction | undefined {
     const heap = this.#heap
     const first = heap[0]
     const last = heap.pop()
@@ -51,5 +51,5 @@ export class Agenda {
   }
 }
 
-const isBefore = (a: Planned, b: Planned): boolean =>
+const isBefore = (a: ScheduledAction, b: ScheduledAction): boolean =>
   a.at < b.at || (a.at === b.at && a.seq < b.seq)

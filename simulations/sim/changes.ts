@@ -4,10 +4,10 @@
  */
 
 import { prefixOf } from '../literal.ts'
-import type { Host } from './host.ts'
+import type { SimulatedHost } from './host.ts'
 import { portNames } from './host-ports.ts'
-import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
+import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 /**
  * The time allowed for detecting a duplicate identity. A cloned host looks for the original at startup, and then every
@@ -15,37 +15,37 @@ import type { Swarm } from './swarm.ts'
  */
 const twinMs = 30_000
 
-export const changes: readonly Scenario[] = [
+export const hostChangeScenarios: readonly Scenario[] = [
   {
     name: 'mass-restart',
     promise: 'agents that are all killed at once come back with their subnets, and no route flaps',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: massRestart,
   },
   {
     name: 'rolling-upgrade',
     promise: 'agents of a later version and of this one agree while hosts are upgraded one by one',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: rollingUpgrade,
   },
   {
     name: 'address-changes',
     promise: 'hosts whose addresses change keep their subnets, and all routes follow them',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: addressChanges,
   },
   {
     name: 'one-way',
     promise: 'hosts that are heard and do not hear, or hear and are not heard, are heard again',
     nodesMin: 4,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: oneWay,
   },
   {
@@ -53,15 +53,15 @@ export const changes: readonly Scenario[] = [
     promise:
       'agents that die before or after any of their first writes come back with what they had',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: crashAtEveryWrite,
   },
   {
     name: 'small-subnets',
     promise: 'what containers were told that they have nobody else gets, whenever agents die',
     nodesMin: 3,
-    seeds: onlyFirst,
+    seeds: firstHostAsSeed,
     pool: () => ({ prefix: prefixOf('172.16.0.0/22'), subnetLength: 27 }),
     play: smallSubnets,
   },
@@ -69,27 +69,28 @@ export const changes: readonly Scenario[] = [
     name: 'copied-identity',
     promise: 'a copy of a host stays up without taking anything from it, and is told of',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: copiedIdentity,
   },
   {
     name: 'ports-fail',
     promise: 'traffic goes on while any port of an agent fails, hangs or is slow',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: portsFail,
   },
 ]
 
-const writesOf = (swarm: Swarm): string => swarm.hosts.map(({ kernel }) => kernel.writes).join(' ')
+const writesOf = (swarm: SimulatedCluster): string =>
+  swarm.hosts.map(({ kernel }) => kernel.writes).join(' ')
 
-const subnetsOf = (swarm: Swarm): string =>
+const subnetsOf = (swarm: SimulatedCluster): string =>
   swarm.hosts.map((host) => swarm.subnetOf(host)).join(' ')
 
 /** Remembers the present state for a later comparison. */
-function remembered(swarm: Swarm) {
+function remembered(swarm: SimulatedCluster) {
   const writes = writesOf(swarm)
   const subnets = subnetsOf(swarm)
   return {
@@ -103,7 +104,7 @@ function remembered(swarm: Swarm) {
   }
 }
 
-function massRestart(swarm: Swarm): void {
+function massRestart(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
@@ -111,7 +112,7 @@ function massRestart(swarm: Swarm): void {
   // Make one host unreachable shortly before the restart. Its record is then the most likely to be out of date on disk.
   const missed = random.sample(swarm.hosts, 1)
   const others = swarm.hosts.filter((host) => !missed.includes(host))
-  const ids = (hosts: readonly Host[]) => hosts.map(({ config }) => config.self)
+  const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)
   swarm.network.mute(ids(missed), ids(others))
   swarm.world.runFor(20_000)
   swarm.network.unmute()
@@ -128,7 +129,7 @@ function massRestart(swarm: Swarm): void {
   before.expectSubnets()
 }
 
-function rollingUpgrade(swarm: Swarm): void {
+function rollingUpgrade(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   const before = remembered(swarm)
@@ -146,7 +147,7 @@ function rollingUpgrade(swarm: Swarm): void {
   before.expectSubnets()
 }
 
-function addressChanges(swarm: Swarm): void {
+function addressChanges(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
@@ -165,13 +166,13 @@ function addressChanges(swarm: Swarm): void {
   before.expectSubnets()
 }
 
-function oneWay(swarm: Swarm): void {
+function oneWay(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
   const before = remembered(swarm)
-  const ids = (hosts: readonly Host[]) => hosts.map(({ config }) => config.self)
+  const ids = (hosts: readonly SimulatedHost[]) => hosts.map(({ config }) => config.self)
   for (const direction of ['unheard', 'unhearing'] as const) {
     const some = random.sample(swarm.hosts, 1 + random.below(swarm.hosts.length >> 1))
     const rest = swarm.hosts.filter((host) => !some.includes(host))
@@ -185,7 +186,7 @@ function oneWay(swarm: Swarm): void {
   before.expectSubnets()
 }
 
-function crashAtEveryWrite(swarm: Swarm): void {
+function crashAtEveryWrite(swarm: SimulatedCluster): void {
   const [first, ...others] = swarm.hosts
   if (!first) return
   for (const [index, host] of swarm.hosts.entries()) {
@@ -229,7 +230,7 @@ function crashAtEveryWrite(swarm: Swarm): void {
 /**
  * Crashes agents while they allocate addresses. Small subnets make it likely that a bug would grant an address twice.
  */
-function smallSubnets(swarm: Swarm): void {
+function smallSubnets(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
@@ -244,15 +245,15 @@ function smallSubnets(swarm: Swarm): void {
   swarm.settle('after')
 }
 
-function copiedIdentity(swarm: Swarm): void {
+function copiedIdentity(swarm: SimulatedCluster): void {
   const original = swarm.host(swarm.hosts.length - 1)
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
   const before = remembered(swarm)
-  const routes = ownedBy(original).length
+  const routes = ownedRoutesOf(original).length
   const copy = swarm.copy(original)
-  const isAware = ({ agent }: Host) =>
+  const isAware = ({ agent }: SimulatedHost) =>
     agent?.view().problems.some(({ code }) => code === 'duplicate-identity') === true
   const areAllAware = () => isAware(copy) && isAware(original)
   swarm.world.runUntil(areAllAware, { withinMs: twinMs, everyMs: 100 })
@@ -265,10 +266,10 @@ function copiedIdentity(swarm: Swarm): void {
   swarm.world.runFor(twinMs)
   swarm.referee.stayQuiet('the copy is gone')
   before.expectSubnets()
-  swarm.expect(ownedBy(original).length === routes, 'it has all of its routes', original.name)
+  swarm.expect(ownedRoutesOf(original).length === routes, 'it has all of its routes', original.name)
 }
 
-function portsFail(swarm: Swarm): void {
+function portsFail(swarm: SimulatedCluster): void {
   const host = swarm.host(1)
   swarm.readdress(host, 1)
   swarm.start(swarm.hosts, 500)

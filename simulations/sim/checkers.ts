@@ -1,10 +1,10 @@
 /** Checks of a simulated cluster. Each is a pure function from the observed state to violations. */
 
 import {
+  type ClaimRankingRules,
+  type ClaimStanding,
+  compareClaims,
   type OwnedClaim,
-  precedence,
-  type Rules,
-  type Standing,
 } from '../../src/core/claims/ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
@@ -15,12 +15,12 @@ import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/re
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeBody } from '../../src/wire/body.ts'
 import { keptRoutes } from './lease-checkers.ts'
-import type { Island, Observed, Violation } from './observed.ts'
-import { keyText } from './route-table.ts'
-import { bestTarget, leadsTo } from './underlay.ts'
+import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import { formatRouteKey } from './route-table.ts'
+import { bestRouteTarget, leadsTo } from './underlay.ts'
 
 /** Checks that connected nodes have the same digest and agree on the winning claims. */
-export function agreement({ hosts }: Island): Violation[] {
+export function checkAgreement({ hosts }: ConnectedGroup): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
   const expected = winnersOf(first.view)
@@ -41,7 +41,7 @@ export function agreement({ hosts }: Island): Violation[] {
 }
 
 /** Checks that no two confirmed claims overlap. */
-export function uniqueness({ hosts }: Island): Violation[] {
+export function checkUniqueClaims({ hosts }: ConnectedGroup): Violation[] {
   const confirmed = hosts.flatMap((host) =>
     (host.own?.claims ?? [])
       .filter(({ state }) => state === 'confirmed')
@@ -57,7 +57,7 @@ export function uniqueness({ hosts }: Island): Violation[] {
 }
 
 /** Checks that every node has a confirmed claim in each pool that is not full. */
-export function claiming({ hosts, standings }: Island): Violation[] {
+export function checkAllHaveClaims({ hosts, standings }: ConnectedGroup): Violation[] {
   return hosts.flatMap((host) =>
     host.config.pools.flatMap((pool) => {
       const { family } = pool.prefix
@@ -72,11 +72,11 @@ export function claiming({ hosts, standings }: Island): Violation[] {
 }
 
 /** Checks that starling's routes in every kernel are exactly those that the nodes' records imply. */
-export function convergence(island: Island): Violation[] {
+export function checkRouteConvergence(island: ConnectedGroup): Violation[] {
   return island.hosts.flatMap((host) => {
     const expected = expectedRoutes(island, host)
     const found = new Map(
-      host.routes.filter(({ owned }) => owned).map((route) => [keyText(route), route]),
+      host.routes.filter(({ owned }) => owned).map((route) => [formatRouteKey(route), route]),
     )
     const wrong: string[] = []
     for (const [key, target] of expected) {
@@ -102,7 +102,7 @@ export function convergence(island: Island): Violation[] {
  * Checks that WireGuard delivers packets to the right host for each subnet. A route into the device does not prove
  * that.
  */
-export const encryptedDelivery = ({ hosts }: Island): Violation[] =>
+export const checkEncryptedDelivery = ({ hosts }: ConnectedGroup): Violation[] =>
   hosts.flatMap((host) =>
     (host.behindWireguard ? hosts : [])
       .filter(
@@ -120,43 +120,49 @@ export const encryptedDelivery = ({ hosts }: Island): Violation[] =>
  * True for an unreachable route to a permanently stopped node behind NAT. That is acceptable, because the node's last
  * record may list no relay that is still in use.
  */
-const isStranded = ({ records, hosts }: Island, { prefix, target }: KernelRoute): boolean =>
+const isStranded = ({ records, hosts }: ConnectedGroup, { prefix, target }: KernelRoute): boolean =>
   target.type === 'unreachable' &&
   records.some(
     ({ origin, nat, claims }) =>
       nat && claims[0]?.prefix.text === prefix.text && hosts.every(({ id }) => id !== origin),
   )
 
-const isSameHost = ({ records }: Island, ...targets: readonly RouteTarget[]): boolean =>
+const isSameHost = ({ records }: ConnectedGroup, ...targets: readonly RouteTarget[]): boolean =>
   records.some(({ nextHops }) => targets.every((target) => leadsTo(target, nextHops)))
 
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
  */
-const isStrangers = ({ isStrange, standings }: Island, prefix: Prefix): boolean =>
+const isStrangers = ({ isStrange, standings }: ConnectedGroup, prefix: Prefix): boolean =>
   isStrange(prefix) &&
   !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
 
 /** Checks that routes which starling does not own (alien routes) are unchanged. */
-export function aliensUntouched(hosts: readonly Observed[]): Violation[] {
+export function checkAlienRoutes(hosts: readonly HostSnapshot[]): Violation[] {
   return hosts.flatMap((host) => {
     const found = new Map(
-      host.routes.filter(({ owned }) => !owned).map((route) => [keyText(route), route.target]),
+      host.routes
+        .filter(({ owned }) => !owned)
+        .map((route) => [formatRouteKey(route), route.target]),
     )
     return host.planted
-      .filter((route) => targetText(found.get(keyText(route))) !== targetText(route.target))
-      .map((route) => violation('aliens', host, `${keyText(route)} was changed or removed`))
+      .filter((route) => targetText(found.get(formatRouteKey(route))) !== targetText(route.target))
+      .map((route) => violation('aliens', host, `${formatRouteKey(route)} was changed or removed`))
   })
 }
 
 /** Counters that must not change while the cluster is quiet. */
-export interface Activity {
+export interface ActivityCounters {
   readonly kernelWrites: number
   readonly published: number
   readonly gossip: number
 }
 
-export function quiet(name: string, before: Activity, after: Activity): Violation[] {
+export function checkNoActivity(
+  name: string,
+  before: ActivityCounters,
+  after: ActivityCounters,
+): Violation[] {
   return (['kernelWrites', 'published', 'gossip'] as const)
     .filter((counter) => before[counter] !== after[counter])
     .map((counter) => ({
@@ -171,7 +177,7 @@ export function quiet(name: string, before: Activity, after: Activity): Violatio
  * NAT and a publicly reachable node counts only for the node behind NAT, because all such nodes may depend on a single
  * public node.
  */
-export function fewConnections(hosts: readonly Observed[]): Violation[] {
+export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[] {
   return hosts.flatMap((host) => {
     const connected = host
       .view()
@@ -188,15 +194,15 @@ export function fewConnections(hosts: readonly Observed[]): Violation[] {
 const connectionsMax = 32
 
 /** Checks that a node loses a confirmed claim only if it leaves or another claim has precedence. */
-export function noTheft(
-  host: Pick<Observed, 'name'>,
+export function checkNoSubnetTheft(
+  host: Pick<HostSnapshot, 'name'>,
   change: { readonly before: Entry | undefined; readonly after: Entry },
   claims: Iterable<OwnedClaim>,
   {
     fenceOf,
     support,
     mayMove = () => false,
-  }: Pick<Rules, 'fenceOf' | 'support'> & { mayMove?: (prefix: Prefix) => boolean },
+  }: Pick<ClaimRankingRules, 'fenceOf' | 'support'> & { mayMove?: (prefix: Prefix) => boolean },
 ): Violation[] {
   const { before, after } = change
   if (before?.body.kind !== 'record' || after.body.kind !== 'record') return []
@@ -207,7 +213,7 @@ export function noTheft(
     // Support from other nodes outranks a fence, so a node that contests its eviction keeps its subnet.
     (support(owned) > support({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
-        precedence(owned, { origin, claim }) < 0))
+        compareClaims(owned, { origin, claim }) < 0))
   return before.body.claims
     .filter((claim) => claim.state === 'confirmed')
     .filter(({ prefix }) => !kept.some((claim) => isConfirmed(claim, prefix)))
@@ -224,8 +230,8 @@ const isConfirmed = (claim: Claim, { text }: Prefix): boolean =>
   claim.state === 'confirmed' && claim.prefix.text === text
 
 /** Checks that every host still has the subnet listed in `held`, and that all other hosts route that subnet to it. */
-export function undisturbed(
-  hosts: readonly Observed[],
+export function checkSubnetsUnchanged(
+  hosts: readonly HostSnapshot[],
   held: ReadonlyMap<NodeId, Prefix>,
 ): Violation[] {
   // Addresses that a host has awarded to other nodes may be routed elsewhere.
@@ -250,7 +256,7 @@ export function undisturbed(
   })
 }
 
-const awardedBy = ({ id, own }: Observed): ReadonlySet<string> =>
+const awardedBy = ({ id, own }: HostSnapshot): ReadonlySet<string> =>
   new Set(
     (own?.awarded ?? [])
       .filter(({ node }) => node !== id)
@@ -258,7 +264,7 @@ const awardedBy = ({ id, own }: Observed): ReadonlySet<string> =>
   )
 
 /** Checks that every record that a node holds was really published by the record's origin. */
-export class Authenticity {
+export class AuthenticityChecker {
   readonly #published = new Map<NodeId, Set<string>>()
   /** The records already verified. Most records are the same from one check to the next. */
   readonly #authentic = new WeakSet<NodeRecord>()
@@ -269,7 +275,7 @@ export class Authenticity {
     this.#published.set(body.origin, versions)
   }
 
-  violations(hosts: readonly Observed[]): Violation[] {
+  violations(hosts: readonly HostSnapshot[]): Violation[] {
     return hosts.flatMap((host) =>
       host
         .view()
@@ -293,8 +299,8 @@ export class Authenticity {
 const textOf = (record: NodeRecord): string => Buffer.from(encodeBody(record)).toString('latin1')
 
 /** Checks that an agent removes none of its routes before it is in sync with the cluster. */
-export function inSyncGate(
-  host: Pick<Observed, 'name'>,
+export function checkNoRemovalBeforeSync(
+  host: Pick<HostSnapshot, 'name'>,
   isInSync: boolean,
   changes: readonly RouteChange[],
 ): Violation[] {
@@ -305,7 +311,7 @@ export function inSyncGate(
 }
 
 /** Checks that a node never publishes two different records with the same version, even if its process is killed. */
-export class Versions {
+export class VersionChecker {
   readonly #hashes = new Map<string, string>()
   readonly #exempt = new Set<NodeId>()
 
@@ -318,7 +324,7 @@ export class Versions {
     return this.#exempt.has(node)
   }
 
-  published(host: Pick<Observed, 'name'>, { body, hash }: Entry): Violation[] {
+  published(host: Pick<HostSnapshot, 'name'>, { body, hash }: Entry): Violation[] {
     const { origin, kind, version } = body
     if (this.#exempt.has(origin)) return []
     // Skip evictions. Several nodes may evict the same node, and each may do so again for a later version.
@@ -338,19 +344,19 @@ export class Versions {
   }
 }
 
-function expectedRoutes(island: Island, host: Observed): Map<string, RouteTarget> {
+function expectedRoutes(island: ConnectedGroup, host: HostSnapshot): Map<string, RouteTarget> {
   const expected = new Map<string, RouteTarget>()
   const aliens = host.routes.filter(({ owned }) => !owned)
   for (const { origin, claim, standing } of island.standings) {
     if (standing !== 'winner' || claim.state !== 'confirmed' || origin === host.id) continue
     const { prefix } = claim
-    const target = bestTarget(host, island.recordOf(origin), prefix.family)
+    const target = bestRouteTarget(host, island.recordOf(origin), prefix.family)
     if (!target || isLocal(prefix, aliens, host.config.pools)) continue
     const key = { prefix, metric: host.config.metric[prefix.family] }
-    expected.set(keyText(key), island.isGone(origin) ? { type: 'unreachable' } : target)
+    expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
   for (const { prefix, target } of keptRoutes(island, host)) {
-    expected.set(keyText({ prefix, metric: host.config.metric[prefix.family] }), target)
+    expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected
 }
@@ -364,7 +370,11 @@ function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly
 }
 
 /** True if every subnet is claimed or excluded. */
-function isFull(pool: Pool, hosts: readonly Observed[], standings: readonly Standing[]): boolean {
+function isFull(
+  pool: Pool,
+  hosts: readonly HostSnapshot[],
+  standings: readonly ClaimStanding[],
+): boolean {
   const count = subnetCount(pool)
   if (count > 65_536n) return false
   const taken = [
@@ -394,7 +404,7 @@ function targetText(target: RouteTarget | undefined): string {
     : target.type
 }
 
-const violation = (checker: string, host: Pick<Observed, 'name'>, what: string): Violation => ({
+const violation = (checker: string, host: Pick<HostSnapshot, 'name'>, what: string): Violation => ({
   checker,
   host: host.name,
   what,

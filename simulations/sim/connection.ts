@@ -4,10 +4,10 @@ import type { Millis } from '../../src/core/step/rng.ts'
 
 /** One end of a connection. `closed` is called when that end closes. */
 interface End<Self extends End<Self>> {
-  closed(connection: Connection<Self>): void
+  closed(connection: SimulatedConnection<Self>): void
 }
 
-export class Connection<E extends End<E>> {
+export class SimulatedConnection<E extends End<E>> {
   /** True if the connection is part of the gossip mesh, and so forwards gossip in both directions. */
   isInMesh = false
   readonly #ends: readonly [E, E]

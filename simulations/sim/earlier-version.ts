@@ -5,24 +5,24 @@
 
 import type { Effect, StoredState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
-import type { Body, Entry, Seal } from '../../src/core/records/record.ts'
-import type { Carried } from '../../src/core/sync-message.ts'
+import type { Entry, EntryBody, SignEntry } from '../../src/core/records/record.ts'
+import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 
 const originals = new WeakMap<Entry, Entry>()
 
-export const earlierSealer =
-  (seal: Seal): Seal =>
+export const legacyEntrySigner =
+  (seal: SignEntry): SignEntry =>
   (body) =>
     seal(withoutLists(body))
 
-export const earlierState = ({ own, known, leases }: StoredState): StoredState => ({
+export const toLegacyState = ({ own, known, leases }: StoredState): StoredState => ({
   own: { ...own, entry: own.entry && read(own.entry) },
   known: eachEntry(known, read),
   leases,
 })
 
 /** Processes an event and returns the effects that the older version would produce. */
-export function earlierStep(event: Event, step: (event: Event) => Effect[]): Effect[] {
+export function stepAsLegacyAgent(event: Event, step: (event: Event) => Effect[]): Effect[] {
   const understood = readEvent(event)
   return understood ? step(understood).flatMap((effect) => writtenEffect(effect) ?? []) : []
 }
@@ -50,7 +50,7 @@ function writtenEffect(effect: Effect): Effect | undefined {
   return { ...effect, message: { ...effect.message, carried } }
 }
 
-function withoutLists<B extends Body>(body: B): B {
+function withoutLists<B extends EntryBody>(body: B): B {
   if (body.kind !== 'record') return body
   const { lists: _, ...rest } = body
   return rest as B
@@ -64,5 +64,5 @@ function read(entry: Entry): Entry {
 
 const original = (entry: Entry): Entry => originals.get(entry) ?? entry
 
-const eachEntry = (all: readonly Carried[], change: (entry: Entry) => Entry): Carried[] =>
+const eachEntry = (all: readonly EntryWithTtl[], change: (entry: Entry) => Entry): EntryWithTtl[] =>
   all.map((carried) => ({ ...carried, entry: change(carried.entry) }))

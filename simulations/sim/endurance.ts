@@ -4,21 +4,21 @@
  */
 
 import { NoteCounts } from './note-counts.ts'
-import { onlyFirst, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
+import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 const retentionMs = 60_000
 /** How many nodes join and leave in each repetition of the scenario. */
 const comings = 40
 const calmMs = 300_000
 
-export const endurance: readonly Scenario[] = [
+export const enduranceScenarios: readonly Scenario[] = [
   {
     name: 'come-and-go',
     promise: 'after many joins and leaves of ever new nodes nothing is left but the survivors',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { tombstoneMs: retentionMs },
     play: comeAndGo,
   },
@@ -26,8 +26,8 @@ export const endurance: readonly Scenario[] = [
     name: 'poor-line',
     promise: 'where signs of life are lost like datagrams nobody is taken for dead',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: poorLine,
   },
   {
@@ -35,14 +35,14 @@ export const endurance: readonly Scenario[] = [
     promise:
       'a host that is back after every word of its end was forgotten takes nothing from anybody',
     nodesMin: 5,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { reclaimMs: 60_000, tenureMs: 20_000, tombstoneMs: retentionMs },
     play: forgotten,
   },
 ]
 
-function comeAndGo(swarm: Swarm, times: number): void {
+function comeAndGo(swarm: SimulatedCluster, times: number): void {
   const survivors = swarm.hosts.slice(0, -1)
   swarm.start(survivors, 500)
   swarm.settle('survivors')
@@ -82,7 +82,7 @@ function comeAndGo(swarm: Swarm, times: number): void {
   }
 }
 
-function poorLine(swarm: Swarm, times: number): void {
+function poorLine(swarm: SimulatedCluster, times: number): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
@@ -99,7 +99,7 @@ function poorLine(swarm: Swarm, times: number): void {
   swarm.settle('after')
 }
 
-function forgotten(swarm: Swarm): void {
+function forgotten(swarm: SimulatedCluster): void {
   const [newcomer, ...others] = [...swarm.hosts].reverse()
   const [gone] = others
   if (!newcomer || !gone) return

@@ -7,7 +7,7 @@ import type { Address } from '../../src/core/ip/address.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import type { Island, Observed } from './observed.ts'
+import type { ConnectedGroup, HostSnapshot } from './observed.ts'
 
 interface Expected {
   readonly origin: NodeId
@@ -15,13 +15,13 @@ interface Expected {
   readonly nextHop: Address | undefined
 }
 
-export class Expectation {
+export class ExpectedRoutes {
   readonly #routes = new Map<string, Expected>()
   readonly #own = new Map<NodeId, number>()
   /** False if routes differ between hosts, which this check does not cover. */
   readonly #isPlain: boolean
 
-  constructor({ standings, keepers, recordOf, isGone }: Island) {
+  constructor({ standings, keepers, recordOf, isGone }: ConnectedGroup) {
     this.#isPlain = keepers.length === 0
     for (const { origin, claim, standing } of standings) {
       if (standing !== 'winner' || claim.state !== 'confirmed') continue
@@ -35,7 +35,7 @@ export class Expectation {
   }
 
   /** True if the host's routes are as expected. False means that they are wrong or that the full check must decide. */
-  isMet({ id, routes, config, uplink, own }: Observed): boolean {
+  isMet({ id, routes, config, uplink, own }: HostSnapshot): boolean {
     if (!this.#isPlain) return false
     const held = own?.claims ?? []
     let owned = 0

@@ -1,9 +1,9 @@
 /** Scenarios in which hosts die, freeze, lose their state and return. */
 
 import { addressOf } from '../literal.ts'
-import type { Host } from './host.ts'
-import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
+import type { SimulatedHost } from './host.ts'
+import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 /** The time limit for all kernels to converge after a change, in virtual time. */
 const soonMs = 10_000
@@ -12,30 +12,30 @@ const oneMs = 5_000
 /** The time limit for converging after up to half of the hosts lose power, in a cluster too large for a full mesh. */
 const manyMs = 60_000
 
-export const failures: readonly Scenario[] = [
+export const hostFailureScenarios: readonly Scenario[] = [
   {
     name: 'hosts-die',
     promise:
       'routes to hosts without power are unreachable within seconds, and lead there again once they are back',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: hostsDie,
   },
   {
     name: 'freeze',
     promise: 'agents that stand still for a minute cost no route, and miss nobody themselves',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: freeze,
   },
   {
     name: 'set-up-anew',
     promise: 'a host that is set up anew, again and again, leaves one subnet taken',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { displacedMs: 5_000, tenureMs: 10_000 },
     play: setUpAnew,
   },
@@ -43,8 +43,8 @@ export const failures: readonly Scenario[] = [
     name: 'set-up-anew-without-address',
     promise: 'hosts that are set up anew after they had lost their address are found, the seed too',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { displacedMs: 5_000, tenureMs: 10_000 },
     play: setUpAnewWithoutAddress,
   },
@@ -53,8 +53,8 @@ export const failures: readonly Scenario[] = [
     promise:
       'the subnet of a host that is gone for long is free, and its former holder takes another one',
     nodesMin: 5,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { reclaimMs: 60_000, tenureMs: 20_000 },
     play: goneForLong,
   },
@@ -63,17 +63,17 @@ export const failures: readonly Scenario[] = [
     promise: 'containers keep the addresses that they had on both sides of a partition',
     nodesMin: 4,
     seeds: (nodes) => [0, nodes >> 1],
-    pool: wide,
+    pool: widePool,
     play: leasesOutlive,
   },
 ]
 
-const minority = (swarm: Swarm): Host[] => {
+const minority = (swarm: SimulatedCluster): SimulatedHost[] => {
   const most = Math.max(1, (swarm.hosts.length - 1) >> 1)
   return swarm.world.random.sample(swarm.hosts, swarm.world.random.below(most) + 1)
 }
 
-function hostsDie(swarm: Swarm): void {
+function hostsDie(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.referee.rest(10_000)
@@ -98,7 +98,7 @@ function hostsDie(swarm: Swarm): void {
   )
 }
 
-function freeze(swarm: Swarm): void {
+function freeze(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
@@ -113,7 +113,7 @@ function freeze(swarm: Swarm): void {
   swarm.expect(writes() === before, `no route flaps: kernel writes ${before}, then ${writes()}`)
 }
 
-function setUpAnew(swarm: Swarm): void {
+function setUpAnew(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   let host = swarm.host(swarm.hosts.length - 1)
@@ -122,7 +122,7 @@ function setUpAnew(swarm: Swarm): void {
     swarm.settle(`set up anew, time ${round}`, 60_000)
     // The eviction of the old node removes the last route to its subnet.
     const isOne = () =>
-      swarm.running.every((each) => ownedBy(each).length === swarm.running.length - 1)
+      swarm.running.every((each) => ownedRoutesOf(each).length === swarm.running.length - 1)
     swarm.world.runUntil(isOne, { withinMs: 120_000, everyMs: 500 })
     swarm.expect(isOne(), `one subnet for each host, after ${round} times`)
   }
@@ -134,7 +134,7 @@ function setUpAnew(swarm: Swarm): void {
  * Reinstalls hosts that have lost their address, so nobody can dial the old node. The other nodes must not keep waiting
  * for it, nor leave dialling the seed to the old node's watchers.
  */
-function setUpAnewWithoutAddress(swarm: Swarm): void {
+function setUpAnewWithoutAddress(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
@@ -148,7 +148,7 @@ function setUpAnewWithoutAddress(swarm: Swarm): void {
   swarm.referee.stayQuiet('after')
 }
 
-function goneForLong(swarm: Swarm): void {
+function goneForLong(swarm: SimulatedCluster): void {
   const [newcomer, ...others] = [...swarm.hosts].reverse()
   const [gone] = others
   if (!newcomer || !gone) return
@@ -173,7 +173,7 @@ function goneForLong(swarm: Swarm): void {
 }
 
 /** Merges two halves of a cluster that were never connected, and so run containers in the same subnets. */
-function leasesOutlive(swarm: Swarm): void {
+function leasesOutlive(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   const middle = swarm.hosts.length >> 1
   swarm.partition([swarm.hosts.slice(0, middle), swarm.hosts.slice(middle)])
@@ -221,9 +221,9 @@ function leasesOutlive(swarm: Swarm): void {
     swarm.allocate(host, 3)
   }
   swarm.settle('the old containers are gone')
-  const isOver = ({ agent }: Host) => agent?.view().own.kept.length === 0
+  const isOver = ({ agent }: SimulatedHost) => agent?.view().own.kept.length === 0
   swarm.expect(swarm.hosts.every(isOver), 'nobody keeps anything')
-  const owned = new Set(swarm.hosts.map((host) => ownedBy(host).length))
+  const owned = new Set(swarm.hosts.map((host) => ownedRoutesOf(host).length))
   swarm.expect(owned.size === 1 && owned.has(swarm.hosts.length - 1), 'one route for each subnet')
   swarm.referee.stayQuiet('the old containers are gone')
 }

@@ -1,18 +1,18 @@
 /** The faults that the simulator can inject. */
 
-import { words } from '../insider/words.ts'
+import { recordAttacks } from '../insider/words.ts'
 import { prefixOf } from '../literal.ts'
-import type { Host, PortFault } from './host.ts'
+import type { PortFault, SimulatedHost } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import { portNames } from './host-ports.ts'
-import { ownedBy } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
-import { drawConditions } from './underlay.ts'
+import { ownedRoutesOf } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
+import { randomUnderlayConditions } from './underlay.ts'
 
 /** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */
-export type Fault = (swarm: Swarm, hosts: readonly Host[]) => () => void
+export type Fault = (swarm: SimulatedCluster, hosts: readonly SimulatedHost[]) => () => void
 
-export const nothing = (): void => undefined
+export const noRepair = (): void => undefined
 const clogMs = 700
 /** Longer than any command waits for the disk. */
 const slowDiskMs = 3_000
@@ -25,7 +25,7 @@ const connectedMs = 2_000
  * The attacks that must never succeed. This excludes attacks that can succeed while other faults are active: evicting
  * absent nodes, taking a subnet that has been held for less than `tenureMs`, and being awarded unused addresses.
  */
-const unlawful = Object.entries(words).flatMap(([name, publish]) =>
+const forbiddenAttacks = Object.entries(recordAttacks).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],
 )
 
@@ -33,7 +33,7 @@ export const faults = {
   crash: (swarm, hosts) => {
     const hit = hosts.filter((host) => host.isRunning)
     for (const host of hit) swarm.crash(host)
-    return () => start(swarm, hit)
+    return () => startStoppedHosts(swarm, hit)
   },
   'power-off': (swarm, hosts) => {
     for (const host of hosts) if (host.isRunning) swarm.powerOff(host)
@@ -57,11 +57,11 @@ export const faults = {
     const { network } = swarm
     const isMet = host && !network.isDark(host.config.self) && swarm.isReachable(host)
     if (host?.isRunning && isMet) swarm.setUpAnew(host)
-    return nothing
+    return noRepair
   },
   // Drops messages from the hosts, but delivers messages to them.
   'one-way': (swarm, hosts) => {
-    const ids = (some: readonly Host[]) => some.map(({ config }) => config.self)
+    const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     const others = swarm.hosts.filter((host) => !hosts.includes(host))
     swarm.network.mute(ids(hosts), ids(others))
     return () => swarm.network.unmute()
@@ -93,7 +93,7 @@ export const faults = {
   pin: (swarm, [host]) => {
     const other = swarm.running.find((each) => each !== host)
     const subnet = other && swarm.subnetOf(other)
-    if (!host || !subnet) return nothing
+    if (!host || !subnet) return noRepair
     swarm.certify(host, [prefixOf(subnet)])
     return () => certifyAnew(swarm, [host])
   },
@@ -101,7 +101,7 @@ export const faults = {
   readdress: (swarm, hosts) => {
     const [seed] = swarm.hosts
     for (const host of hosts) if (host !== seed && host.isRunning) swarm.readdress(host)
-    return nothing
+    return noRepair
   },
   // Moves hosts behind a router, or back.
   move: (swarm, hosts) => {
@@ -113,7 +113,7 @@ export const faults = {
     }
   },
   underlay: ({ world }, hosts) => {
-    const drawn = drawConditions(world.random)
+    const drawn = randomUnderlayConditions(world.random)
     for (const { kernel } of hosts) kernel.conditions = drawn
     return () => {
       for (const { kernel } of hosts) kernel.conditions = {}
@@ -125,7 +125,7 @@ export const faults = {
       host.setClock(index % 2 === 0 ? clockStepMs : -clockStepMs)
       swarm.crash(host)
     }
-    start(swarm, hit)
+    startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.setClock(0)
     }
@@ -134,8 +134,8 @@ export const faults = {
     const hit = swarm.running
     for (const host of hit) swarm.crash(host)
     swarm.forgetUnstored()
-    start(swarm, hit)
-    return nothing
+    startStoppedHosts(swarm, hit)
+    return noRepair
   },
   // Restarts each agent and crashes it at one of its first disk writes.
   'crash-at-write': (swarm, hosts) => {
@@ -144,11 +144,12 @@ export const faults = {
       swarm.crash(host)
       host.crashAt = { write: 1 + (index % 3), moment: index % 2 === 0 ? 'before' : 'after' }
     }
-    start(swarm, hit)
+    startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
       // Retry the restart, because a slow disk may delay a crash that was already scheduled.
-      for (const laterMs of restartsMs) swarm.world.after(laterMs, () => start(swarm, hit))
+      for (const laterMs of restartsMs)
+        swarm.world.after(laterMs, () => startStoppedHosts(swarm, hit))
     }
   },
   aliens: (swarm, hosts) => {
@@ -177,16 +178,17 @@ export const faults = {
     }
   },
   drift: (_swarm, hosts) => {
-    for (const host of hosts) for (const route of ownedBy(host)) host.kernel.removeRoute(route)
-    return nothing
+    for (const host of hosts)
+      for (const route of ownedRoutesOf(host)) host.kernel.removeRoute(route)
+    return noRepair
   },
   overrun: (_swarm, hosts) => {
     for (const host of hosts) host.kernel.overrun('simulated')
-    return nothing
+    return noRepair
   },
   'failing-writes': (_swarm, hosts) => {
     for (const host of hosts) host.kernel.failWrites(3)
-    return nothing
+    return noRepair
   },
   // Switches each agent to the newer version, or back.
   upgrade: (swarm, hosts) => {
@@ -195,33 +197,33 @@ export const faults = {
       swarm.crash(host)
       host.isUpgraded = !host.isUpgraded
     }
-    start(swarm, hit)
-    return nothing
+    startStoppedHosts(swarm, hit)
+    return noRepair
   },
   // Backs up the host's state when the fault starts, and restores the backup when it ends.
   'restored-state': (swarm, [host]) => {
-    if (!host) return nothing
+    if (!host) return noRepair
     const copy = host.store.load()
     return () => {
       if (host.isRunning) swarm.crash(host)
       swarm.restore(host, copy)
-      start(swarm, [host])
+      startStoppedHosts(swarm, [host])
     }
   },
   'copied-identity': (swarm, [host]) => {
-    if (!host?.isRunning) return nothing
+    if (!host?.isRunning) return noRepair
     const copy = swarm.copy(host)
     return () => swarm.endCopy(copy)
   },
   insider: (swarm, hosts) => {
     const { world } = swarm
-    const [publish] = world.random.sample(unlawful, 1)
+    const [publish] = world.random.sample(forbiddenAttacks, 1)
     const member = swarm.insider()
     world.after(connectedMs, () => {
       if (publish)
         member.publish(
           publish,
-          hosts.flatMap((host) => swarm.wordOf(host) ?? []),
+          hosts.flatMap((host) => swarm.ownEntryOf(host) ?? []),
         )
     })
     return () => member.end()
@@ -237,13 +239,13 @@ function somePorts(fault: PortFault): Fault {
     const { random } = swarm.world
     const restarted = hosts.filter((host) => host.isRunning && random.chance(0.5))
     for (const host of restarted) swarm.crash(host)
-    start(swarm, restarted)
+    startStoppedHosts(swarm, restarted)
     return spoilPorts(hosts, () => random.sample(portNames, 1 + random.below(5)), fault)
   }
 }
 
 function spoilPorts(
-  hosts: readonly Host[],
+  hosts: readonly SimulatedHost[],
   ports: () => readonly PortName[],
   fault: PortFault,
 ): () => void {
@@ -253,7 +255,7 @@ function spoilPorts(
   }
 }
 
-function spoil(hosts: readonly Host[], state: 'hung' | 'full'): () => void {
+function spoil(hosts: readonly SimulatedHost[], state: 'hung' | 'full'): () => void {
   for (const { store } of hosts) store.state = state
   return () => {
     for (const { store } of hosts) store.state = 'well'
@@ -263,11 +265,11 @@ function spoil(hosts: readonly Host[], state: 'hung' | 'full'): () => void {
 /**
  * Issues new certificates. Hosts that have been reinstalled are skipped, because their old nodes need no certificate.
  */
-function certifyAnew(swarm: Swarm, hosts: readonly Host[]): void {
+function certifyAnew(swarm: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
   for (const host of hosts) if (swarm.hosts.includes(host)) swarm.certify(host)
 }
 
-export function start(swarm: Swarm, hosts: readonly Host[]): void {
+export function startStoppedHosts(swarm: SimulatedCluster, hosts: readonly SimulatedHost[]): void {
   swarm.start(
     hosts.filter((host) => swarm.hosts.includes(host) && !host.isRunning),
     0,

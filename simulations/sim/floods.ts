@@ -1,7 +1,7 @@
 /** Detects an agent that sends messages endlessly. Without this check the simulation would simply never finish. */
 
 import type { Effect } from '../../src/core/effect.ts'
-import { Bucket } from '../../src/core/step/bucket.ts'
+import { TokenBucket } from '../../src/core/step/bucket.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { Violation } from './observed.ts'
 
@@ -14,8 +14,8 @@ const ratesFor = (hosts: number) => ({
   send: { burst: 2_000 + 200 * hosts, perMinute: (500 + 10 * hosts) * 60 },
 })
 
-export class Floods {
-  readonly #buckets = new Map<object, Record<'publish' | 'send', Bucket>>()
+export class FloodDetector {
+  readonly #buckets = new Map<object, Record<'publish' | 'send', TokenBucket>>()
 
   /** Counts the effects of one agent step, and returns a violation if they exceed the rate limit. */
   check(
@@ -32,11 +32,11 @@ export class Floods {
     return []
   }
 
-  #bucketsOf(host: object, hosts: number): Record<'publish' | 'send', Bucket> {
+  #bucketsOf(host: object, hosts: number): Record<'publish' | 'send', TokenBucket> {
     const known = this.#buckets.get(host)
     if (known) return known
     const { publish, send } = ratesFor(hosts)
-    const buckets = { publish: new Bucket(publish), send: new Bucket(send) }
+    const buckets = { publish: new TokenBucket(publish), send: new TokenBucket(send) }
     this.#buckets.set(host, buckets)
     return buckets
   }

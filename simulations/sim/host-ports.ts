@@ -3,8 +3,8 @@
  * them.
  */
 
-import type { Answer } from '../../src/ports/answer.ts'
-import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
+import type { AsyncResult } from '../../src/ports/answer.ts'
+import type { EffectRunnerDeps } from '../../src/runtime/effect-runner.ts'
 import type { FakeKernel } from './kernel.ts'
 import { FakeWireguard } from './wireguard.ts'
 
@@ -29,13 +29,13 @@ export type PortName = (typeof portNames)[number]
 /**
  * Wraps a port call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the call.
  */
-export type PortCall = <T>(port: PortName, act: () => T, items?: number) => Answer<T>
+export type PortCall = <T>(port: PortName, act: () => T, items?: number) => AsyncResult<T>
 
 export function hostPorts(
   kernel: FakeKernel,
   call: PortCall,
   configureWireguard = new FakeWireguard(kernel).adapter(''),
-): Pick<RunnerOptions, 'kernel' | 'firewall' | 'containers'> {
+): Pick<EffectRunnerDeps, 'kernel' | 'firewall' | 'containers'> {
   return {
     kernel: {
       dump: () => call('dump', () => kernel.dump()),

@@ -7,58 +7,58 @@ import type { Command, Event } from '../../src/core/event.ts'
 import { type Address, isPrivate } from '../../src/core/ip/address.ts'
 import type { Note } from '../../src/core/note.ts'
 import type { AgentConfig } from '../../src/core/parts.ts'
-import type { Entry, Seal } from '../../src/core/records/record.ts'
+import type { Entry, SignEntry } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { Answer } from '../../src/ports/answer.ts'
+import type { AsyncResult } from '../../src/ports/answer.ts'
 import type { Clock } from '../../src/ports/clock.ts'
-import type { RunnerOptions } from '../../src/runtime/effect-runner.ts'
+import type { EffectRunnerDeps } from '../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../src/runtime/event-loop.ts'
 import { keyringOf } from '../../src/wire/cluster-key.ts'
 import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { earlierSealer, earlierState, earlierStep } from './earlier-version.ts'
+import { legacyEntrySigner, stepAsLegacyAgent, toLegacyState } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
 import type { PortCall, PortName } from './host-ports.ts'
 import { hostPorts } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
-import { Later } from './later.ts'
-import type { Location } from './location.ts'
-import type { Network } from './network.ts'
-import type { Operator } from './operator.ts'
+import { VirtualPromise } from './later.ts'
+import type { NetworkLocation } from './location.ts'
+import type { SimulatedNetwork } from './network.ts'
+import type { SimulatedOperator } from './operator.ts'
 import { FakeProbes } from './probes.ts'
 import type { Random } from './random.ts'
-import type { Station } from './station.ts'
+import type { SimulatedTransport } from './station.ts'
 import type { FakeStore } from './store.ts'
-import { summary } from './summary.ts'
+import { summariseForTrace } from './summary.ts'
 import { FakeWireguard } from './wireguard.ts'
-import type { World } from './world.ts'
+import type { SimulatedWorld } from './world.ts'
 
 /** Hooks through which a simulated host reports its activity to the checkers. */
-export interface Watcher {
+export interface HostObserver {
   /** Called just before the host stores its own entry. Other nodes may receive the entry from then on. */
-  wrote(host: Host, entry: Entry): void
-  published(host: Host, entry: Entry): void
+  wrote(host: SimulatedHost, entry: Entry): void
+  published(host: SimulatedHost, entry: Entry): void
   /** Called with the effects of one event, in order. */
-  decided(host: Host, effects: readonly Effect[]): void
+  decided(host: SimulatedHost, effects: readonly Effect[]): void
   /** Called when a port has acted on the kernel. */
-  called(host: Host, port: PortName): void
+  called(host: SimulatedHost, port: PortName): void
   /** Called with the result of each command. */
-  replied(host: Host, id: number, result: CommandResult): void
-  noted(host: Host, note: Note): void
+  replied(host: SimulatedHost, id: number, result: CommandResult): void
+  noted(host: SimulatedHost, note: Note): void
 }
 
-export interface HostOptions {
-  readonly world: World
-  readonly network: Network
+export interface SimulatedHostOptions {
+  readonly world: SimulatedWorld
+  readonly network: SimulatedNetwork
   readonly kernel: FakeKernel
   readonly store: FakeStore
-  readonly watcher: Watcher
-  readonly hostAt: (address: Address) => Host | undefined
-  readonly allHosts: () => readonly Host[]
+  readonly watcher: HostObserver
+  readonly hostAt: (address: Address) => SimulatedHost | undefined
+  readonly allHosts: () => readonly SimulatedHost[]
   /** Issues the host's certificate. Undefined if the cluster key alone is enough to join. */
-  readonly operator: Operator | undefined
+  readonly operator: SimulatedOperator | undefined
   /** The agent's configuration, except for the values that are determined at each start. */
   readonly config: Omit<AgentConfig, 'wallOffsetMs' | 'seeded'>
   /** The addresses of the host's uplink. */
@@ -66,7 +66,7 @@ export interface HostOptions {
   readonly seeds: readonly string[]
   readonly keys: KeyPair
   /** Encodes and signs entries as a newer version of the agent would. */
-  readonly laterSeal: Seal
+  readonly laterSeal: SignEntry
   /** The error of the host's wall clock. */
   readonly clockSkewMs: Millis
 }
@@ -75,7 +75,7 @@ export type PortFault = 'failing' | 'slow' | 'hung'
 
 interface Process {
   readonly agent: Agent
-  readonly station: Station
+  readonly station: SimulatedTransport
   readonly loop: EventLoop
   readonly probes: FakeProbes
 }
@@ -91,7 +91,7 @@ const driftMax = 0.002
 /** The wall clock at the start of the simulation. */
 const epochMs = 1_800_000_000_000
 
-export class Host {
+export class SimulatedHost {
   readonly wireguard: FakeWireguard
   /** The WireGuard settings, which take effect at the next start. */
   encryption: EncryptionConfig | undefined
@@ -101,9 +101,9 @@ export class Host {
   nextStart: Partial<AgentConfig> = {}
   readonly kernel: FakeKernel
   readonly store: FakeStore
-  readonly config: HostOptions['config']
-  readonly #options: HostOptions
-  readonly #world: World
+  readonly config: SimulatedHostOptions['config']
+  readonly #options: SimulatedHostOptions
+  readonly #world: SimulatedWorld
   readonly #random: Random
   readonly #replies = new Map<number, CommandResult>()
   #process: Process | undefined
@@ -132,7 +132,7 @@ export class Host {
   crashAt: { readonly write: number; readonly moment: 'before' | 'after' } | undefined
   #writes = 0
 
-  constructor(options: HostOptions) {
+  constructor(options: SimulatedHostOptions) {
     this.kernel = options.kernel
     this.wireguard = new FakeWireguard(options.kernel)
     this.wireguard.around = {
@@ -161,15 +161,15 @@ export class Host {
   /** The multiaddrs at which the host can be dialled. */
   get addresses(): readonly string[] {
     const all = [this.location.publicAddress, ...this.#place, this.#privateAddress]
-    return all.flatMap((address) => (address ? dialable(address, this.config.port) : []))
+    return all.flatMap((address) => (address ? toMultiaddr(address, this.config.port) : []))
   }
 
   /** The host's site and NAT. A change affects a running agent only after `readdress`. */
-  get location(): Location {
+  get location(): NetworkLocation {
     return this.wireguard.location
   }
 
-  set location(location: Location) {
+  set location(location: NetworkLocation) {
     this.wireguard.location = location
   }
 
@@ -209,7 +209,7 @@ export class Host {
   /** Starts an agent process with the state stored on the host's disk. */
   start(): void {
     invariant(!this.#process, 'a host runs one agent')
-    const snapshot = this.isDowngraded ? earlierState(this.store.load()) : this.store.load()
+    const snapshot = this.isDowngraded ? toLegacyState(this.store.load()) : this.store.load()
     const station = this.#options.network.attach({
       id: this.config.self,
       addresses: this.addresses,
@@ -276,11 +276,11 @@ export class Host {
     this.#place = place
     if (this.#process)
       this.#options.network.move(this.#process.station, this.addresses, this.location)
-    this.kernel.readdress(place.map((address) => ({ address, length: lengthOf(address) })))
+    this.kernel.readdress(place.map((address) => ({ address, length: lanPrefixLength(address) })))
   }
 
   /** Connects to another host immediately, without waiting for the next scheduled dial. */
-  connectNow(other: Host): void {
+  connectNow(other: SimulatedHost): void {
     const from = this.#process?.station
     const to = other.#process?.station
     if (from?.isOnline && to?.isOnline) from.connect(to, other.addresses[0] ?? '')
@@ -310,7 +310,7 @@ export class Host {
   get #source(): string {
     const global = this.#place.find((one) => one.family === 6 && !isPrivate(one))
     const address = this.sourceAddress ?? global ?? this.#privateAddress ?? this.#place[0]
-    return address ? dialable(address, 1) : ''
+    return address ? toMultiaddr(address, 1) : ''
   }
 
   #agentFrom(snapshot: StoredState, clock: HostClock): Agent {
@@ -324,7 +324,7 @@ export class Host {
       ...(this.location.publicAddress && { publicAddresses: [this.location.publicAddress] }),
       ...(operator && this.#certificate && { admission: operator.admission(this.#certificate) }),
       ...(this.isUpgraded ? { seal: this.#options.laterSeal, software: 'starling/later' } : {}),
-      ...(this.isDowngraded && { seal: earlierSealer(this.config.seal) }),
+      ...(this.isDowngraded && { seal: legacyEntrySigner(this.config.seal) }),
       wallOffsetMs: epochMs + now + this.#clockSkewMs - clock.at(now),
       seeded: seeds.length > 0 || snapshot.known.length > 0,
     }
@@ -389,9 +389,9 @@ export class Host {
     const loop: EventLoop = new EventLoop({
       machine: {
         step: (event, now) => {
-          this.#trace(`< ${summary(event)}`)
+          this.#trace(`< ${summariseForTrace(event)}`)
           const step = (each: Event) => agent.step(each, now)
-          const effects = isDowngraded ? earlierStep(event, step) : step(event)
+          const effects = isDowngraded ? stepAsLegacyAgent(event, step) : step(event)
           watcher.decided(this, effects)
           return effects
         },
@@ -400,7 +400,7 @@ export class Host {
       clock,
       soon: (callback) => this.#after(0, callback),
       perform: (effects) => {
-        for (const effect of effects) this.#trace(`> ${summary(effect)}`)
+        for (const effect of effects) this.#trace(`> ${summariseForTrace(effect)}`)
         runner.perform(effects)
       },
       failed: (error) => {
@@ -472,7 +472,7 @@ export class Host {
     }
   }
 
-  #transportPort(station: Station): RunnerOptions['transport'] {
+  #transportPort(station: SimulatedTransport): EffectRunnerDeps['transport'] {
     const { network, watcher } = this.#options
     const call = (act: () => void, failed = (): void => undefined): void => {
       if (!this.portFaults.has('transport')) return act()
@@ -484,8 +484,8 @@ export class Host {
         call(() => network.publish(station, entry))
       },
       goOnline: (isOnline) => network.goOnline(station, isOnline),
-      judge: (id, verdict) => {
-        const gossip = station.judge(id, verdict)
+      reportVerdict: (id, verdict) => {
+        const gossip = station.reportValidation(id, verdict)
         if (gossip) network.forward(station, gossip)
       },
       send: (peer, message) => call(() => network.send(station, peer, message)),
@@ -517,7 +517,7 @@ export class Host {
       if (this.portFaults.get(port) === 'hung') this.#after(slowMs, () => answer(callback))
       else callback()
     }
-    return new Later(
+    return new VirtualPromise(
       (callback) => this.#after(delayMs, () => answer(callback)),
       () => {
         // A program that times out may or may not have done its work.
@@ -532,14 +532,14 @@ export class Host {
   }
 
   /** Performs a disk write, and crashes the agent before or after it if `crashAt` says so. */
-  #write(persist: () => Answer<void>): Answer<void> {
+  #write(persist: () => AsyncResult<void>): AsyncResult<void> {
     this.#writes += 1
     const isLast = this.#writes === this.crashAt?.write
     if (!isLast) return persist()
     const crash = () => this.#after(0, () => this.crash())
-    if (this.crashAt?.moment === 'before') return new Later(crash, () => undefined)
+    if (this.crashAt?.moment === 'before') return new VirtualPromise(crash, () => undefined)
     const written = persist()
-    return new Later(
+    return new VirtualPromise(
       () => written.then(crash, crash),
       () => undefined,
     )
@@ -550,9 +550,9 @@ export class Host {
   }
 }
 
-export const lengthOf = ({ family }: Address): number => (family === 4 ? 16 : 64)
+export const lanPrefixLength = ({ family }: Address): number => (family === 4 ? 16 : 64)
 
-export const dialable = (address: Address, port: number): string =>
+export const toMultiaddr = (address: Address, port: number): string =>
   `/ip${address.family}/${address.text}/tcp/${port}`
 
 /** Returns the duration of a write to the simulated disk. */

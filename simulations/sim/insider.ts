@@ -5,11 +5,11 @@ import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
-import { Forge } from '../insider/forge.ts'
-import type { Words } from '../insider/words.ts'
-import type { Network } from './network.ts'
-import type { Station } from './station.ts'
-import type { World } from './world.ts'
+import { EntryForger } from '../insider/forge.ts'
+import type { RecordAttack } from '../insider/words.ts'
+import type { SimulatedNetwork } from './network.ts'
+import type { SimulatedTransport } from './station.ts'
+import type { SimulatedWorld } from './world.ts'
 
 /** The insider's address. It is on the hosts' network, but no host uses it. */
 const address = '192.168.250.250'
@@ -19,21 +19,21 @@ export class Insider {
   /** Every prefix that the insider has ever claimed or announced. */
   readonly wanted = new Set<string>()
   readonly keys: KeyPair
-  readonly #world: World
-  readonly #network: Network
-  readonly #forge: Forge
-  readonly #station: Station
+  readonly #world: SimulatedWorld
+  readonly #network: SimulatedNetwork
+  readonly #forge: EntryForger
+  readonly #station: SimulatedTransport
 
   constructor(
-    world: World,
-    network: Network,
+    world: SimulatedWorld,
+    network: SimulatedNetwork,
     { pool, addresses }: { readonly pool: Pool; readonly addresses: readonly string[] },
   ) {
     const random = world.random.fork()
     this.#world = world
     this.#network = network
     this.keys = keyPairFromSeed(random.bytes(32))
-    this.#forge = new Forge({
+    this.#forge = new EntryForger({
       cluster: 'simulation',
       port,
       address,
@@ -49,7 +49,7 @@ export class Insider {
       seeds: addresses,
       hasMember: () => false,
       deliver: (event) => {
-        if (event.type === 'gossip-received') station.judge(event.id, 'ignore')
+        if (event.type === 'gossip-received') station.reportValidation(event.id, 'ignore')
       },
     })
     network.goOnline(station, true)
@@ -60,7 +60,7 @@ export class Insider {
    * Sends forged entries to all nodes, both as sync messages and by gossip. Entries that fail decoding or signature
    * verification are skipped, because they would never reach an agent's core.
    */
-  publish(words: Words, victims: readonly Entry<NodeRecord>[]): void {
+  publish(words: RecordAttack, victims: readonly Entry<NodeRecord>[]): void {
     const scene = {
       forge: this.#forge,
       self: this.keys,

@@ -3,13 +3,13 @@
  * removes without notification.
  */
 
-import { type Address, bitsOf, isUnroutable } from '../../src/core/ip/address.ts'
-import { contains, holds, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
+import { type Address, addressBits, isUnroutable } from '../../src/core/ip/address.ts'
+import { contains, containsAddress, type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type {
   BridgeState,
+  DesiredResources,
   FirewallRequest,
   ResourceOutcome,
-  Resources,
   TunnelState,
 } from '../../src/core/kernel/resources.ts'
 import type {
@@ -20,25 +20,25 @@ import type {
   KernelDump,
   KernelRoute,
   Link,
-  NeighbourQuestion,
+  NeighbourQuery,
   NextHopAnswer,
-  NextHopQuestion,
+  NextHopQuery,
   RouteChange,
   RouteKey,
   RouteResult,
   RouteTarget,
-  UsageAnswer,
-  UsageQuestion,
+  RouteUsageQuery,
+  RouteUsageResult,
 } from '../../src/core/kernel/route.ts'
-import { type BridgeAnswers, noAnswers } from '../../src/core/kernel/route.ts'
-import { routeText } from '../../src/core/kernel/route-text.ts'
-import type { Activity } from '../../src/core/kernel/tables/activity.ts'
+import { type NeighbourProxyConfig, noNeighbourProxy } from '../../src/core/kernel/route.ts'
+import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
+import type { PrefixActivity } from '../../src/core/kernel/tables/activity.ts'
 import type { OwnTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDevice } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
-import { keyText, placeText, RouteTable } from './route-table.ts'
-import type { Conditions } from './underlay.ts'
+import { formatRouteKey, formatTableRouteKey, RouteTable } from './route-table.ts'
+import type { UnderlayConditions } from './underlay.ts'
 import { linkMtu } from './underlay.ts'
 
 interface Interface extends Link {
@@ -66,13 +66,13 @@ export class FakeKernel {
   /** Why forwarding cannot be switched on. Empty if it can. */
   forwardingError: string | undefined
   /** The simulated contents of the nftables table that tracks traffic activity. */
-  activity: Activity = { sent: [], heard: [] }
-  conditions: Conditions = {}
-  firewall: OwnTables & Partial<Pick<Resources, 'opening'>> = {}
+  activity: PrefixActivity = { sent: [], heard: [] }
+  conditions: UnderlayConditions = {}
+  firewall: OwnTables & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
   #forwards = false
-  #answers = noAnswers
+  #answers = noNeighbourProxy
   readonly #links = new Map<number, Interface>()
   #addresses: HostAddress[] = []
   /**
@@ -146,14 +146,14 @@ export class FakeKernel {
     })
   }
 
-  lookUpNextHops(questions: readonly NextHopQuestion[]): readonly NextHopAnswer[] {
+  lookUpNextHops(questions: readonly NextHopQuery[]): readonly NextHopAnswer[] {
     return questions.map((question) => ({
       question,
       ifindex: this.#linkOf(question.nextHop, question.ifindex),
     }))
   }
 
-  lookUpUsage(questions: readonly UsageQuestion[]): readonly UsageAnswer[] {
+  lookUpUsage(questions: readonly RouteUsageQuery[]): readonly RouteUsageResult[] {
     return questions.map((question) => ({ question, use: this.#useOf(question) }))
   }
 
@@ -165,7 +165,7 @@ export class FakeKernel {
   }
 
   /** The addresses for which the bridge answers neighbour requests. */
-  get answers(): BridgeAnswers {
+  get answers(): NeighbourProxyConfig {
     return this.#answers
   }
 
@@ -227,7 +227,7 @@ export class FakeKernel {
     const wanted = [...tunnel.gateways, ...tunnel.trialAddresses].map((address) => ({
       ifindex,
       address,
-      length: bitsOf(address.family),
+      length: addressBits(address.family),
       owned: true as const,
     }))
     for (const held of wanted) this.addAddress(held)
@@ -237,11 +237,11 @@ export class FakeKernel {
     return undefined
   }
 
-  scanBridge(questions: readonly NeighbourQuestion[]): BridgeScan {
-    const asked = new Set(questions.map(({ address }) => address.text))
+  scanBridge(questions: readonly NeighbourQuery[]): BridgeScan {
+    const queried = new Set(questions.map(({ address }) => address.text))
     return {
-      answering: this.#containers.filter(({ text }) => asked.has(text)),
-      silentPorts: this.#containers.flatMap(({ text }, port) => (asked.has(text) ? [] : port)),
+      answering: this.#containers.filter(({ text }) => queried.has(text)),
+      silentPorts: this.#containers.flatMap(({ text }, port) => (queried.has(text) ? [] : port)),
     }
   }
 
@@ -405,12 +405,12 @@ export class FakeKernel {
       this.#routes.delete(key)
       // Restore any connected route that the removed route was shadowing. Linux keeps both under the same key.
       for (const held of this.#addresses)
-        if (held.length === key.prefix.length && holds(key.prefix, held.address))
+        if (held.length === key.prefix.length && containsAddress(key.prefix, held.address))
           this.#connect(held)
       return ['done']
     }
     if (found) {
-      if (!found.owned) this.#inTheWay.add(keyText(key))
+      if (!found.owned) this.#inTheWay.add(formatRouteKey(key))
       return ['exists', 'EEXIST']
     }
     const { target } = change
@@ -434,10 +434,10 @@ export class FakeKernel {
     return this.isUp(target.ifindex) ? target.ifindex : undefined
   }
 
-  #useOf({ key, destination }: UsageQuestion): UsageAnswer['use'] {
+  #useOf({ key, destination }: RouteUsageQuery): RouteUsageResult['use'] {
     const route = this.#match(destination, 0)
     if (!route) return { type: 'none', error: 'ENETUNREACH' }
-    if (route.owned && keyText(route) === keyText(key)) {
+    if (route.owned && formatRouteKey(route) === formatRouteKey(key)) {
       const { target } = route
       const isDown = target.type === 'via' && !this.#links.get(target.ifindex)?.carrier
       return { type: isDown ? 'dead' : 'ours' }
@@ -447,7 +447,7 @@ export class FakeKernel {
     }
     const { prefix: to, otherTable, target } = route
     const ifindex = 'ifindex' in target ? target.ifindex : undefined
-    const text = routeText(route, (index) => `if${index}`)
+    const text = formatIpRoute(route, (index) => `if${index}`)
     return { type: 'other', route: text, prefix: to, otherTable, ifindex }
   }
 
@@ -487,7 +487,7 @@ export class FakeKernel {
    */
   #connect(held: HostAddress): void {
     // A /32 or /128 address has no connected route.
-    if (held.length === bitsOf(held.address.family)) return
+    if (held.length === addressBits(held.address.family)) return
     const route = connectedRoute(held)
     if (!this.#routes.get(route) && this.isUp(held.ifindex)) this.putRoute(route)
   }
@@ -499,7 +499,8 @@ export class FakeKernel {
     const route = connectedRoute(held)
     const isShared = rest.some(
       (other) =>
-        other.ifindex === held.ifindex && placeText(connectedRoute(other)) === placeText(route),
+        other.ifindex === held.ifindex &&
+        formatTableRouteKey(connectedRoute(other)) === formatTableRouteKey(route),
     )
     if (!isShared && this.#routes.get(route)?.target.type === 'other') {
       this.removeRoute(route)
@@ -527,8 +528,8 @@ export class FakeKernel {
   }
 
   #reportRoute(type: 'route-added' | 'route-removed', route: KernelRoute): void {
-    const wasInTheWay = this.#inTheWay.has(keyText(route)) && !route.owned
-    if (wasInTheWay && type === 'route-removed') this.#inTheWay.delete(keyText(route))
+    const wasInTheWay = this.#inTheWay.has(formatRouteKey(route)) && !route.owned
+    if (wasInTheWay && type === 'route-removed') this.#inTheWay.delete(formatRouteKey(route))
     const concerns = this.#isLedTo(route) && (wasInTheWay || this.#isInteresting(route.prefix))
     if (route.owned || concerns) this.#report({ type, route })
     else this.#report({ type: 'foreign-routes-changed', count: 1 })

@@ -2,14 +2,20 @@
 
 import { invariant } from '../../src/core/step/invariant.ts'
 import { clusterKeyOf, type KeyChange, keyringOf } from '../../src/wire/cluster-key.ts'
-import { newChange, type Standing, standingOf, withChange } from '../../src/wire/key-history.ts'
-import type { Host } from './host.ts'
-import type { Swarm } from './swarm.ts'
+import {
+  applyKeyChange,
+  classifyKeyChange,
+  createKeyChange,
+  type KeyChangeRelation,
+} from '../../src/wire/key-history.ts'
+import type { SimulatedHost } from './host.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
-const newKey = ({ world }: Swarm): string => Buffer.from(world.random.bytes(32)).toString('hex')
+const newKey = ({ world }: SimulatedCluster): string =>
+  Buffer.from(world.random.bytes(32)).toString('hex')
 
 /** Gives all hosts the same new cluster key. Call it before they start. */
-export function giveKey(swarm: Swarm): void {
+export function distributeClusterKey(swarm: SimulatedCluster): void {
   const key = newKey(swarm)
   for (const host of swarm.hosts) host.keyFiles = { key, changes: [] }
 }
@@ -18,11 +24,15 @@ export function giveKey(swarm: Swarm): void {
  * Rotates the key on one host, excluding the hosts in `without`. Returns the key change that the other hosts must
  * apply.
  */
-export function rotateKey(swarm: Swarm, host: Host, without: readonly Host[] = []): KeyChange {
+export function rotateKey(
+  swarm: SimulatedCluster,
+  host: SimulatedHost,
+  without: readonly SimulatedHost[] = [],
+): KeyChange {
   const view = host.agent?.view()
   invariant(view !== undefined && host.keyFiles !== undefined, 'a running host with a key rotates')
   const leaving = without.map(({ config }) => config.self)
-  const line = newChange(host.keyFiles, {
+  const line = createKeyChange(host.keyFiles, {
     key: newKey(swarm),
     // Use microseconds, so that rotations within the same millisecond are still ordered.
     wallMs: swarm.world.now * 1_000,
@@ -34,15 +44,15 @@ export function rotateKey(swarm: Swarm, host: Host, without: readonly Host[] = [
   return line
 }
 
-export function switchKey(host: Host, line: KeyChange): Standing {
+export function switchKey(host: SimulatedHost, line: KeyChange): KeyChangeRelation {
   const { keyFiles, agent } = host
   invariant(keyFiles !== undefined, 'the host has a key')
-  const standing = standingOf(line, keyFiles)
+  const standing = classifyKeyChange(line, keyFiles)
   if (standing !== 'next' && standing !== 'winning-rival') return standing
   // Use the agent's key ids only if it has loaded the current key files. The real command waits for that.
   const keyIds = agent?.view().keyIds
   const isCurrent = keyIds?.[0] === clusterKeyOf(keyFiles.key).id
-  const { key, changes } = withChange(keyFiles, line, isCurrent ? keyIds : undefined)
+  const { key, changes } = applyKeyChange(keyFiles, line, isCurrent ? keyIds : undefined)
   host.keyFiles = { key, changes }
   host.command({ type: 'switch-key', keyring: keyringOf(key, changes) })
   return standing

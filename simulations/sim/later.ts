@@ -1,8 +1,8 @@
 /** A promise-like result that is delivered in virtual time, which a real promise cannot do. */
 
-import type { Answer } from '../../src/ports/answer.ts'
+import type { AsyncResult } from '../../src/ports/answer.ts'
 
-export class Later<T> implements Answer<T> {
+export class VirtualPromise<T> implements AsyncResult<T> {
   readonly #plan: (callback: () => void) => void
   readonly #value: () => T
 

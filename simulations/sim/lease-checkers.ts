@@ -1,20 +1,20 @@
 /** Checks that container addresses stay unique and reachable, whatever happens to their subnets. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import { type Address, bitsOf, isAmong } from '../../src/core/ip/address.ts'
+import { type Address, addressBits, includesAddress } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
-import { holds, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
+import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
-import type { Island, Observed, Violation } from './observed.ts'
-import { bestTarget, leadsTo } from './underlay.ts'
+import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import { bestRouteTarget, leadsTo } from './underlay.ts'
 
 /**
  * Checks that every container is reachable from every host. If several containers have the same address, exactly one
  * must be reachable, and the other containers' hosts must report the address as lost.
  */
-export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
-  const holders = new Map<string, { host: Observed; lease: Lease }[]>()
+export function checkLeasesReachable({ hosts, records, isGone }: ConnectedGroup): Violation[] {
+  const holders = new Map<string, { host: HostSnapshot; lease: Lease }[]>()
   for (const host of hosts) {
     for (const lease of host.leases) {
       const text = lease.address.text
@@ -36,7 +36,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
       )
     }
     return ways.flatMap(({ host: from, routes }) => {
-      const wrong = misses(from, only.host, address, routes.longestMatch(address)?.target)
+      const wrong = findRoutingFault(from, only.host, address, routes.longestMatch(address)?.target)
       return wrong === undefined ? [] : [violation(from, wrong)]
     })
   })
@@ -46,7 +46,7 @@ export function leasesLive({ hosts, records, isGone }: Island): Violation[] {
  * Checks that every node knows exactly the container names on live hosts, and answers forward and reverse lookups for
  * them.
  */
-export function names({ hosts, records, isGone }: Island): Violation[] {
+export function checkContainerNames({ hosts, records, isGone }: ConnectedGroup): Violation[] {
   const expected = hosts.flatMap((host) =>
     host.leases
       .filter((lease) => !reportsLost(host, lease))
@@ -74,7 +74,7 @@ export function names({ hosts, records, isGone }: Island): Violation[] {
     )
     const lacking = expected.find(({ name, address }) => {
       const all = answers.get(name) ?? []
-      return !view.nameOf(address) || (all.length < answersMin && !isAmong(all, address))
+      return !view.nameOf(address) || (all.length < answersMin && !includesAddress(all, address))
     })
     const surplus = known.find((each) => !wanted.has(each))
     const what = lacking
@@ -88,11 +88,11 @@ export function names({ hosts, records, isGone }: Island): Violation[] {
 const answersMin = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
-export class Grants {
+export class GrantChecker {
   /** The id of the attachment that was granted each address, keyed by host and address. */
   readonly #reported = new Map<string, string>()
 
-  granted({ name }: Pick<Observed, 'name'>, leases: readonly Lease[]): Violation[] {
+  granted({ name }: Pick<HostSnapshot, 'name'>, leases: readonly Lease[]): Violation[] {
     return leases.flatMap(({ address: { text }, attachment }) => {
       const key = `${name} ${text}`
       const before = this.#reported.get(key)
@@ -104,14 +104,14 @@ export class Grants {
   }
 
   /** Stops tracking an attachment whose release has been requested, because the release may or may not take effect. */
-  mayBeReleased({ name }: Pick<Observed, 'name'>, id: string): void {
+  mayBeReleased({ name }: Pick<HostSnapshot, 'name'>, id: string): void {
     for (const [key, holder] of this.#reported) {
       if (holder === id && key.startsWith(`${name} `)) this.#reported.delete(key)
     }
   }
 
   /** Checks that every granted address is still leased. Reinstalled hosts are exempted with `forget`. */
-  kept(hosts: readonly Observed[]): Violation[] {
+  kept(hosts: readonly HostSnapshot[]): Violation[] {
     return hosts.flatMap((host) =>
       [...this.#reported].flatMap(([key, id]) => {
         const [name, text] = key.split(' ')
@@ -124,7 +124,7 @@ export class Grants {
     )
   }
 
-  forget({ name }: Pick<Observed, 'name'>): void {
+  forget({ name }: Pick<HostSnapshot, 'name'>): void {
     for (const key of this.#reported.keys())
       if (key.startsWith(`${name} `)) this.#reported.delete(key)
   }
@@ -133,15 +133,15 @@ export class Grants {
 /** True if the node holds the subnet or keeps some of its addresses. */
 const mayHave = ({ claims, kept }: NodeRecord, leases: readonly { lease: Lease }[]): boolean =>
   leases.some(({ lease: { address } }) =>
-    [...claims, ...kept].some(({ prefix }) => holds(prefix, address)),
+    [...claims, ...kept].some(({ prefix }) => containsAddress(prefix, address)),
   )
 
-const reportsLost = (host: Observed, { address }: Lease): boolean =>
+const reportsLost = (host: HostSnapshot, { address }: Lease): boolean =>
   host.view().kept.some(({ lease, lostTo }) => lease.address.text === address.text && lostTo !== '')
 
-function misses(
-  from: Observed,
-  to: Observed,
+function findRoutingFault(
+  from: HostSnapshot,
+  to: HostSnapshot,
   address: Address,
   target: RouteTarget | undefined,
 ): string | undefined {
@@ -169,7 +169,7 @@ class Routes {
     for (const route of routes) {
       const { prefix, otherTable } = route
       if (otherTable !== undefined) continue
-      if (prefix.length < bitsOf(prefix.family)) this.#broad.push(route)
+      if (prefix.length < addressBits(prefix.family)) this.#broad.push(route)
       else if (!this.#single.has(prefix.text)) this.#single.set(prefix.text, route)
     }
   }
@@ -179,7 +179,7 @@ class Routes {
     if (single) return single
     let best: KernelRoute | undefined
     for (const route of this.#broad) {
-      if (!holds(route.prefix, address)) continue
+      if (!containsAddress(route.prefix, address)) continue
       if (!best || route.prefix.length > best.prefix.length) best = route
     }
     return best
@@ -191,8 +191,8 @@ class Routes {
  * are derived from the nodes' records.
  */
 export function* keptRoutes(
-  { records, keepers, standings, isGone }: Island,
-  host: Observed,
+  { records, keepers, standings, isGone }: ConnectedGroup,
+  host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {
   const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
   for (const { origin, kept } of keepers) {
@@ -204,7 +204,7 @@ export function* keptRoutes(
   }
   for (const { address, nodes } of keeping.values()) {
     const holder = standings.find(
-      ({ standing, claim }) => standing === 'winner' && holds(claim.prefix, address),
+      ({ standing, claim }) => standing === 'winner' && containsAddress(claim.prefix, address),
     )
     const awards = records.find(({ origin }) => origin === holder?.origin)?.awarded ?? []
     const award = awards.find((each) =>
@@ -224,12 +224,12 @@ export function* keptRoutes(
     const record = records.find(({ origin }) => origin === keeper)
     const target = isGone(keeper)
       ? ({ type: 'unreachable' } as const)
-      : bestTarget(host, record, prefix.family)
+      : bestRouteTarget(host, record, prefix.family)
     if (target) yield { prefix, target }
   }
 }
 
-const violation = ({ name: host }: Observed, what: string): Violation => ({
+const violation = ({ name: host }: HostSnapshot, what: string): Violation => ({
   checker: 'leases-live',
   host,
   what,

@@ -3,14 +3,14 @@
 import type {
   Lease,
   LeaseChange,
-  RestingAddress,
+  ReleasedAddress,
   StoredLeases,
 } from '../../src/core/addresses/lease.ts'
 import { unreachable } from '../../src/core/step/invariant.ts'
 
 export class LeaseTable {
   readonly #leases = new Map<string, Lease>()
-  readonly #resting = new Map<string, RestingAddress>()
+  readonly #resting = new Map<string, ReleasedAddress>()
 
   apply(changes: readonly LeaseChange[]): void {
     for (const change of changes) this.#apply(change)

@@ -1,21 +1,25 @@
 /** Everything that nodes have published. The checkers derive their expectations from it. */
 
-import { type OwnedClaim, resolve, type Standing } from '../../src/core/claims/ownership.ts'
-import { Witnesses } from '../../src/core/claims/tenure.ts'
+import {
+  type ClaimStanding,
+  type OwnedClaim,
+  resolveClaims,
+} from '../../src/core/claims/ownership.ts'
+import { WitnessReportIndex } from '../../src/core/claims/tenure.ts'
 import { overlaps, type Prefix } from '../../src/core/ip/prefix.ts'
-import type { Body, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
+import type { Entry, EntryBody, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { supersedes } from '../../src/core/records/record-map.ts'
 
-export class Ledger {
+export class PublicationLedger {
   readonly #entries = new Map<NodeId, Entry>()
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
-  readonly #witnesses = new Witnesses()
+  readonly #witnesses = new WitnessReportIndex()
   readonly #past = new Map<string, OwnedClaim>()
-  #standings: readonly Standing[] | undefined
-  readonly #isOut: (body: Body) => boolean
+  #standings: readonly ClaimStanding[] | undefined
+  readonly #isOut: (body: EntryBody) => boolean
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
-  constructor(isOut: (body: Body) => boolean = () => false) {
+  constructor(isOut: (body: EntryBody) => boolean = () => false) {
     this.#isOut = isOut
   }
 
@@ -39,7 +43,7 @@ export class Ledger {
   }
 
   /** Adds everything from another ledger. */
-  join(other: Ledger): void {
+  join(other: PublicationLedger): void {
     for (const owned of other.#past.values()) this.#past.set(pastKey(owned), owned)
     for (const entry of other.#entries.values()) this.write(entry)
     for (const [text, fence] of other.#fences) {
@@ -49,8 +53,8 @@ export class Ledger {
   }
 
   /** Returns the ledger that remains if only these entries are still known. */
-  reducedTo(entries: Iterable<Entry>): Ledger {
-    const reduced = new Ledger(this.#isOut)
+  reducedTo(entries: Iterable<Entry>): PublicationLedger {
+    const reduced = new PublicationLedger(this.#isOut)
     for (const owned of this.#past.values()) reduced.#past.set(pastKey(owned), owned)
     for (const entry of entries) reduced.write(entry)
     return reduced
@@ -92,8 +96,8 @@ export class Ledger {
   }
 
   /** All current claims and whether each wins, recomputed from scratch after every change. */
-  get standings(): readonly Standing[] {
-    this.#standings ??= resolve(this.#counting.flatMap(claimsOf), {
+  get standings(): readonly ClaimStanding[] {
+    this.#standings ??= resolveClaims(this.#counting.flatMap(claimsOf), {
       fenceOf: (prefix) => this.fenceOf(prefix),
       // A simulated cluster has one pool.
       isOurs: () => true,

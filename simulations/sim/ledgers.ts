@@ -1,24 +1,24 @@
 /** Keeps a separate ledger of published entries for each side of a network partition. */
 
-import type { Body, Entry } from '../../src/core/records/record.ts'
-import { Ledger } from './ledger.ts'
+import type { Entry, EntryBody } from '../../src/core/records/record.ts'
+import { PublicationLedger } from './ledger.ts'
 
-export class Ledgers {
-  readonly #isOut: (body: Body) => boolean
-  #byGroup = new Map<number, Ledger>()
+export class PartitionLedgers {
+  readonly #isOut: (body: EntryBody) => boolean
+  #byGroup = new Map<number, PublicationLedger>()
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
-  constructor(isOut: (body: Body) => boolean) {
+  constructor(isOut: (body: EntryBody) => boolean) {
     this.#isOut = isOut
   }
 
-  of(group: number): Ledger {
-    const ledger = this.#byGroup.get(group) ?? new Ledger(this.#isOut)
+  of(group: number): PublicationLedger {
+    const ledger = this.#byGroup.get(group) ?? new PublicationLedger(this.#isOut)
     this.#byGroup.set(group, ledger)
     return ledger
   }
 
-  all(): Iterable<readonly [number, Ledger]> {
+  all(): Iterable<readonly [number, PublicationLedger]> {
     return this.#byGroup
   }
 
@@ -43,14 +43,14 @@ export class Ledgers {
     }
   }
 
-  #joined(): Ledger {
-    const joined = new Ledger(this.#isOut)
+  #joined(): PublicationLedger {
+    const joined = new PublicationLedger(this.#isOut)
     for (const ledger of this.#byGroup.values()) joined.join(ledger)
     return joined
   }
 
-  #copyOf(ledger: Ledger): Ledger {
-    const copy = new Ledger(this.#isOut)
+  #copyOf(ledger: PublicationLedger): PublicationLedger {
+    const copy = new PublicationLedger(this.#isOut)
     copy.join(ledger)
     return copy
   }

@@ -3,7 +3,7 @@
 import type { NodeId } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
-export class Lines {
+export class Connectivity {
   readonly #groups = new Map<NodeId, number>()
   readonly #dark = new Set<NodeId>()
   /** One-way failures as `sender>receiver`. */

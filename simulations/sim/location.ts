@@ -2,7 +2,7 @@
 
 import type { Address } from '../../src/core/ip/address.ts'
 
-export interface Location {
+export interface NetworkLocation {
   /** The site's name. Hosts at the same site can reach each other's local addresses. */
   readonly site: string
   /** The external address of the host's NAT. If absent, every host can reach this host. */
@@ -11,10 +11,10 @@ export interface Location {
   readonly publicAddress?: Address
 }
 
-export const internet: Location = { site: '' }
+export const internet: NetworkLocation = { site: '' }
 
 /** Returns a location behind NAT. Several separate networks may share one external address. */
-export const behindNat = (outside: Address, network = 'main'): Location => ({
+export const behindNat = (outside: Address, network = 'main'): NetworkLocation => ({
   site: `${outside.text} ${network}`,
   outside,
 })

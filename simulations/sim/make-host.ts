@@ -8,30 +8,37 @@ import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
 import { healthCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
-import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
+import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { dialable, Host, type HostOptions, lengthOf, syncDelay, type Watcher } from './host.ts'
+import {
+  type HostObserver,
+  lanPrefixLength,
+  SimulatedHost,
+  type SimulatedHostOptions,
+  syncDelay,
+  toMultiaddr,
+} from './host.ts'
 import { FakeKernel } from './kernel.ts'
-import { laterSealer } from './later-version.ts'
-import type { Network } from './network.ts'
-import type { Operator } from './operator.ts'
+import { futureVersionSigner } from './later-version.ts'
+import type { SimulatedNetwork } from './network.ts'
+import type { SimulatedOperator } from './operator.ts'
 import { FakeStore } from './store.ts'
-import { deviceName } from './wireguard.ts'
-import type { World } from './world.ts'
+import { wireguardDeviceName } from './wireguard.ts'
+import type { SimulatedWorld } from './world.ts'
 
-export interface Surroundings {
-  readonly world: World
-  readonly network: Network
-  readonly watcher: Watcher
+export interface MakeHostDeps {
+  readonly world: SimulatedWorld
+  readonly network: SimulatedNetwork
+  readonly watcher: HostObserver
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
   readonly parts?: readonly CreatePart[]
   readonly timing: Partial<CoreTiming>
-  readonly operator: Operator | undefined
-  readonly hostAt: HostOptions['hostAt']
-  readonly allHosts: HostOptions['allHosts']
+  readonly operator: SimulatedOperator | undefined
+  readonly hostAt: SimulatedHostOptions['hostAt']
+  readonly allHosts: SimulatedHostOptions['allHosts']
 }
 
 export const clusterName = 'simulation'
@@ -46,27 +53,27 @@ const parts = (await Promise.all(on.flatMap((feature) => feature.part?.(settings
 )
 
 /** Values copied from another host. By default the addresses follow from the index, and the key is new. */
-export interface Likeness {
+export interface HostOverrides {
   readonly place?: readonly Address[]
   readonly keys?: KeyPair
   /** An existing host whose site, cluster keys and settings the new host shares. */
-  readonly beside?: Host
+  readonly beside?: SimulatedHost
 }
 
 export function makeHost(
   index: number,
-  around: Surroundings,
-  { place = placeOf(index), keys, beside }: Likeness = {},
-): Host {
+  around: MakeHostDeps,
+  { place = uplinkAddressesOf(index), keys, beside }: HostOverrides = {},
+): SimulatedHost {
   const { world, network, watcher, pool, seeds, timing, operator, hostAt, allHosts } = around
   const pair = keys ?? keyPairFromSeed(world.random.bytes(32))
   const random = world.random.fork()
-  const config: HostOptions['config'] = {
+  const config: SimulatedHostOptions['config'] = {
     self: pair.id,
     name: `host-${String(index).padStart(3, '0')}`,
     cluster: clusterName,
     software: 'starling/simulated',
-    seal: sealer(pair),
+    seal: createEntrySigner(pair),
     hash: hashText,
     health: healthCodec(pair, ({ code }) => warn(code, '')),
     pools: [pool],
@@ -79,7 +86,7 @@ export function makeHost(
     port,
     firewall: { masquerades: true, opens: true, inside: [], accepted: [] },
     tunnel: { device: 'starling-x', id: 83, port: 4790, isAlways: false },
-    wireguardDevice: deviceName,
+    wireguardDevice: wireguardDeviceName,
     parts: around.parts ?? parts,
     tables: features.flatMap(({ tables = [] }) => tables),
     timing: { ...defaultTiming, ...timing },
@@ -87,13 +94,13 @@ export function makeHost(
   }
   const kernel = new FakeKernel({
     scope: { table: 254, protocol: 83, interest: [pool.prefix] },
-    addresses: place.map((address) => ({ address, length: lengthOf(address) })),
+    addresses: place.map((address) => ({ address, length: lanPrefixLength(address) })),
     later: (deliver) => world.after(random.between(0.1, 2), deliver),
   })
   const store = new FakeStore({
     later: (synced, extraMs) => world.after(syncDelay(random) + extraMs, synced),
   })
-  const host = new Host({
+  const host = new SimulatedHost({
     world,
     network,
     kernel,
@@ -105,11 +112,11 @@ export function makeHost(
     config,
     place,
     keys: pair,
-    laterSeal: laterSealer(pair),
+    laterSeal: futureVersionSigner(pair),
     seeds: seeds.flatMap((seed) =>
-      placeOf(seed)
+      uplinkAddressesOf(seed)
         .slice(0, 1)
-        .map((address) => dialable(address, port)),
+        .map((address) => toMultiaddr(address, port)),
     ),
     clockSkewMs: random.between(-50, 50),
   })
@@ -119,22 +126,25 @@ export function makeHost(
     host.nextStart = beside.nextStart
   }
   if (beside?.location.outside) host.wireguard.outsidePort = 1_024 + random.below(60_000)
-  if (beside?.encryption) encrypt(host, beside.encryption.offer, random.bytes(32))
+  if (beside?.encryption) enableEncryption(host, beside.encryption.offer, random.bytes(32))
   return host
 }
 
 /** Enables WireGuard on a host, from its next start. */
-export function encrypt(
-  host: Host,
+export function enableEncryption(
+  host: SimulatedHost,
   { isRequired, isRelay }: Record<'isRequired' | 'isRelay', boolean>,
   secret: Uint8Array,
 ): void {
-  const { proven } = wireguardKeyOf(secret, host.config.self)
-  host.encryption = { offer: { port: 7873, isRequired, isRelay, ...proven }, isProven }
+  const { proven } = deriveWireguardKey(secret, host.config.self)
+  host.encryption = {
+    offer: { port: 7873, isRequired, isRelay, ...proven },
+    isProven: verifyKeyProof,
+  }
 }
 
 /** Returns the uplink addresses of host number `index`. They are outside every pool that the scenarios use. */
-export const placeOf = (index: number, lan = 0): Address[] => {
+export const uplinkAddressesOf = (index: number, lan = 0): Address[] => {
   const number = index + 1
   const network = lan === 0 ? '192.168' : `10.${lan}`
   return [

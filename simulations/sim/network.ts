@@ -2,17 +2,17 @@
 
 import { defaultTiming } from '../../src/core/config.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
-import type { ProbeAnswer } from '../../src/core/liveness/watch.ts'
+import type { PeerProbeResult } from '../../src/core/liveness/watch.ts'
 import type { Entry, NodeId } from '../../src/core/records/record.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
-import type { Connection } from './connection.ts'
-import { Lines } from './lines.ts'
-import type { Location } from './location.ts'
+import type { SimulatedConnection } from './connection.ts'
+import { Connectivity } from './lines.ts'
+import type { NetworkLocation } from './location.ts'
 import type { Random } from './random.ts'
-import { type Attachment, Station } from './station.ts'
-import type { World } from './world.ts'
+import { SimulatedTransport, type SimulatedTransportDeps } from './station.ts'
+import type { SimulatedWorld } from './world.ts'
 
 export interface NetworkFaults {
   /** Minimum and maximum delay of a message. Different delays change the order of gossip. */
@@ -22,18 +22,18 @@ export interface NetworkFaults {
 }
 
 /** A period of packet loss in which heartbeats are dropped like datagrams. Real connections would retransmit them. */
-export interface Strain {
+export interface HeartbeatLoss {
   readonly lossRate: number
   readonly until: Millis
 }
 
 /** A connection, together with the node that monitors its peer over it. */
 interface Watching {
-  readonly station: Station
-  readonly connection: Connection<Station>
+  readonly station: SimulatedTransport
+  readonly connection: SimulatedConnection<SimulatedTransport>
 }
 
-export interface Traffic {
+export interface SimulatedTrafficCounts {
   gossipMessages: number
   syncMessages: number
   bytes: number
@@ -55,34 +55,34 @@ const dialTimeoutMs = 5_000
 const handshakeMs = 5_000
 const { watchMs } = defaultTiming
 
-export class Network {
-  readonly traffic = new Map<NodeId, Traffic>()
+export class SimulatedNetwork {
+  readonly traffic = new Map<NodeId, SimulatedTrafficCounts>()
   /** Counts the overdue heartbeats and unanswered dials that `strain` has caused. */
   readonly strained = { overdue: 0, silent: 0 }
   /** Nodes to which dial-backs fail, although other connections succeed. */
   readonly losesDialBacks = new Set<NodeId>()
   /** The fraction of `pages` messages that are dropped, in addition to other losses. */
   pageLossRate = 0
-  #strain: Strain | undefined
-  readonly #world: World
+  #strain: HeartbeatLoss | undefined
+  readonly #world: SimulatedWorld
   readonly #random: Random
   readonly #faults: NetworkFaults
-  readonly #stations = new Map<string, Station>()
+  readonly #stations = new Map<string, SimulatedTransport>()
   /** Addresses that once belonged to a host and are currently unused. */
   readonly #vacant = new Set<string>()
   /** The first address of each node. */
   readonly #homes = new Map<NodeId, string>()
-  readonly #lines = new Lines()
+  readonly #lines = new Connectivity()
 
-  constructor(world: World, faults: NetworkFaults) {
+  constructor(world: SimulatedWorld, faults: NetworkFaults) {
     this.#world = world
     this.#random = world.random.fork()
     this.#faults = faults
   }
 
   /** Called when a process starts to listen. */
-  attach(attachment: Attachment): Station {
-    const station = new Station(attachment, {
+  attach(attachment: SimulatedTransportDeps): SimulatedTransport {
+    const station = new SimulatedTransport(attachment, {
       dial: (address) => this.#dial(station, address),
       after: (delayMs, action) => this.#world.after(delayMs, action),
       jitter: () => this.#random.between(0.8, 1.2),
@@ -94,14 +94,14 @@ export class Network {
   }
 
   /** Sets whether the process connects to others. It always listens. */
-  goOnline(station: Station, isOnline: boolean): void {
+  goOnline(station: SimulatedTransport, isOnline: boolean): void {
     station.isOnline = isOnline
     if (isOnline) return
     for (const connection of station.connections()) this.#end(station, connection)
   }
 
   /** Detaches a process that has exited. Its kernel closes all connections, so reachable peers notice at once. */
-  detach(station: Station): void {
+  detach(station: SimulatedTransport): void {
     station.stop()
     // If a clone with the same identity is still running, the node is located at the clone's address.
     const left = this.#running().find(({ id }) => id === station.id)
@@ -140,7 +140,7 @@ export class Network {
   }
 
   /** Changes the host's addresses. Connections to the old ones fall silent. */
-  move(station: Station, addresses: readonly string[], location: Location): void {
+  move(station: SimulatedTransport, addresses: readonly string[], location: NetworkLocation): void {
     this.extend(station, addresses, location)
     for (const connection of station.connections()) {
       const peer = connection.other(station)
@@ -151,7 +151,11 @@ export class Network {
   }
 
   /** Changes the addresses at which the host can be dialled. */
-  extend(station: Station, addresses: readonly string[], location = station.location): void {
+  extend(
+    station: SimulatedTransport,
+    addresses: readonly string[],
+    location = station.location,
+  ): void {
     for (const address of placesOf(station)) {
       if (this.#stations.get(address) !== station) continue
       this.#stations.delete(address)
@@ -168,7 +172,7 @@ export class Network {
   }
 
   /** Starts dropping heartbeats on the existing connections. Connections opened later are unaffected. */
-  set strain(strain: Strain | undefined) {
+  set strain(strain: HeartbeatLoss | undefined) {
     this.#strain = strain
     if (strain) this.#miss(strain, this.#watching())
   }
@@ -186,7 +190,7 @@ export class Network {
    * Schedules the next false alarm. A peer becomes overdue when two consecutive heartbeats each lose their request or
    * their reply.
    */
-  #miss(strain: Strain, watching: readonly Watching[]): void {
+  #miss(strain: HeartbeatLoss, watching: readonly Watching[]): void {
     const rate = (watching.length * lostTwice(strain.lossRate)) / watchMs
     const waitMs = -Math.log(1 - this.#random.next()) / rate
     if (this.#world.now + waitMs > strain.until) return
@@ -210,7 +214,7 @@ export class Network {
   }
 
   /** Freezes an agent. It stops responding, but its kernel keeps the connections open. */
-  freeze(station: Station): void {
+  freeze(station: SimulatedTransport): void {
     station.isFrozen = true
     for (const connection of station.connections()) {
       const peer = connection.other(station)
@@ -218,7 +222,7 @@ export class Network {
     }
   }
 
-  thaw(station: Station): void {
+  thaw(station: SimulatedTransport): void {
     station.isFrozen = false
     for (const connection of station.connections()) {
       this.#receiveAgain(connection.other(station), connection)
@@ -248,16 +252,16 @@ export class Network {
     }
   }
 
-  disconnect(from: Station, peer: NodeId): void {
+  disconnect(from: SimulatedTransport, peer: NodeId): void {
     const connection = from.connection(peer)
     if (connection) this.#end(from, connection)
   }
 
   /** Simulates a liveness probe, which dials the peer afresh, and delivers the outcome as a `peer-probed` event. */
-  probe(from: Station, peer: NodeId, addresses: readonly string[]): void {
+  probe(from: SimulatedTransport, peer: NodeId, addresses: readonly string[]): void {
     const [address] = addresses
     const before = from.connection(peer)
-    const answer = (what: ProbeAnswer['type'], afterMs: Millis) =>
+    const answer = (what: PeerProbeResult['type'], afterMs: Millis) =>
       this.#world.after(afterMs, () => {
         if (!from.isRunning) return
         const connection = from.connection(peer)
@@ -297,7 +301,7 @@ export class Network {
     answer('connected', roundTripMs)
   }
 
-  dialBack(from: Station, peer: NodeId, addresses: readonly string[]): void {
+  dialBack(from: SimulatedTransport, peer: NodeId, addresses: readonly string[]): void {
     const isThere = this.#at(addresses[0] ?? '', from)?.id === peer
     const type = isThere && !this.losesDialBacks.has(peer) ? 'connected' : 'silent'
     const tookMs = type === 'silent' ? watchMs * silentShare : this.#latency(from)
@@ -310,7 +314,7 @@ export class Network {
    * Finds the process listening at an address, as seen from the given host. A host reaches its own site and all hosts
    * without NAT.
    */
-  #at(address: string, { location: { site } }: Station): Station | undefined {
+  #at(address: string, { location: { site } }: SimulatedTransport): SimulatedTransport | undefined {
     return this.#stations.get(site + address) ?? this.#stations.get(address)
   }
 
@@ -326,18 +330,21 @@ export class Network {
     return this.#lines.groupOf(id)
   }
 
-  publish(from: Station, entry: Entry): void {
+  publish(from: SimulatedTransport, entry: Entry): void {
     if (!from.remember(entry.hash, this.#world.now)) return
     for (const connection of from.connections()) this.#gossip(from, connection.other(from), entry)
   }
 
   /** Forwards an entry to the mesh peers other than its sender. Called only for entries that the core has accepted. */
-  forward(from: Station, gossip: { readonly entry: Entry; readonly from: NodeId }): void {
+  forward(
+    from: SimulatedTransport,
+    gossip: { readonly entry: Entry; readonly from: NodeId },
+  ): void {
     for (const { other } of from.mesh())
       if (other(from).id !== gossip.from) this.#gossip(from, other(from), gossip.entry)
   }
 
-  send(from: Station, to: NodeId, message: SyncMessage): void {
+  send(from: SimulatedTransport, to: NodeId, message: SyncMessage): void {
     const connection = from.connection(to)
     if (!connection) return
     const peer = connection.other(from)
@@ -362,7 +369,7 @@ export class Network {
     })
   }
 
-  #gossip(from: Station, to: Station, entry: Entry): void {
+  #gossip(from: SimulatedTransport, to: SimulatedTransport, entry: Entry): void {
     this.#count(from, entry.envelope.length + 40).gossipMessages += 1
     const connection = from.connection(to.id)
     if (!connection || !this.#receives(from, to) || this.#random.chance(this.#faults.lossRate)) {
@@ -379,7 +386,7 @@ export class Network {
   }
 
   /** Closes one end and informs the other if it is reachable. */
-  #end(station: Station, connection: Connection<Station>): void {
+  #end(station: SimulatedTransport, connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(station)
     connection.close(station)
     if (this.#reaches(station, peer)) {
@@ -387,7 +394,7 @@ export class Network {
     }
   }
 
-  #running(): Station[] {
+  #running(): SimulatedTransport[] {
     return [...new Set(this.#stations.values())].filter(({ isRunning }) => isRunning)
   }
 
@@ -405,7 +412,7 @@ export class Network {
    * Simulates missing heartbeats: reports the peer as overdue, and later closes the connection. The peer's watchers
    * notice first and alert the other nodes.
    */
-  #silence(station: Station, connection: Connection<Station>): void {
+  #silence(station: SimulatedTransport, connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(station)
     const isStill = () =>
       station.isRunning &&
@@ -421,7 +428,10 @@ export class Network {
   }
 
   /** Delivers the first heartbeat after a silence, or closes this end if the peer has closed its own meanwhile. */
-  #receiveAgain(station: Station, connection: Connection<Station>): void {
+  #receiveAgain(
+    station: SimulatedTransport,
+    connection: SimulatedConnection<SimulatedTransport>,
+  ): void {
     if (!connection.isSilent(station)) return
     const peer = connection.other(station)
     const laterMs = this.#random.between(0, watchMs / 2) + this.#latency(station, peer)
@@ -433,7 +443,7 @@ export class Network {
     })
   }
 
-  #dial(from: Station, address: string): void {
+  #dial(from: SimulatedTransport, address: string): void {
     const to = this.#at(address, from)
     const roundTripMs = this.#latency(from, to) + this.#latency(from, to)
     if (to === from) {
@@ -445,7 +455,7 @@ export class Network {
     }
   }
 
-  #answer(from: Station, address: string): void {
+  #answer(from: SimulatedTransport, address: string): void {
     const to = this.#at(address, from)
     const isThere = to?.isRunning && to.isOnline && !to.isFrozen
     if (!isThere || !from.isRunning || !this.#reaches(from, to) || from.keyFor(to) === undefined) {
@@ -458,7 +468,7 @@ export class Network {
     from.dialled(address, 'connected')
   }
 
-  #count(from: Station, bytes: number): Traffic {
+  #count(from: SimulatedTransport, bytes: number): SimulatedTrafficCounts {
     const fresh = { gossipMessages: 0, syncMessages: 0, bytes: 0, probes: 0 }
     const traffic = this.traffic.get(from.id) ?? fresh
     this.traffic.set(from.id, traffic)
@@ -466,15 +476,15 @@ export class Network {
     return traffic
   }
 
-  #reaches(a: Station, b: Station): boolean {
+  #reaches(a: SimulatedTransport, b: SimulatedTransport): boolean {
     return this.#lines.reaches(a.id, b.id)
   }
 
-  #receives(from: Station, to: Station): boolean {
+  #receives(from: SimulatedTransport, to: SimulatedTransport): boolean {
     return this.#lines.receives(from.id, to.id)
   }
 
-  #latency(...ends: readonly (Station | undefined)[]): Millis {
+  #latency(...ends: readonly (SimulatedTransport | undefined)[]): Millis {
     let extraMs = 0
     for (const end of ends) extraMs += end ? this.#lines.extraMs(end.id) : 0
     return this.#random.between(...this.#faults.latencyMs) + extraMs
@@ -485,7 +495,7 @@ export class Network {
  * Returns the lookup keys for a host's addresses. Behind NAT they include the site, because different sites may use the
  * same addresses.
  */
-const placesOf = ({ location: { site, outside }, addresses }: Station): string[] =>
+const placesOf = ({ location: { site, outside }, addresses }: SimulatedTransport): string[] =>
   addresses.map((address) => (outside ? site + address : address))
 
 /** The probability that two consecutive heartbeats each lose their request or their reply. */

@@ -1,14 +1,14 @@
 /** Types for the observed state of a simulated cluster and for violations. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import type { Standing } from '../../src/core/claims/ownership.ts'
+import type { ClaimStanding } from '../../src/core/claims/ownership.ts'
 import type { CoreConfig } from '../../src/core/config.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
-import type { Conditions } from './underlay.ts'
+import type { UnderlayConditions } from './underlay.ts'
 
 export interface Violation {
   readonly checker: string
@@ -17,7 +17,7 @@ export interface Violation {
 }
 
 /** A running host as seen from outside. */
-export interface Observed {
+export interface HostSnapshot {
   readonly name: string
   readonly id: NodeId
   readonly config: Pick<CoreConfig, 'pools' | 'metric'>
@@ -28,7 +28,7 @@ export interface Observed {
   readonly uplink: number
   /** The tunnel interface, or 0. */
   readonly tunnel: number
-  readonly conditionsAt?: (address: Address) => Conditions | undefined
+  readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
   /** True if the route works, which makes it acceptable even if a better one exists. */
   readonly isDetour?: (route: KernelRoute) => boolean
   /** Present if the host encrypts. Returns the node at which a packet to the address arrives. */
@@ -44,10 +44,10 @@ export interface Observed {
 }
 
 /** A group of hosts that can reach each other, and the published state available to them. */
-export interface Island {
-  readonly hosts: readonly Observed[]
+export interface ConnectedGroup {
+  readonly hosts: readonly HostSnapshot[]
   /** All current claims published within the group, in order of precedence. */
-  readonly standings: readonly Standing[]
+  readonly standings: readonly ClaimStanding[]
   /** The latest records of all nodes that have not left or been evicted. */
   readonly records: readonly NodeRecord[]
   /** Nodes whose containers still use addresses in a subnet that the node has lost. */

@@ -6,7 +6,7 @@ import type { NodeId } from '../../src/core/records/record.ts'
 import { credentialReader, signCertificate, signRevocation } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 
-export class Operator {
+export class SimulatedOperator {
   readonly #keys: ReturnType<typeof keyPairFromSeed>
   readonly #cluster: string
   readonly #signed = new Map<NodeId, string[]>()

@@ -4,7 +4,7 @@ import type { Note } from '../../src/core/note.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 
 /** The measurements of a phase. Times are virtual, and relative to the start of the phase. */
-export interface Phase {
+export interface PhaseMeasurements {
   readonly name: string
   readonly firstClaimMs: Millis | undefined
   readonly allConfirmedMs: Millis | undefined
@@ -12,11 +12,11 @@ export interface Phase {
   readonly settledMs: Millis
   /** The number of agents running at the end of the phase. */
   readonly hosts: number
-  readonly work: Work
+  readonly work: WorkCounters
 }
 
 /** Message and kernel write counts, summed over all hosts. */
-export interface Work {
+export interface WorkCounters {
   readonly gossipMessages: number
   readonly syncMessages: number
   readonly bytes: number
@@ -27,13 +27,13 @@ export interface Work {
 
 export class PhaseInProgress {
   readonly #startedAt: Millis
-  readonly #before: Work
+  readonly #before: WorkCounters
   #firstClaimAt: Millis | undefined
   #lastConfirmedAt: Millis | undefined
   #lastApplyAt: Millis | undefined
 
   /** `before`: the totals when the phase started. */
-  constructor(before: Work, now: Millis) {
+  constructor(before: WorkCounters, now: Millis) {
     this.#before = before
     this.#startedAt = now
   }
@@ -47,7 +47,11 @@ export class PhaseInProgress {
     this.#lastApplyAt = now
   }
 
-  end(name: string, at: { readonly hosts: number; readonly work: Work }, now: Millis): Phase {
+  end(
+    name: string,
+    at: { readonly hosts: number; readonly work: WorkCounters },
+    now: Millis,
+  ): PhaseMeasurements {
     const since = (moment: Millis | undefined) =>
       moment === undefined ? undefined : moment - this.#startedAt
     return {
@@ -62,7 +66,7 @@ export class PhaseInProgress {
   }
 }
 
-const workSince = (before: Work, after: Work): Work => ({
+const workSince = (before: WorkCounters, after: WorkCounters): WorkCounters => ({
   gossipMessages: after.gossipMessages - before.gossipMessages,
   syncMessages: after.syncMessages - before.syncMessages,
   bytes: after.bytes - before.bytes,

@@ -1,15 +1,15 @@
 /** Simulates an agent's probe sockets, by routing path probes and their echoes through the simulated kernels. */
 
 import type { Address } from '../../src/core/ip/address.ts'
-import type { Probes } from '../../src/core/paths/probe.ts'
+import type { ProbeBatch } from '../../src/core/paths/probe.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { ProbeEvent, ProbePort } from '../../src/ports/probes.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Random } from './random.ts'
-import { delivers } from './traffic.ts'
-import { hostBehind } from './underlay.ts'
+import { canDeliverPacket } from './traffic.ts'
+import { targetHostAddress } from './underlay.ts'
 
-export interface ProbeSurroundings {
+export interface FakeProbesDeps {
   readonly kernel: FakeKernel
   readonly random: Random
   now(): Millis
@@ -26,15 +26,15 @@ export interface ProbeSurroundings {
 const flowMs = 30_000
 
 export class FakeProbes implements ProbePort {
-  readonly #around: ProbeSurroundings
+  readonly #around: FakeProbesDeps
   readonly #bound = new Set<string>()
   readonly #sentAt = new Map<string, Millis>()
 
-  constructor(surroundings: ProbeSurroundings) {
+  constructor(surroundings: FakeProbesDeps) {
     this.#around = surroundings
   }
 
-  send({ test, from, to, sizes }: Probes): void {
+  send({ test, from, to, sizes }: ProbeBatch): void {
     const { now, deliver } = this.#around
     const sentAt = now()
     this.#bound.add(from.text)
@@ -53,7 +53,7 @@ export class FakeProbes implements ProbePort {
   ): void {
     const { kernel, random, now, at, behindWireguard } = this.#around
     this.#sentAt.set(to.text, now())
-    const host = hostBehind(kernel.routeTo(to))
+    const host = targetHostAddress(kernel.routeTo(to))
     const isEncrypted = kernel.routeTo(to)?.type === 'encrypted'
     const other = isEncrypted ? behindWireguard({ from, to }) : host && at(host)
     if (!other) return
@@ -62,7 +62,10 @@ export class FakeProbes implements ProbePort {
     const isReply = now() < (other.#sentAt.get(from.text) ?? -flowMs) + flowMs
     if (!other.#bound.has(to.text) || !there.has(to) || (dropsInput && !isReply)) return
     if (lossRate && random.chance(lossRate)) return
-    if (!isEncrypted && !delivers({ kernel, address: from }, { kernel: there, address: to }, size))
+    if (
+      !isEncrypted &&
+      !canDeliverPacket({ kernel, address: from }, { kernel: there, address: to }, size)
+    )
       return
     other.#around.later(() => arrived(other))
   }

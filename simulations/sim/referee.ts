@@ -2,7 +2,7 @@
 
 import type { CommandResult, Effect } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
-import { address, bitsOf } from '../../src/core/ip/address.ts'
+import { address, addressBits } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
@@ -11,44 +11,44 @@ import { fullMeshMax } from '../../src/core/records/peers.ts'
 import { type Entry, type NodeId, recordIn } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import { Allocations } from './allocations.ts'
+import { SimulatedAllocations } from './allocations.ts'
 import {
-  type Activity,
-  Authenticity,
-  agreement,
-  aliensUntouched,
-  claiming,
-  convergence,
-  encryptedDelivery,
-  fewConnections,
-  inSyncGate,
-  noTheft,
-  quiet,
-  undisturbed,
-  uniqueness,
-  Versions,
+  type ActivityCounters,
+  AuthenticityChecker,
+  checkAgreement,
+  checkAlienRoutes,
+  checkAllHaveClaims,
+  checkConnectionLimit,
+  checkEncryptedDelivery,
+  checkNoActivity,
+  checkNoRemovalBeforeSync,
+  checkNoSubnetTheft,
+  checkRouteConvergence,
+  checkSubnetsUnchanged,
+  checkUniqueClaims,
+  VersionChecker,
 } from './checkers.ts'
-import { Expectation } from './expectation.ts'
-import { Floods } from './floods.ts'
-import type { Host, Watcher } from './host.ts'
+import { ExpectedRoutes } from './expectation.ts'
+import { FloodDetector } from './floods.ts'
+import type { HostObserver, SimulatedHost } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import type { Insider } from './insider.ts'
 import { isTestRoute, uplinkIndex } from './kernel.ts'
-import { leasesLive, names } from './lease-checkers.ts'
-import type { Ledger } from './ledger.ts'
-import { Ledgers } from './ledgers.ts'
-import type { Network } from './network.ts'
-import type { Island, Observed, Violation } from './observed.ts'
-import type { Operator } from './operator.ts'
-import { type Phase, PhaseInProgress, sum, type Work } from './phase.ts'
+import { checkContainerNames, checkLeasesReachable } from './lease-checkers.ts'
+import type { PublicationLedger } from './ledger.ts'
+import { PartitionLedgers } from './ledgers.ts'
+import type { SimulatedNetwork } from './network.ts'
+import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
+import type { SimulatedOperator } from './operator.ts'
+import { PhaseInProgress, type PhaseMeasurements, sum, type WorkCounters } from './phase.ts'
 import { leasesOf, ownRecord } from './stored.ts'
-import type { Endpoint } from './traffic.ts'
-import { exchange, traffic } from './traffic.ts'
-import { hostBehind } from './underlay.ts'
-import type { World } from './world.ts'
+import type { TrafficEndpoint } from './traffic.ts'
+import { canExchangePackets, checkTraffic } from './traffic.ts'
+import { targetHostAddress } from './underlay.ts'
+import type { SimulatedWorld } from './world.ts'
 
 /** Thrown to abort a scenario after a violation, because later results would be meaningless. */
-export class NotSettled extends Error {}
+export class ScenarioAborted extends Error {}
 
 const pollMs = 100
 /** How long to let pending gossip drain after the last kernel has converged. */
@@ -59,55 +59,55 @@ const agreementMs = 3_000
 /** The interval between invariant checks in `endure`. */
 const checkMs = 500
 
-export interface Watched {
-  readonly world: World
-  readonly network: Network
-  readonly hosts: readonly Host[]
-  readonly running: readonly Host[]
+export interface RefereeDeps {
+  readonly world: SimulatedWorld
+  readonly network: SimulatedNetwork
+  readonly hosts: readonly SimulatedHost[]
+  readonly running: readonly SimulatedHost[]
   readonly isRough: boolean
   readonly acceptsDetours: boolean
-  checkKernel(host: Host): Violation[]
+  checkKernel(host: SimulatedHost): Violation[]
   onNote(note: Note): void
-  hostAt(address: Address): Host | undefined
+  hostAt(address: Address): SimulatedHost | undefined
   mark(what: string): void
 }
 
-export class Referee implements Watcher {
+export class Referee implements HostObserver {
   readonly violations: Violation[] = []
-  readonly planted = new Map<Host, Map<string, KernelRoute>>()
-  readonly #inSync = new Set<Host>()
+  readonly planted = new Map<SimulatedHost, Map<string, KernelRoute>>()
+  readonly #inSync = new Set<SimulatedHost>()
   /** Hosts whose agents must be running. */
-  readonly wanted = new Set<Host>()
+  readonly wanted = new Set<SimulatedHost>()
   #laggard: NodeId | undefined
   /** The nodes that the operator has locked out of the cluster. */
   readonly disowned = new Set<NodeId>()
-  readonly ledgers = new Ledgers(
+  readonly ledgers = new PartitionLedgers(
     ({ origin, certificate }) =>
       this.disowned.has(origin) || this.#operator?.isRevoked(certificate) === true,
   )
-  readonly versions = new Versions()
-  readonly #authenticity = new Authenticity()
-  readonly #floods = new Floods()
-  readonly allocations = new Allocations()
+  readonly versions = new VersionChecker()
+  readonly #authenticity = new AuthenticityChecker()
+  readonly #floods = new FloodDetector()
+  readonly allocations = new SimulatedAllocations()
   readonly insiders: Insider[] = []
   /** The stored entry with which each agent started, kept until the agent first publishes. */
-  readonly #bootedWith = new Map<Host, Entry>()
+  readonly #bootedWith = new Map<SimulatedHost, Entry>()
   /** The hosts whose traffic must not be interrupted. */
-  readonly #flowing = new Map<Host, Endpoint>()
+  readonly #flowing = new Map<SimulatedHost, TrafficEndpoint>()
   #published = 0
-  readonly phases: Phase[] = []
-  readonly #swarm: Watched
-  readonly #operator: Operator | undefined
+  readonly phases: PhaseMeasurements[] = []
+  readonly #swarm: RefereeDeps
+  readonly #operator: SimulatedOperator | undefined
   #phase: PhaseInProgress
 
-  constructor(swarm: Watched, operator: Operator | undefined) {
+  constructor(swarm: RefereeDeps, operator: SimulatedOperator | undefined) {
     this.#swarm = swarm
     this.#operator = operator
     this.#phase = this.#newPhase()
   }
 
   /** Called before an agent starts. */
-  booting(host: Host): void {
+  booting(host: SimulatedHost): void {
     this.#inSync.delete(host)
     // Make sure that the host's partition has a ledger. Otherwise `islands` would skip the host, and it would count as
     // settled.
@@ -123,10 +123,10 @@ export class Referee implements Watcher {
       everyMs: pollMs,
     })
     if (!isSettled) {
-      for (const found of this.#discontent()) {
+      for (const found of this.#findViolations()) {
         this.violations.push({ ...found, what: `${found.what} (${name}, after ${withinMs} ms)` })
       }
-      throw new NotSettled(name)
+      throw new ScenarioAborted(name)
     }
     const end = { hosts: this.#swarm.running.length, work: this.work() }
     this.phases.push(this.#phase.end(name, end, this.#swarm.world.now))
@@ -145,9 +145,14 @@ export class Referee implements Watcher {
     this.#swarm.world.runFor(drainMs)
     const before = this.#activity()
     this.#swarm.world.runFor(quietMs)
-    this.violations.push(...fewConnections(this.#swarm.running.map((host) => this.#observe(host))))
-    this.violations.push(...quiet(name, before, this.#activity()), ...this.#discontent())
-    this.violations.push(...this.#untruths())
+    this.violations.push(
+      ...checkConnectionLimit(this.#swarm.running.map((host) => this.#observe(host))),
+    )
+    this.violations.push(
+      ...checkNoActivity(name, before, this.#activity()),
+      ...this.#findViolations(),
+    )
+    this.violations.push(...this.#checkReportedConvergence())
     this.#phase = this.#newPhase()
   }
 
@@ -182,12 +187,12 @@ export class Referee implements Watcher {
       const hosts = this.#swarm.running.map((host) => this.#observe(host))
       const islands = this.islands()
       const found = [
-        ...undisturbed(hosts, held),
-        ...islands.flatMap((island) => leasesLive(island)),
+        ...checkSubnetsUnchanged(hosts, held),
+        ...islands.flatMap((island) => checkLeasesReachable(island)),
         ...this.#authenticity.violations(hosts),
       ]
       for (const each of found) this.violations.push({ ...each, what: `${each.what} (${name})` })
-      if (found.length > 0) throw new NotSettled(name)
+      if (found.length > 0) throw new ScenarioAborted(name)
     }
     this.#phase = this.#newPhase()
   }
@@ -196,7 +201,7 @@ export class Referee implements Watcher {
    * Checks that every host reports that the cluster has converged. Waits briefly, because a host that has just gained a
    * peer cannot know yet.
    */
-  #untruths(): Violation[] {
+  #checkReportedConvergence(): Violation[] {
     let unsure = this.#swarm.running
     const haveAgreed = () => {
       unsure = unsure.filter(({ agent }) => agent?.view().convergence.digestsEqual === false)
@@ -210,14 +215,14 @@ export class Referee implements Watcher {
     }))
   }
 
-  wrote(host: Host, entry: Entry): void {
+  wrote(host: SimulatedHost, entry: Entry): void {
     this.#authenticity.wrote(entry)
     // Record the entry here, because a large cluster spreads non-urgent updates only by sync, so `published` never sees
     // them.
     if (this.#swarm.hosts.length > fullMeshMax) this.#ledgerOf(host).write(entry)
   }
 
-  published(host: Host, entry: Entry): void {
+  published(host: SimulatedHost, entry: Entry): void {
     const ledger = this.#ledgerOf(host)
     const before = this.#durablyBefore(host, entry) ?? ledger.get(entry.body.origin)
     this.#published += 1
@@ -225,7 +230,7 @@ export class Referee implements Watcher {
     // Skip cloned identities, because the original and the clone confirm claims independently.
     if (entry.body.origin === host.config.self && !this.versions.isExempt(host.config.self)) {
       this.violations.push(
-        ...noTheft(host, { before, after: entry }, ledger.past, {
+        ...checkNoSubnetTheft(host, { before, after: entry }, ledger.past, {
           fenceOf: (prefix) => ledger.fenceOf(prefix),
           support: (owned) => ledger.support(owned),
           mayMove: (prefix) => this.#operator?.mayMove(host.config.self, prefix) === true,
@@ -235,34 +240,36 @@ export class Referee implements Watcher {
     ledger.write(entry)
   }
 
-  decided(host: Host, effects: readonly Effect[]): void {
+  decided(host: SimulatedHost, effects: readonly Effect[]): void {
     const { hosts, world } = this.#swarm
     const floods = this.#floods.check(host, effects, { hosts: hosts.length, now: world.now })
     this.violations.push(...floods)
-    if (floods.length > 0) throw new NotSettled('flood')
+    if (floods.length > 0) throw new ScenarioAborted('flood')
     for (const effect of effects) {
       if (effect.type === 'note' && effect.note.code === 'in-sync') this.#inSync.add(host)
       if (effect.type !== 'apply-routes') continue
-      this.violations.push(...inSyncGate(host, this.#inSync.has(host), effect.changes))
+      this.violations.push(
+        ...checkNoRemovalBeforeSync(host, this.#inSync.has(host), effect.changes),
+      )
     }
   }
 
-  called(host: Host, port: PortName): void {
+  called(host: SimulatedHost, port: PortName): void {
     const endpoint = this.#flowing.get(host)
-    const cut = endpoint ? traffic(endpoint, this.#flowing.values()) : []
+    const cut = endpoint ? checkTraffic(endpoint, this.#flowing.values()) : []
     cut.push(...this.#swarm.checkKernel(host))
     this.violations.push(...cut)
-    if (cut.length > 0) throw new NotSettled('traffic')
+    if (cut.length > 0) throw new ScenarioAborted('traffic')
     if (port !== 'routes') return
     this.#phase.applied(this.#swarm.world.now)
-    this.violations.push(...aliensUntouched([this.#observe(host)]))
+    this.violations.push(...checkAlienRoutes([this.#observe(host)]))
   }
 
-  replied(host: Host, id: number, result: CommandResult): void {
+  replied(host: SimulatedHost, id: number, result: CommandResult): void {
     this.violations.push(...this.allocations.replied(host, id, result))
   }
 
-  noted(_host: Host, note: Note): void {
+  noted(_host: SimulatedHost, note: Note): void {
     this.#phase.noted(note, this.#swarm.world.now)
     this.#swarm.onNote(note)
   }
@@ -271,7 +278,7 @@ export class Referee implements Watcher {
    * For an agent's first publication after a restart, returns the record that it had stored. A later record that was
    * gossiped but not yet written may have been lost in the crash.
    */
-  #durablyBefore(host: Host, { body }: Entry): Entry | undefined {
+  #durablyBefore(host: SimulatedHost, { body }: Entry): Entry | undefined {
     if (body.origin !== host.config.self) return undefined
     const stored = this.#bootedWith.get(host)
     const isFirst = stored && body.version.incarnation > stored.body.version.incarnation
@@ -280,47 +287,47 @@ export class Referee implements Watcher {
   }
 
   /**
-   * True if all checks pass. Unlike `#discontent` it stops at the first violation, because it is called often and
+   * True if all checks pass. Unlike `#findViolations` it stops at the first violation, because it is called often and
    * usually finds one.
    */
   #isSettled(): boolean {
     if ([...this.wanted].some((host) => !host.isRunning)) return false
     for (const island of this.islands()) {
       if (new Set(island.hosts.map((host) => host.view().root)).size > 1) return false
-      if (claiming(island).length > 0) return false
-      const expectation = new Expectation(island)
+      if (checkAllHaveClaims(island).length > 0) return false
+      const expectation = new ExpectedRoutes(island)
       // Start with the host that failed the previous check, because it is the most likely to fail again.
       for (const host of island.hosts.toSorted((a) => (a.id === this.#laggard ? -1 : 0))) {
         if (expectation.isMet(host)) continue
-        if (convergence({ ...island, hosts: [host] }).length === 0) continue
+        if (checkRouteConvergence({ ...island, hosts: [host] }).length === 0) continue
         this.#laggard = host.id
         return false
       }
     }
-    return this.#discontent().length === 0
+    return this.#findViolations().length === 0
   }
 
-  #discontent(): Violation[] {
+  #findViolations(): Violation[] {
     const idle = [...this.wanted].filter((host) => !host.isRunning)
     return [
       ...idle.map(({ name }) => ({ checker: 'running', host: name, what: 'no agent runs' })),
-      ...aliensUntouched(this.#swarm.running.map((host) => this.#observe(host))),
+      ...checkAlienRoutes(this.#swarm.running.map((host) => this.#observe(host))),
       ...this.allocations.grants.kept(this.#swarm.running.map((host) => this.#observe(host))),
       ...this.islands().flatMap((island) =>
         [
-          claiming,
-          uniqueness,
-          convergence,
-          agreement,
-          leasesLive,
-          names,
-          encryptedDelivery,
+          checkAllHaveClaims,
+          checkUniqueClaims,
+          checkRouteConvergence,
+          checkAgreement,
+          checkLeasesReachable,
+          checkContainerNames,
+          checkEncryptedDelivery,
         ].flatMap((check) => check(island)),
       ),
     ]
   }
 
-  islands(): Island[] {
+  islands(): ConnectedGroup[] {
     return [...this.ledgers.all()].flatMap(([group, ledger]) => {
       const hosts = this.hostsIn(group, this.#swarm.running)
       for (const host of hosts) {
@@ -349,12 +356,12 @@ export class Referee implements Watcher {
     })
   }
 
-  #observe(host: Host): Observed {
+  #observe(host: SimulatedHost): HostSnapshot {
     const isOfTest = (route: KernelRoute): boolean =>
       host.config.pools.some(
         ({ prefix: { family }, subnetLength }) =>
           family === route.prefix.family &&
-          isTestRoute(route, 1n << BigInt(bitsOf(family) - subnetLength)),
+          isTestRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
       )
     return {
       name: host.name,
@@ -381,23 +388,23 @@ export class Referee implements Watcher {
     }
   }
 
-  #behindWireguard(host: Host, to: Address): NodeId | undefined {
+  #behindWireguard(host: SimulatedHost, to: Address): NodeId | undefined {
     const subnet = ownRecord(host)?.claims[0]?.prefix
     const kernel = subnet && host.wireguard.carry({ from: gatewayOf(subnet), to }, 'look')
     return this.#swarm.hosts.find((other) => other.kernel === kernel)?.config.self
   }
 
   /** True if full-size packets pass in both directions between this host and the route's destination host. */
-  #carries(host: Host, { target }: KernelRoute): boolean {
-    const far = hostBehind(target)
+  #carries(host: SimulatedHost, { target }: KernelRoute): boolean {
+    const far = targetHostAddress(target)
     const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
       const subnet = end && ownRecord(end)?.claims[0]?.prefix
       return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }
     })
-    return a !== undefined && b !== undefined && exchange(a, b)
+    return a !== undefined && b !== undefined && canExchangePackets(a, b)
   }
 
-  #activity(): Activity {
+  #activity(): ActivityCounters {
     const { kernelWrites, gossipMessages } = this.work()
     return {
       kernelWrites: this.#swarm.acceptsDetours ? 0 : kernelWrites,
@@ -410,7 +417,7 @@ export class Referee implements Watcher {
     return new PhaseInProgress(this.work(), this.#swarm.world.now)
   }
 
-  work(): Work {
+  work(): WorkCounters {
     const traffic = [...this.#swarm.network.traffic.values()]
     return {
       gossipMessages: sum(traffic, (of) => of.gossipMessages),
@@ -424,11 +431,11 @@ export class Referee implements Watcher {
     }
   }
 
-  #ledgerOf(host: Host): Ledger {
+  #ledgerOf(host: SimulatedHost): PublicationLedger {
     return this.ledgers.of(this.#swarm.network.groupOf(host.config.self))
   }
 
-  hostsIn(group: number, hosts: readonly Host[]): Host[] {
+  hostsIn(group: number, hosts: readonly SimulatedHost[]): SimulatedHost[] {
     return hosts.filter((host) => this.#swarm.network.groupOf(host.config.self) === group)
   }
 }
@@ -437,7 +444,7 @@ export class Referee implements Watcher {
  * True if `viewer` has lost contact with the node without declaring its host down. A node behind NAT stays `suspect` if
  * only one publicly reachable node remains to report it missing.
  */
-function isOnlyMissed(viewer: Host | undefined, node: NodeId): boolean {
+function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)
   return seen?.liveness === 'agent-down' || seen?.liveness === 'suspect'
 }

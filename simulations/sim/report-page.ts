@@ -1,40 +1,44 @@
 /** Renders simulation results as an HTML page: one run over time, or several runs by cluster size. */
 
 import { type Axis, type Chart, chartSvg, type Point, rates } from '../report/chart.ts'
-import { details, page, violationList } from '../report/page.ts'
-import type { Phase } from './phase.ts'
-import { heading, phaseLines } from './report.ts'
-import type { Sample } from './sampling.ts'
-import type { Outcome } from './simulate.ts'
+import { renderDetails, renderPage, violationList } from '../report/page.ts'
+import type { PhaseMeasurements } from './phase.ts'
+import { formatHeading, formatPhase } from './report.ts'
+import type { ClusterSample } from './sampling.ts'
+import type { SimulationResult } from './simulate.ts'
 
-export function reportPage(outcomes: readonly Outcome[]): string {
+export function renderReportPage(outcomes: readonly SimulationResult[]): string {
   const [first] = outcomes
   const title = first ? `${first.scenario}, seed ${first.seed}` : 'nothing was played'
-  if (outcomes.length === 1 && first) return page(title, section(first, 'open'))
-  return page(title, [
+  if (outcomes.length === 1 && first) return renderPage(title, section(first, 'open'))
+  return renderPage(title, [
     `<p>clusters of ${outcomes.map(({ nodes }) => nodes).join(', ')} nodes</p>`,
     ...acrossSizes(outcomes).map(chartSvg),
     ...outcomes.flatMap((outcome) => section(outcome, '')),
   ])
 }
 
-function section(outcome: Outcome, fold: 'open' | ''): string[] {
+function section(outcome: SimulationResult, fold: 'open' | ''): string[] {
   const { nodes, violations, phases, remarks } = outcome
   return [
     `<h2>${nodes} nodes</h2>`,
     violationList(violations, ({ checker, host, what }) => [`${checker}: ${host}: ${what}`]),
     ...overTime(outcome).map(chartSvg),
-    details('phases', [...heading(outcome), ...phases.flatMap(phaseLines), ...remarks], fold),
+    renderDetails(
+      'phases',
+      [...formatHeading(outcome), ...phases.flatMap(formatPhase), ...remarks],
+      fold,
+    ),
   ]
 }
 
-function overTime(outcome: Outcome): Chart[] {
+function overTime(outcome: SimulationResult): Chart[] {
   const marks = outcome.marks.map(({ atMs, what }) => ({ at: atMs / 1_000, what }))
   // Cut the chart shortly after the last mark, because nothing happens later.
   const to = Math.min(outcome.virtualMs / 1_000, 1.15 * Math.max(5, ...marks.map(({ at }) => at)))
   const x = { label: 'virtual time, s', to }
   const samples = outcome.samples.filter(({ atMs }) => atMs / 1_000 <= to)
-  const curve = (of: (sample: Sample) => number): Point[] =>
+  const curve = (of: (sample: ClusterSample) => number): Point[] =>
     samples.map((sample) => [sample.atMs / 1_000, of(sample)])
   const perNode = (points: readonly Point[]): Point[] =>
     points.map(([at, count], index) => [
@@ -57,12 +61,12 @@ function overTime(outcome: Outcome): Chart[] {
 }
 
 /** Charts the first phase of each run against the cluster size. */
-function acrossSizes(outcomes: readonly Outcome[]): Chart[] {
+function acrossSizes(outcomes: readonly SimulationResult[]): Chart[] {
   const sizes = outcomes.map(({ nodes }) => nodes)
   const x: Axis = { label: 'nodes', from: Math.min(...sizes), to: Math.max(...sizes), scale: 'log' }
-  const curve = (of: (phase: Phase) => number): Point[] =>
+  const curve = (of: (phase: PhaseMeasurements) => number): Point[] =>
     outcomes.flatMap(({ nodes, phases: [phase] }) => (phase ? [[nodes, of(phase)] as const] : []))
-  const perNode = (of: (work: Phase['work']) => number): Point[] =>
+  const perNode = (of: (work: PhaseMeasurements['work']) => number): Point[] =>
     curve(({ work, hosts }) => of(work) / Math.max(1, hosts))
   const seconds = curve(({ settledMs }) => settledMs / 1_000)
   const messages = perNode((work) => work.gossipMessages + work.syncMessages)

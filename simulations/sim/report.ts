@@ -1,19 +1,19 @@
 /** Formats the results of a simulation for a terminal. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { Phase } from './phase.ts'
-import type { Outcome } from './simulate.ts'
+import type { PhaseMeasurements } from './phase.ts'
+import type { SimulationResult } from './simulate.ts'
 
-export function report(outcome: Outcome): string {
+export function formatReport(outcome: SimulationResult): string {
   return [
-    ...heading(outcome),
-    ...outcome.phases.flatMap(phaseLines),
+    ...formatHeading(outcome),
+    ...outcome.phases.flatMap(formatPhase),
     ...outcome.remarks,
     ...verdict(outcome),
   ].join('\n')
 }
 
-export function heading({ scenario, nodes, seed, faults }: Outcome): string[] {
+export function formatHeading({ scenario, nodes, seed, faults }: SimulationResult): string[] {
   const [least, greatest] = faults.latencyMs
   return [
     `${scenario}, ${nodes} nodes, seed ${seed}`,
@@ -22,7 +22,7 @@ export function heading({ scenario, nodes, seed, faults }: Outcome): string[] {
   ]
 }
 
-export function phaseLines(phase: Phase): string[] {
+export function formatPhase(phase: PhaseMeasurements): string[] {
   const { work } = phase
   const perNode = (count: number) => (count / Math.max(1, phase.hosts)).toFixed(1)
   return [
@@ -32,7 +32,7 @@ export function phaseLines(phase: Phase): string[] {
   ]
 }
 
-function verdict(outcome: Outcome): string[] {
+function verdict(outcome: SimulationResult): string[] {
   const { violations, seed } = outcome
   const trace = [
     '',

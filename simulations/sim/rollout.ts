@@ -5,15 +5,15 @@
 
 import type { NodeId } from '../../src/core/records/record.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
-import { start } from './faults.ts'
-import type { Host } from './host.ts'
-import { giveKey, rotateKey, switchKey } from './keys.ts'
-import { encrypt } from './make-host.ts'
+import { startStoppedHosts } from './faults.ts'
+import type { SimulatedHost } from './host.ts'
+import { distributeClusterKey, rotateKey, switchKey } from './keys.ts'
+import { enableEncryption } from './make-host.ts'
 import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
 import { keepAlive } from './sites.ts'
-import { endedMs, type Story, storm } from './storm.ts'
-import type { Swarm } from './swarm.ts'
+import { reportExpiryMs, type StormHooks, stormScenario } from './storm.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 /** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000
@@ -22,7 +22,7 @@ const checkMs = 250
 const thiefMs = 12_000
 
 export const rolloutStorm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
-  ...storm(seed, only, (swarm) => new Rollout(swarm)),
+  ...stormScenario(seed, only, (swarm) => new Rollout(swarm)),
   name: 'rollout',
   promise:
     'in a storm, keys change, a stolen host stays out, and staged encryption never falls back',
@@ -30,23 +30,23 @@ export const rolloutStorm = (seed: number, only?: ReadonlySet<number>): Scenario
   ...(only && { chosenBy: `--scenario rollout --only ${[...only].join()}` }),
 })
 
-class Rollout implements Story {
-  readonly #swarm: Swarm
+class Rollout implements StormHooks {
+  readonly #swarm: SimulatedCluster
   readonly #random: Random
   /** The lines that `starling key rotate` has printed, oldest first. */
   readonly #lines: KeyChange[] = []
   /** All identities of the stolen host. */
   readonly #stolen = new Set<NodeId>()
   /** The hosts that have been seen to require encryption. */
-  readonly #requiring = new Set<Host>()
-  #thief: Host | undefined
+  readonly #requiring = new Set<SimulatedHost>()
+  #thief: SimulatedHost | undefined
   #lockOut: KeyChange | undefined
   #stagesEncryption = false
 
-  constructor(swarm: Swarm) {
+  constructor(swarm: SimulatedCluster) {
     this.#swarm = swarm
     this.#random = swarm.world.random.fork()
-    giveKey(swarm)
+    distributeClusterKey(swarm)
   }
 
   /**
@@ -95,7 +95,7 @@ class Rollout implements Story {
       const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
       for (const node of [...absent, ...gone]) host.command({ type: 'evict', node })
     }
-    swarm.world.runFor(endedMs)
+    swarm.world.runFor(reportExpiryMs)
     this.#expectOneKey()
     for (const { name, agent } of swarm.hosts)
       swarm.expect(agent?.view().own.wireguard?.isRequired === true, 'it allows plaintext', name)
@@ -107,13 +107,13 @@ class Rollout implements Story {
    * Calls `visit` for each host at a random time. The host is looked up only then, because it may have been reinstalled
    * meanwhile.
    */
-  #visitAll(visit: (host: Host) => void): void {
+  #visitAll(visit: (host: SimulatedHost) => void): void {
     const swarm = this.#swarm
     for (const index of swarm.hosts.keys())
       swarm.world.after(this.#random.between(0, rolloutMs), () => visit(swarm.host(index)))
   }
 
-  #rotate(host: Host, leaving: readonly Host[]): KeyChange {
+  #rotate(host: SimulatedHost, leaving: readonly SimulatedHost[]): KeyChange {
     const line = rotateKey(this.#swarm, host, leaving)
     this.#lines.push(line)
     return line
@@ -140,14 +140,14 @@ class Rollout implements Story {
     if (this.#stolen.size < 8) swarm.world.after(thiefMs, () => this.#changeIdentity())
   }
 
-  #stageEncryption(host: Host): void {
+  #stageEncryption(host: SimulatedHost): void {
     const swarm = this.#swarm
     if (host.encryption) return
-    encrypt(host, { isRequired: true, isRelay: true }, this.#random.bytes(32))
+    enableEncryption(host, { isRequired: true, isRelay: true }, this.#random.bytes(32))
     host.nextStart = { staged: ['encrypt'] }
     if (!host.isRunning) return
     swarm.crash(host)
-    start(swarm, [host])
+    startStoppedHosts(swarm, [host])
   }
 
   #check(): void {

@@ -13,11 +13,11 @@ export class RouteTable {
   readonly #tables = new Map<number | undefined, PrefixTrie<Set<string>>>()
 
   get(place: Place): KernelRoute | undefined {
-    return this.#routes.get(placeText(place))
+    return this.#routes.get(formatTableRouteKey(place))
   }
 
   set(route: KernelRoute): void {
-    const key = placeText(route)
+    const key = formatTableRouteKey(route)
     this.#routes.set(key, route)
     const table = this.#tables.get(route.otherTable) ?? new PrefixTrie<Set<string>>()
     this.#tables.set(route.otherTable, table)
@@ -27,7 +27,7 @@ export class RouteTable {
   }
 
   delete(place: Place): void {
-    const key = placeText(place)
+    const key = formatTableRouteKey(place)
     this.#routes.delete(key)
     const table = this.#tables.get(place.otherTable)
     const keys = table?.get(place.prefix)
@@ -67,6 +67,7 @@ const isOver = ({ target }: KernelRoute, ifindex: number): boolean =>
 const isBetter = (a: KernelRoute, b: KernelRoute): boolean =>
   a.prefix.length !== b.prefix.length ? a.prefix.length > b.prefix.length : a.metric < b.metric
 
-export const keyText = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
+export const formatRouteKey = (key: RouteKey): string => `${key.prefix.text}#${key.metric}`
 
-export const placeText = (route: Place): string => `${route.otherTable ?? ''} ${keyText(route)}`
+export const formatTableRouteKey = (route: Place): string =>
+  `${route.otherTable ?? ''} ${formatRouteKey(route)}`

@@ -1,19 +1,19 @@
 /** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
 import { fullMeshMax } from '../../src/core/records/peers.ts'
-import type { Host } from './host.ts'
-import { onlyFirst, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
+import type { SimulatedHost } from './host.ts'
+import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 const lans = 3
 
-export const routers: readonly Scenario[] = [
+export const routerScenarios: readonly Scenario[] = [
   {
     name: 'routers',
     promise: 'hosts of three LANs route to each other, move between them, and outlast the router',
     nodesMin: 6,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: acrossRouters,
   },
   {
@@ -21,15 +21,16 @@ export const routers: readonly Scenario[] = [
     promise:
       'a host whose network changes finds its paths to all others, and idle probes do not grow with the cluster',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: changingUnderlay,
   },
 ]
 
-const lanOf = (swarm: Swarm, host: Host): number => swarm.hosts.indexOf(host) % lans
+const lanOf = (swarm: SimulatedCluster, host: SimulatedHost): number =>
+  swarm.hosts.indexOf(host) % lans
 
-function acrossRouters(swarm: Swarm): void {
+function acrossRouters(swarm: SimulatedCluster): void {
   for (const host of swarm.hosts) {
     const lan = lanOf(swarm, host)
     // Hosts on LAN 0 keep their address. That includes the seed, whose address all others are configured with.
@@ -61,7 +62,7 @@ function acrossRouters(swarm: Swarm): void {
   swarm.settle('all restarted')
 }
 
-function changingUnderlay(swarm: Swarm): void {
+function changingUnderlay(swarm: SimulatedCluster): void {
   const { hosts, world } = swarm
   swarm.isRough = true
   swarm.start(hosts, 500)

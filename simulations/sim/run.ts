@@ -2,17 +2,17 @@
 
 import { readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { parseArgs } from 'node:util'
-import type { Schedule } from '../chaos/plan/schedule.ts'
+import type { ChaosSchedule } from '../chaos/plan/schedule.ts'
 import type { NetworkFaults } from './network.ts'
-import { report } from './report.ts'
-import { reportPage } from './report-page.ts'
+import { formatReport } from './report.ts'
+import { renderReportPage } from './report-page.ts'
 import { rolloutStorm } from './rollout.ts'
 import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
-import { scheduled } from './scheduled.ts'
-import { playStorm, type Storm, shrinkStorm, wholeStorm } from './shrink.ts'
+import { scenarioFromSchedule } from './scheduled.ts'
+import { playStorm, type StormCase, shrinkStorm, unshrunkStormCase } from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
-import { drawFaults, faultText, storm } from './storm.ts'
+import { formatRandomFault, pickRandomFaults, stormScenario } from './storm.ts'
 
 const usage = `npm run sim -- [options]
 
@@ -32,7 +32,7 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, storm(1), rolloutStorm(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
+${[...scenarios, stormScenario(1), rolloutStorm(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
 `
 
 const nodesMax = 4_096
@@ -58,7 +58,7 @@ async function main(args: string[]): Promise<number> {
   let failed = 0
   for (let index = 0; index < parsed.count; index += 1) {
     const outcome = simulate({ ...parsed.options, seed: parsed.options.seed + index })
-    console.log(`${report(outcome)}\n`)
+    console.log(`${formatReport(outcome)}\n`)
     if (outcome.violations.length > 0) failed += 1
   }
   if (parsed.count > 1) console.log(`${parsed.count - failed} of ${parsed.count} seeds passed`)
@@ -68,11 +68,11 @@ async function main(args: string[]): Promise<number> {
 function writePage({ file, sizes }: Page, options: SimulationOptions): number {
   const outcomes = sizes.map((nodes) => {
     const outcome = simulate({ ...options, nodes, sampleMs: nodes > 100 ? 1_000 : 100 })
-    console.log(`${report(outcome)}\n`)
+    console.log(`${formatReport(outcome)}\n`)
     return outcome
   })
   try {
-    writeFileSync(file, reportPage(outcomes))
+    writeFileSync(file, renderReportPage(outcomes))
   } catch (thrown) {
     console.error(
       `--report: cannot write ${file}: ${thrown instanceof Error ? thrown.message : thrown}`,
@@ -87,11 +87,11 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
-    const whole = wholeStorm(seed, nodes)
+    const whole = unshrunkStormCase(seed, nodes)
     const outcome = playStorm(whole)
     if (outcome.violations.length === 0) continue
     failed += 1
-    console.log(report(outcome))
+    console.log(formatReport(outcome))
     console.log(smallestText(await shrinkStorm(whole)))
   }
   console.log(`${count - failed} of ${count} storms passed`)
@@ -99,15 +99,15 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
 }
 
 /** Describes the failure, how to repeat it, and its last steps. */
-function smallestText(smallest: Storm): string {
+function smallestText(smallest: StormCase): string {
   const { seed, nodes, only } = smallest
   const lines: string[] = []
   const { violations, again } = playStorm(smallest, (line) => lines.push(line))
-  const drawn = drawFaults(seed)
+  const drawn = pickRandomFaults(seed)
   return [
     '',
     `the smallest that fails: ${nodes} nodes, ${only.length} faults`,
-    ...only.flatMap((place) => (drawn[place] ? [`  ${faultText(drawn[place])}`] : [])),
+    ...only.flatMap((place) => (drawn[place] ? [`  ${formatRandomFault(drawn[place])}`] : [])),
     ...violations.slice(0, 3).map(({ checker, host, what }) => `  ${checker}: ${host}: ${what}`),
     'its last steps:',
     ...lines.slice(-lastLines).map((line) => `  ${line}`),
@@ -139,7 +139,8 @@ function parse(args: string[]): Parsed | string | undefined {
   const { schedule: file } = values
   const schedule = file === undefined ? undefined : scheduleIn(file)
   if (typeof schedule === 'string') return schedule
-  const scenario = file && schedule ? scheduled(schedule, file) : scenarioNamed(values, only)
+  const scenario =
+    file && schedule ? scenarioFromSchedule(schedule, file) : scenarioNamed(values, only)
   if (!scenario) return `no scenario ${values.scenario}: ${scenarios.map((s) => s.name).join(', ')}`
   const nodes = schedule?.hosts ?? Number(values.nodes)
   if (!isNatural(nodes, scenario)) {
@@ -173,15 +174,15 @@ function scenarioNamed(
 ): Scenario | undefined {
   if (scenario === 'rollout') return rolloutStorm(Number(seed), only)
   return scenario === 'storm'
-    ? storm(Number(seed), only)
+    ? stormScenario(Number(seed), only)
     : scenarios.find(({ name }) => name === scenario)
 }
 
 /** Reads the fault schedule of a chaos run. Returns an error message if the file contains none. */
-function scheduleIn(file: string): Schedule | string {
+function scheduleIn(file: string): ChaosSchedule | string {
   try {
     const [first = ''] = readFileSync(file, 'utf8').split('\n')
-    const { schedule } = JSON.parse(first) as { schedule?: Schedule }
+    const { schedule } = JSON.parse(first) as { schedule?: ChaosSchedule }
     return (
       schedule ??
       `--schedule ${file}: not a run that npm run chaos stored: no schedule in its first line`

@@ -1,13 +1,13 @@
 /** Samples the state of a simulated cluster over time, for reports. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import { convergence } from './checkers.ts'
-import type { Host } from './host.ts'
-import type { Island, Observed } from './observed.ts'
-import { sum, type Work } from './phase.ts'
+import { checkRouteConvergence } from './checkers.ts'
+import type { SimulatedHost } from './host.ts'
+import type { ConnectedGroup, HostSnapshot } from './observed.ts'
+import { sum, type WorkCounters } from './phase.ts'
 
 /** The state at one moment of virtual time. */
-export interface Sample {
+export interface ClusterSample {
   readonly atMs: Millis
   /** The number of running agents. */
   readonly hosts: number
@@ -23,16 +23,16 @@ export interface Sample {
 }
 
 /** A timestamped label for something that the scenario did, shown in charts. */
-export interface Mark {
+export interface TimelineMark {
   readonly atMs: Millis
   readonly what: string
 }
 
-export function sampleOf(
-  running: readonly Host[],
-  islands: readonly Island[],
-  work: Work,
-): Omit<Sample, 'atMs'> {
+export function takeClusterSample(
+  running: readonly SimulatedHost[],
+  islands: readonly ConnectedGroup[],
+  work: WorkCounters,
+): Omit<ClusterSample, 'atMs'> {
   const roots = new Map<string, number>()
   for (const { agent } of running) {
     const root = agent?.view().root ?? ''
@@ -54,5 +54,5 @@ export function sampleOf(
   }
 }
 
-const isComplete = (island: Island, host: Observed): boolean =>
-  convergence({ ...island, hosts: [host] }).length === 0
+const isComplete = (island: ConnectedGroup, host: HostSnapshot): boolean =>
+  checkRouteConvergence({ ...island, hosts: [host] }).length === 0

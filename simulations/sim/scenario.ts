@@ -4,8 +4,8 @@ import type { CoreTiming } from '../../src/core/config.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { prefixOf } from '../literal.ts'
-import type { Host } from './host.ts'
-import type { Swarm } from './swarm.ts'
+import type { SimulatedHost } from './host.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 export interface Scenario {
   readonly name: string
@@ -20,12 +20,12 @@ export interface Scenario {
   /** The `npm run sim` options that select this scenario, if its name is not enough. */
   readonly chosenBy?: string
   /** Runs the scenario. `times` scales its length, if the scenario supports that. */
-  readonly play: (swarm: Swarm, times: number) => void
+  readonly play: (swarm: SimulatedCluster, times: number) => void
 }
 
-export const wide = (): Pool => ({ prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 })
+export const widePool = (): Pool => ({ prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 })
 
-export const onlyFirst = (): readonly number[] => [0]
+export const firstHostAsSeed = (): readonly number[] => [0]
 
-export const ownedBy = (host: Host): KernelRoute[] =>
+export const ownedRoutesOf = (host: SimulatedHost): KernelRoute[] =>
   host.kernel.routes.filter(({ owned }) => owned)

@@ -5,16 +5,16 @@
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { words } from '../insider/words.ts'
+import { recordAttacks } from '../insider/words.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { changes } from './changes.ts'
-import { endurance } from './endurance.ts'
-import { failures } from './failures.ts'
-import type { Host } from './host.ts'
-import { routers } from './routers.ts'
-import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
+import { hostChangeScenarios } from './changes.ts'
+import { enduranceScenarios } from './endurance.ts'
+import { hostFailureScenarios } from './failures.ts'
+import type { SimulatedHost } from './host.ts'
+import { routerScenarios } from './routers.ts'
+import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
 import { siteScenarios } from './sites.ts'
-import type { Swarm } from './swarm.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 /** Returns a pool with fewer subnets than hosts: the largest power of two below their number. */
 const narrow = (nodes: number): Pool => {
@@ -27,8 +27,8 @@ export const scenarios: readonly Scenario[] = [
     name: 'cold-start',
     promise: 'all start at once and end with distinct subnets',
     nodesMin: 1,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: coldStart,
   },
   {
@@ -36,7 +36,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'two halves that never met, with the same subnets confirmed, are joined',
     nodesMin: 4,
     seeds: (nodes) => [0, nodes >> 1],
-    pool: wide,
+    pool: widePool,
     play: joinTwoHalves,
   },
   {
@@ -44,30 +44,30 @@ export const scenarios: readonly Scenario[] = [
     promise: 'both sides of a partition go on, take newcomers, and agree again',
     nodesMin: 6,
     seeds: () => [0, 1],
-    pool: wide,
+    pool: widePool,
     play: partitionAndHeal,
   },
   {
     name: 'crash-restart',
     promise: 'agents killed at any moment come back with their subnet, and no route flaps',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: crashRestart,
   },
   {
     name: 'leave-and-rejoin',
     promise: 'a leave frees the subnet for the next who joins',
     nodesMin: 4,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: leaveAndRejoin,
   },
   {
     name: 'full-pool',
     promise: 'who finds no subnet says so and takes the first that frees',
     nodesMin: 3,
-    seeds: onlyFirst,
+    seeds: firstHostAsSeed,
     pool: narrow,
     play: fullPool,
   },
@@ -75,24 +75,24 @@ export const scenarios: readonly Scenario[] = [
     name: 'aliens',
     promise: 'alien routes stay as they are, and are claimed by nobody',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: aliens,
   },
   {
     name: 'evict',
     promise: 'what an evicted node held is freed, and never returns to it',
     nodesMin: 4,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: evict,
   },
   {
     name: 'insider',
     promise: 'a member that says whatever it wants takes nothing from anybody',
     nodesMin: 5,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     timing: { tenureMs: 20_000 },
     play: insider,
   },
@@ -100,26 +100,26 @@ export const scenarios: readonly Scenario[] = [
     name: 'kernel-faults',
     promise: 'writes that fail, drift, flapping links and lost notifications are repaired',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     // Resync often, because failed writes are retried at a resync.
     timing: { resyncMs: 20_000 },
     play: kernelFaults,
   },
-  ...failures,
-  ...changes,
-  ...endurance,
-  ...routers,
+  ...hostFailureScenarios,
+  ...hostChangeScenarios,
+  ...enduranceScenarios,
+  ...routerScenarios,
   ...siteScenarios,
 ]
 
-function coldStart(swarm: Swarm): void {
+function coldStart(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('cold start')
   swarm.referee.stayQuiet('cold start')
 }
 
-function joinTwoHalves(swarm: Swarm): void {
+function joinTwoHalves(swarm: SimulatedCluster): void {
   const middle = swarm.hosts.length >> 1
   const halves = [swarm.hosts.slice(0, middle), swarm.hosts.slice(middle)]
   swarm.partition(halves)
@@ -135,7 +135,7 @@ function joinTwoHalves(swarm: Swarm): void {
   swarm.referee.stayQuiet('joined')
 }
 
-function partitionAndHeal(swarm: Swarm): void {
+function partitionAndHeal(swarm: SimulatedCluster): void {
   const [a, b, newcomerA, newcomerB, ...others] = swarm.hosts
   if (!a || !b || !newcomerA || !newcomerB) return
   swarm.start([a, b, ...others], 500)
@@ -157,7 +157,7 @@ function partitionAndHeal(swarm: Swarm): void {
   swarm.referee.stayQuiet('healed')
 }
 
-function crashRestart(swarm: Swarm): void {
+function crashRestart(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.start(swarm.hosts, 500)
   // Crashes while nodes join and claim, at any point of a write.
@@ -187,7 +187,7 @@ function crashRestart(swarm: Swarm): void {
   })
 }
 
-function leaveAndRejoin(swarm: Swarm): void {
+function leaveAndRejoin(swarm: SimulatedCluster): void {
   const [newcomer, ...others] = [...swarm.hosts].reverse()
   const leaver = others[others.length >> 1]
   if (!newcomer || !leaver) return
@@ -195,7 +195,7 @@ function leaveAndRejoin(swarm: Swarm): void {
   swarm.settle('before')
   const freed = swarm.subnetOf(leaver)
   swarm.leave(leaver)
-  swarm.expect(ownedBy(leaver).length === 0, 'the leaver keeps no owned route', leaver.name)
+  swarm.expect(ownedRoutesOf(leaver).length === 0, 'the leaver keeps no owned route', leaver.name)
   swarm.settle('left')
   swarm.referee.stayQuiet('left')
   swarm.start([newcomer], 0)
@@ -207,7 +207,7 @@ function leaveAndRejoin(swarm: Swarm): void {
   swarm.referee.stayQuiet('rejoined')
 }
 
-function fullPool(swarm: Swarm): void {
+function fullPool(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('full')
   swarm.referee.stayQuiet('full')
@@ -225,7 +225,7 @@ function fullPool(swarm: Swarm): void {
   swarm.referee.stayQuiet('one freed')
 }
 
-function aliens(swarm: Swarm): void {
+function aliens(swarm: SimulatedCluster): void {
   const [first, second, third] = swarm.hosts
   if (!first || !second || !third) return
   const router = addressOf('192.168.255.254')
@@ -259,7 +259,7 @@ function aliens(swarm: Swarm): void {
   swarm.referee.stayQuiet('alien gone')
 }
 
-function evict(swarm: Swarm): void {
+function evict(swarm: SimulatedCluster): void {
   const [newcomer, ...others] = [...swarm.hosts].reverse()
   const victim = others[0]
   const author = others[1]
@@ -283,7 +283,7 @@ function evict(swarm: Swarm): void {
 }
 
 /** Plays each attack in random order. Before some of them a host goes down, and returns afterwards. */
-function insider(swarm: Swarm): void {
+function insider(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   const [newcomer, ...hosts] = [...swarm.hosts].reverse()
   if (!newcomer) return
@@ -293,9 +293,9 @@ function insider(swarm: Swarm): void {
   swarm.world.runFor(25_000)
   const member = swarm.insider()
   swarm.world.runFor(2_000)
-  for (const [name, publish] of random.shuffled(Object.entries(words))) {
+  for (const [name, publish] of random.shuffled(Object.entries(recordAttacks))) {
     const victims = random.shuffled(hosts)
-    const published = victims.flatMap((host) => swarm.wordOf(host) ?? [])
+    const published = victims.flatMap((host) => swarm.ownEntryOf(host) ?? [])
     const last = victims.at(-1)
     const absent = random.chance(0.5) ? last : undefined
     const had = last && swarm.subnetOf(last)
@@ -318,14 +318,14 @@ function insider(swarm: Swarm): void {
   swarm.expect(roots().size === 1, 'a newcomer comes to the same map', newcomer.name)
 }
 
-function kernelFaults(swarm: Swarm): void {
+function kernelFaults(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   for (const host of swarm.hosts) host.kernel.failWrites(random.below(4))
   swarm.start(swarm.hosts, 500)
   swarm.settle('failing writes')
   swarm.referee.stayQuiet('failing writes')
   for (const host of random.sample(swarm.hosts, 5)) {
-    const [route, other] = ownedBy(host)
+    const [route, other] = ownedRoutesOf(host)
     if (route) host.kernel.removeRoute(route)
     if (other) host.kernel.putRoute({ ...other, target: { type: 'unreachable' } })
   }
@@ -337,7 +337,7 @@ function kernelFaults(swarm: Swarm): void {
   swarm.world.runFor(4_000)
   swarm.settle('links up again', 10_000)
   for (const host of random.sample(swarm.hosts, 3)) {
-    for (const route of ownedBy(host).slice(0, 2)) host.kernel.removeRoute(route)
+    for (const route of ownedRoutesOf(host).slice(0, 2)) host.kernel.removeRoute(route)
     host.kernel.removeLink('starling0')
     host.kernel.overrun('simulated')
   }
@@ -345,5 +345,7 @@ function kernelFaults(swarm: Swarm): void {
   swarm.referee.stayQuiet('lost notifications')
 }
 
-const subnetsOf = (swarm: Swarm, hosts: readonly Host[]): Set<string | undefined> =>
-  new Set(hosts.map((host) => swarm.subnetOf(host)))
+const subnetsOf = (
+  swarm: SimulatedCluster,
+  hosts: readonly SimulatedHost[],
+): Set<string | undefined> => new Set(hosts.map((host) => swarm.subnetOf(host)))

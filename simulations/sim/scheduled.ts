@@ -4,30 +4,30 @@
 
 import type { Millis } from '../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
-import { isApart } from '../chaos/plan/ring.ts'
-import type { Fault, Round, Schedule } from '../chaos/plan/schedule.ts'
+import { areSeparatedInRing } from '../chaos/plan/ring.ts'
+import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
-import { faults, nothing, start } from './faults.ts'
-import type { Host } from './host.ts'
-import { onlyFirst, ownedBy, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
+import { faults, noRepair, startStoppedHosts } from './faults.ts'
+import type { SimulatedHost } from './host.ts'
+import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
-export const scheduled = (schedule: Schedule, file: string): Scenario => ({
+export const scenarioFromSchedule = (schedule: ChaosSchedule, file: string): Scenario => ({
   name: 'schedule',
   chosenBy: `--schedule ${file}`,
   promise: 'what containers went through is all right again, here as well',
   nodesMin: 3,
-  seeds: onlyFirst,
-  pool: wide,
+  seeds: firstHostAsSeed,
+  pool: widePool,
   // The same timing that the chaos runs use for real agents.
   timing: { displacedMs: 3_000, tenureMs: 3_000 },
   play: (swarm) => play(swarm, schedule),
 })
 
 interface Victims {
-  readonly swarm: Swarm
-  readonly fault: Fault
-  readonly hosts: readonly Host[]
+  readonly swarm: SimulatedCluster
+  readonly fault: ScheduledFault
+  readonly hosts: readonly SimulatedHost[]
 }
 
 /** Repairs the fault. */
@@ -47,7 +47,7 @@ const crash = like('crash')
 
 const crashAtOnce: Play = (victims) => {
   crash(victims)?.()
-  return nothing
+  return noRepair
 }
 
 const cut: Play = ({ swarm, hosts }) => {
@@ -60,7 +60,7 @@ const mute =
   ({ swarm, hosts: [host, other] }) => {
     if (!host) return undefined
     const peers = other ? [other] : swarm.hosts.filter((each) => each !== host)
-    const ids = (some: readonly Host[]) => some.map(({ config }) => config.self)
+    const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     swarm.network.mute(ids([host]), ids(peers))
     if (isBothWays) swarm.network.mute(ids(peers), ids([host]))
     return () => swarm.network.unmute()
@@ -79,10 +79,10 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
       swarm.crash(host)
       host.crashAt = { write, moment: 'after' }
     }
-    start(swarm, hit)
+    startStoppedHosts(swarm, hit)
     return () => {
       for (const host of hit) host.crashAt = undefined
-      start(swarm, hit)
+      startStoppedHosts(swarm, hit)
     }
   },
   'stop-agent': crash,
@@ -92,10 +92,10 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'restart-in-turn': ({ swarm, hosts }) => {
     for (const host of hosts) {
       if (host.isRunning) swarm.crash(host)
-      start(swarm, [host])
+      startStoppedHosts(swarm, [host])
       swarm.world.runFor(turnMs)
     }
-    return nothing
+    return noRepair
   },
   'recreate-agent': crashAtOnce,
   'change-settings': crashAtOnce,
@@ -105,7 +105,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'set-up-anew': ({ swarm, hosts: [host] }) => {
     if (!host?.isRunning || !swarm.isReachable(host)) return undefined
     swarm.setUpAnew(host)
-    return nothing
+    return noRepair
   },
   'power-off': like('power-off'),
   'replace-host': ({ swarm, hosts: [host] }) => {
@@ -123,10 +123,10 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'wrong-neighbour': mute(true),
   'one-way': mute(false),
   'cut-ring': ({ swarm, fault, hosts }) => {
-    const ids = (some: readonly Host[]) => some.map(({ config }) => config.self)
+    const ids = (some: readonly SimulatedHost[]) => some.map(({ config }) => config.self)
     for (const [at, host] of hosts.entries()) {
       const far = hosts.filter((_, other) =>
-        isApart(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
+        areSeparatedInRing(fault.hosts, fault.hosts[at] ?? 0, fault.hosts[other] ?? 0),
       )
       swarm.network.mute(ids([host]), ids(far))
     }
@@ -153,7 +153,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   'flush-routes': drift,
   'replace-routes': ({ swarm, hosts: [host] }) => {
     if (!host) return undefined
-    const planted = ownedBy(host).map(({ prefix, metric }) => {
+    const planted = ownedRoutesOf(host).map(({ prefix, metric }) => {
       const route = { prefix, metric, target: { type: 'unreachable' } as const }
       swarm.plant(host, route)
       return route
@@ -172,7 +172,7 @@ const plays: Readonly<Partial<Record<FaultName, Play>>> = {
   },
 }
 
-function play(swarm: Swarm, { rounds }: Schedule): void {
+function play(swarm: SimulatedCluster, { rounds }: ChaosSchedule): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(5_000)
@@ -190,7 +190,11 @@ function play(swarm: Swarm, { rounds }: Schedule): void {
  * Injects and repairs a round's faults at their scheduled times. Faults that cannot apply are skipped and added to
  * `absentees`.
  */
-function playRound(swarm: Swarm, { faults, forMs }: Round, absentees: Set<FaultName>): void {
+function playRound(
+  swarm: SimulatedCluster,
+  { faults, forMs }: FaultRound,
+  absentees: Set<FaultName>,
+): void {
   const { world } = swarm
   const from = world.now
   const due: { readonly at: Millis; readonly act: () => void }[] = faults.map((fault) => ({

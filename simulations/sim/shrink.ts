@@ -1,10 +1,10 @@
 /** Shrinks a failing storm (a run of random faults) to a minimal case, by trying fewer hosts and then fewer faults. */
 
 import { shrink } from '../shrink.ts'
-import { type Outcome, simulate } from './simulate.ts'
-import { drawFaults, storm } from './storm.ts'
+import { type SimulationResult, simulate } from './simulate.ts'
+import { pickRandomFaults, stormScenario } from './storm.ts'
 
-export interface Storm {
+export interface StormCase {
   readonly seed: number
   readonly nodes: number
   /** Indexes of the faults to play. */
@@ -14,29 +14,29 @@ export interface Storm {
 /** Limit on the number of simulations. */
 const triesMax = 60
 
-export const wholeStorm = (seed: number, nodes: number): Storm => ({
+export const unshrunkStormCase = (seed: number, nodes: number): StormCase => ({
   seed,
   nodes,
-  only: drawFaults(seed).map((_, place) => place),
+  only: pickRandomFaults(seed).map((_, place) => place),
 })
 
 export const playStorm = (
-  { seed, nodes, only }: Storm,
+  { seed, nodes, only }: StormCase,
   onTrace?: (line: string) => void,
-): Outcome =>
+): SimulationResult =>
   simulate({
-    scenario: storm(seed, new Set(only)),
+    scenario: stormScenario(seed, new Set(only)),
     nodes,
     seed,
     ...(onTrace && { onTrace }),
   })
 
 /** Returns the smallest failing storm found, which is `failing` itself if no smaller storm fails. */
-export function shrinkStorm(failing: Storm): Promise<Storm> {
+export function shrinkStorm(failing: StormCase): Promise<StormCase> {
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
-    (nodes) => (each: Storm) => (nodes < each.nodes ? { ...each, nodes } : undefined),
+    (nodes) => (each: StormCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
   )
-  const fewerFaults = failing.only.map((place) => (each: Storm) => ({
+  const fewerFaults = failing.only.map((place) => (each: StormCase) => ({
     ...each,
     only: each.only.filter((other) => other !== place),
   }))

@@ -3,13 +3,13 @@
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { NetworkFaults } from './network.ts'
 import type { Violation } from './observed.ts'
-import type { Phase } from './phase.ts'
-import { NotSettled } from './referee.ts'
-import type { Mark, Sample } from './sampling.ts'
+import type { PhaseMeasurements } from './phase.ts'
+import { ScenarioAborted } from './referee.ts'
+import type { ClusterSample, TimelineMark } from './sampling.ts'
 import type { Scenario } from './scenario.ts'
-import { Swarm } from './swarm.ts'
+import { SimulatedCluster } from './swarm.ts'
 import { Trace } from './trace.ts'
-import { World } from './world.ts'
+import { SimulatedWorld } from './world.ts'
 
 export interface SimulationOptions {
   readonly scenario: Scenario
@@ -24,17 +24,17 @@ export interface SimulationOptions {
   readonly sampleMs?: Millis
 }
 
-export interface Outcome {
+export interface SimulationResult {
   readonly scenario: string
   readonly nodes: number
   readonly seed: number
   readonly faults: NetworkFaults
-  readonly phases: readonly Phase[]
+  readonly phases: readonly PhaseMeasurements[]
   readonly violations: readonly Violation[]
   /** Extra lines for the report, with measurements that the scenario took. */
   readonly remarks: readonly string[]
-  readonly samples: readonly Sample[]
-  readonly marks: readonly Mark[]
+  readonly samples: readonly ClusterSample[]
+  readonly marks: readonly TimelineMark[]
   readonly virtualMs: number
   readonly happenings: number
   readonly traceLines: number
@@ -43,12 +43,12 @@ export interface Outcome {
   readonly again: string
 }
 
-export function simulate(options: SimulationOptions): Outcome {
+export function simulate(options: SimulationOptions): SimulationResult {
   const { scenario, nodes, seed } = options
   const trace = new Trace(options.onTrace)
-  const world = new World(seed, trace)
+  const world = new SimulatedWorld(seed, trace)
   const faults = { ...drawnFaults(world), ...options.faults }
-  const swarm = new Swarm({
+  const swarm = new SimulatedCluster({
     world,
     nodes,
     faults,
@@ -91,20 +91,20 @@ function replay({ scenario, nodes, seed, times, faults }: SimulationOptions): st
  * Runs the scenario. An agent must never throw, so an exception is returned as a violation, to be reported with the
  * seed.
  */
-function play(scenario: Scenario, swarm: Swarm, times: number): Violation[] {
+function play(scenario: Scenario, swarm: SimulatedCluster, times: number): Violation[] {
   try {
     scenario.play(swarm, times)
     return []
   } catch (thrown) {
     // The violations were already recorded.
-    if (thrown instanceof NotSettled) return []
+    if (thrown instanceof ScenarioAborted) return []
     const what = thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)
     return [{ checker: 'total', host: 'all', what }]
   }
 }
 
 /** Draws random network conditions, ranging from a fast LAN to a poor link. */
-function drawnFaults({ random }: World): NetworkFaults {
+function drawnFaults({ random }: SimulatedWorld): NetworkFaults {
   const least = random.between(0.05, 5)
   return {
     latencyMs: [least, least * random.between(1.5, 10)],

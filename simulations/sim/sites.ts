@@ -2,15 +2,15 @@
 
 import type { Note } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
-import { type Fault, nothing, start } from './faults.ts'
-import type { Host } from './host.ts'
+import { type Fault, noRepair, startStoppedHosts } from './faults.ts'
+import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
 import { behindNat } from './location.ts'
-import { encrypt, placeOf } from './make-host.ts'
-import { onlyFirst, type Scenario, wide } from './scenario.ts'
-import type { Swarm } from './swarm.ts'
-import { noPlaintext } from './traffic.ts'
-import { deviceName } from './wireguard.ts'
+import { enableEncryption, uplinkAddressesOf } from './make-host.ts'
+import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import type { SimulatedCluster } from './swarm.ts'
+import { checkNoPlaintext } from './traffic.ts'
+import { wireguardDeviceName } from './wireguard.ts'
 
 const siteCount = 3
 const keepaliveMs = 25_000
@@ -19,12 +19,12 @@ const keepaliveMs = 25_000
  * Makes all hosts require encryption and spreads them over sites. The first `open` hosts have no NAT and, except for
  * the seed, a global IPv6 address. The rest are behind NAT, at sites that all use the same private addresses.
  */
-export function spreadOverSites(swarm: Swarm, open: number): void {
+export function spreadOverSites(swarm: SimulatedCluster, open: number): void {
   encryptAll(swarm)
   for (const [index, host] of swarm.hosts.slice(1, open).entries())
-    swarm.place(host, [...placeOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
+    swarm.place(host, [...uplinkAddressesOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
   for (const [index, host] of swarm.hosts.slice(open).entries()) {
-    host.readdress(placeOf(Math.floor(index / siteCount), 9))
+    host.readdress(uplinkAddressesOf(Math.floor(index / siteCount), 9))
     host.location = behindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
   }
 }
@@ -33,7 +33,7 @@ export function spreadOverSites(swarm: Swarm, open: number): void {
  * Makes all hosts require encryption and puts them behind one router, which forwards ports to the seed. There is no NAT
  * between any two hosts.
  */
-export function gatherInOffice(swarm: Swarm): void {
+export function placeBehindOneRouter(swarm: SimulatedCluster): void {
   const router = addressOf('198.51.100.1')
   const office = behindNat(router)
   encryptAll(swarm)
@@ -41,14 +41,14 @@ export function gatherInOffice(swarm: Swarm): void {
   swarm.host(0).location = { site: office.site, publicAddress: router }
 }
 
-function encryptAll(swarm: Swarm): void {
+function encryptAll(swarm: SimulatedCluster): void {
   for (const host of swarm.hosts)
-    encrypt(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
+    enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
   keepAlive(swarm)
 }
 
 /** Starts the WireGuard devices' periodic keepalives, and gives each device its own external NAT port. */
-export function keepAlive({ hosts, world }: Swarm): void {
+export function keepAlive({ hosts, world }: SimulatedCluster): void {
   for (const [index, { wireguard }] of hosts.entries()) wireguard.outsidePort = 1 + index
   const send = () => {
     for (const { wireguard } of hosts) wireguard.keepAlive()
@@ -61,8 +61,8 @@ export function keepAlive({ hosts, world }: Swarm): void {
  * Starts checking that no host sends plaintext to any of the current subnets, whatever later happens to the nodes that
  * hold them.
  */
-export function forbidPlaintext(swarm: Swarm): void {
-  const claims = swarm.hosts.flatMap((host) => swarm.wordOf(host)?.body.claims ?? [])
+export function forbidPlaintext(swarm: SimulatedCluster): void {
+  const claims = swarm.hosts.flatMap((host) => swarm.ownEntryOf(host)?.body.claims ?? [])
   const prefixes = claims.map(({ prefix }) => prefix)
   const seen = new Map(
     swarm.hosts.map((host) => [
@@ -70,17 +70,17 @@ export function forbidPlaintext(swarm: Swarm): void {
       Object.groupBy(prefixes, ({ text }) => (text === swarm.subnetOf(host) ? 'own' : 'known')),
     ]),
   )
-  swarm.checkKernel = (host) => noPlaintext(host, { known: [], own: [], ...seen.get(host) })
+  swarm.checkKernel = (host) => checkNoPlaintext(host, { known: [], own: [], ...seen.get(host) })
 }
 
 export const siteFaults = {
   'deleted-device': (swarm, hosts) =>
-    breakDevices(swarm, hosts, (kernel) => kernel.removeLink(deviceName)),
+    breakDevices(swarm, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
   'downed-device': (swarm, hosts) =>
-    breakDevices(swarm, hosts, (kernel) => kernel.setLink(deviceName, 'down')),
+    breakDevices(swarm, hosts, (kernel) => kernel.setLink(wireguardDeviceName, 'down')),
   reboot: (swarm, hosts) =>
     breakDevices(swarm, hosts, (kernel) => {
-      for (const link of [deviceName, 'starling0']) kernel.removeLink(link)
+      for (const link of [wireguardDeviceName, 'starling0']) kernel.removeLink(link)
       for (const route of kernel.routes) if (route.owned) kernel.removeRoute(route)
       kernel.firewall = {}
       kernel.switchForwardingOff()
@@ -93,18 +93,18 @@ export const siteFaults = {
   },
   'new-key': (swarm, hosts) => {
     for (const host of hosts) if (host.isRunning) restartWith(swarm, host, 'required')
-    return nothing
+    return noRepair
   },
   'nat-forgets': ({ world }, hosts) => {
     for (const { wireguard } of hosts) wireguard.outsidePort = 1_024 + world.random.below(60_000)
-    return nothing
+    return noRepair
   },
 } as const satisfies Record<string, Fault>
 
 /** Applies `harm` to the hosts' kernels after killing their agents, so that the agents cannot repair the damage. */
 function breakDevices(
-  swarm: Swarm,
-  hosts: readonly Host[],
+  swarm: SimulatedCluster,
+  hosts: readonly SimulatedHost[],
   harm: (kernel: FakeKernel) => void,
 ): () => void {
   const hit = hosts.filter(({ isRunning }) => isRunning)
@@ -113,15 +113,23 @@ function breakDevices(
     harm(host.kernel)
     swarm.violations.push(...swarm.checkKernel(host))
   }
-  return () => start(swarm, hit)
+  return () => startStoppedHosts(swarm, hit)
 }
 
-function restartWith(swarm: Swarm, host: Host, mode: 'off' | 'on' | 'required'): void {
+function restartWith(
+  swarm: SimulatedCluster,
+  host: SimulatedHost,
+  mode: 'off' | 'on' | 'required',
+): void {
   swarm.crash(host)
   if (mode === 'off') host.encryption = undefined
   else
-    encrypt(host, { isRequired: mode === 'required', isRelay: true }, swarm.world.random.bytes(32))
-  start(swarm, [host])
+    enableEncryption(
+      host,
+      { isRequired: mode === 'required', isRelay: true },
+      swarm.world.random.bytes(32),
+    )
+  startStoppedHosts(swarm, [host])
 }
 
 export const siteScenarios: readonly Scenario[] = [
@@ -130,8 +138,8 @@ export const siteScenarios: readonly Scenario[] = [
     promise:
       'sites with equal addresses reach each other, change relays within 15 s, and evict no living host',
     nodesMin: 6,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: natSites,
   },
   {
@@ -139,13 +147,13 @@ export const siteScenarios: readonly Scenario[] = [
     promise:
       'a cluster goes from off to on to required and back, and each step interrupts traffic for less than 2 s',
     nodesMin: 3,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: rollingEncryption,
   },
 ]
 
-function natSites(swarm: Swarm): void {
+function natSites(swarm: SimulatedCluster): void {
   const { hosts, world } = swarm
   const forbid = (...codes: readonly Note['code'][]) => {
     swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
@@ -171,7 +179,7 @@ function natSites(swarm: Swarm): void {
         `a stopped agent is ${states}`,
         host.name,
       )
-      start(swarm, [host])
+      startStoppedHosts(swarm, [host])
       swarm.referee.rest(30_000)
     }
   })
@@ -188,7 +196,7 @@ function natSites(swarm: Swarm): void {
   swarm.settle('a deleted device', 30_000)
 }
 
-function rollingEncryption(swarm: Swarm): void {
+function rollingEncryption(swarm: SimulatedCluster): void {
   const { hosts, world } = swarm
   swarm.start(hosts, 500)
   swarm.settle('off')
@@ -206,7 +214,9 @@ function rollingEncryption(swarm: Swarm): void {
     swarm.settle(mode)
   }
   swarm.expect(
-    hosts.every(({ kernel }) => !kernel.linkIndex(deviceName) && !kernel.firewall.killSwitch),
+    hosts.every(
+      ({ kernel }) => !kernel.linkIndex(wireguardDeviceName) && !kernel.firewall.killSwitch,
+    ),
     'something is left',
   )
 }

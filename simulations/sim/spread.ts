@@ -8,11 +8,11 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { prefixOf } from '../literal.ts'
 import { leaseRequest } from './allocations.ts'
-import type { Host } from './host.ts'
-import { Swarm, type SwarmOptions } from './swarm.ts'
-import { World } from './world.ts'
+import type { SimulatedHost } from './host.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from './swarm.ts'
+import { SimulatedWorld } from './world.ts'
 
-export interface SpreadOptions extends Pick<SwarmOptions, 'nodes' | 'parts'> {
+export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {
   readonly samples: number
   knows(view: AgentView, lease: Lease): boolean
 }
@@ -23,21 +23,29 @@ const pool = { prefix: prefixOf('10.64.0.0/10'), subnetLength: 22 }
 const faults = { lossRate: 0, duplicateRate: 0, latencyMs: [1, 5] } as const
 
 /** Returns a cluster that has settled, on a network without faults. */
-export function startedSwarm(options: Pick<SwarmOptions, 'nodes' | 'parts'>): Swarm {
-  const swarm = new Swarm({ ...options, world: new World(1), faults, pool, seeds: [0] })
+export function startSettledCluster(
+  options: Pick<SimulatedClusterOptions, 'nodes' | 'parts'>,
+): SimulatedCluster {
+  const swarm = new SimulatedCluster({
+    ...options,
+    world: new SimulatedWorld(1),
+    faults,
+    pool,
+    seeds: [0],
+  })
   swarm.start(swarm.hosts, 500)
   swarm.settle('cold start')
   return swarm
 }
 
 /** Returns, for each sampled container, the time until the last host knew of it. */
-export function spreadTimes({ samples, knows, ...options }: SpreadOptions): Millis[] {
-  const swarm = startedSwarm(options)
+export function measurePropagation({ samples, knows, ...options }: PropagationOptions): Millis[] {
+  const swarm = startSettledCluster(options)
   const { world } = swarm
 
   let containers = 0
   /** Starts a container on the host. Returns a function that checks whether all hosts know of it. */
-  const run = (host: Host): (() => boolean) => {
+  const run = (host: SimulatedHost): (() => boolean) => {
     containers += 1
     const name = `shop-web-${containers}`
     const workload = { name, aliases: ['web'], project: 'shop', service: 'web' }

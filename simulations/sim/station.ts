@@ -1,18 +1,18 @@
 /** The simulated transport of one process: its dial targets, its connections, and the gossip that it has seen. */
 
-import type { Verdict, WantedPeer } from '../../src/core/effect.ts'
+import type { GossipVerdict, WantedPeer } from '../../src/core/effect.ts'
 import type { Entry, NodeId } from '../../src/core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
-import { Connection } from './connection.ts'
-import { internet, type Location } from './location.ts'
+import { SimulatedConnection } from './connection.ts'
+import { internet, type NetworkLocation } from './location.ts'
 
-export interface Attachment {
+export interface SimulatedTransportDeps {
   readonly id: NodeId
   /** The host's multiaddrs. */
   readonly addresses: readonly string[]
-  readonly location?: Location
+  readonly location?: NetworkLocation
   /** Returns the source multiaddr of outgoing connections. Defaults to the first of `addresses`. */
   readonly source?: () => string
   /** The seeds' multiaddrs. */
@@ -30,14 +30,14 @@ export interface Attachment {
   readonly refusal?: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
-export interface Dialler {
+export interface SimulatedDialler {
   /** Starts a dial. The result is reported through `dialled`. */
   dial(address: string): void
   after(delayMs: Millis, action: () => void): void
   jitter(): number
 }
 
-export interface Gossip {
+export interface GossipMessage {
   readonly entry: Entry
   readonly from: NodeId
 }
@@ -54,16 +54,16 @@ const seenMs = 120_000
 /** The fewest peers in a gossip mesh, as `Dlo` in the transport. */
 const meshMin = 3
 
-export class Station {
-  location: Location
+export class SimulatedTransport {
+  location: NetworkLocation
   readonly id: NodeId
   /** The host's current multiaddrs. */
   addresses: readonly string[]
   readonly deliver: (event: TransportEvent) => void
-  readonly #dialler: Dialler
+  readonly #dialler: SimulatedDialler
   readonly #source: () => string
   readonly #seeds: readonly string[]
-  readonly #members: Pick<Attachment, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
+  readonly #members: Pick<SimulatedTransportDeps, 'hasMember' | 'memberAt' | 'keyIds' | 'admitsKey'>
   readonly #certificate: () => Uint8Array
   readonly #refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
   /** Seeds that refuse this node. */
@@ -72,9 +72,9 @@ export class Station {
   readonly #found = new Map<string, NodeId>()
   #mine: ReadonlySet<string> = new Set()
   readonly #targets = new Map<string, Target>()
-  readonly #connections = new Map<NodeId, Connection<Station>>()
+  readonly #connections = new Map<NodeId, SimulatedConnection<SimulatedTransport>>()
   readonly #seen = new Map<string, Millis>()
-  readonly #unjudged = new Map<number, Gossip>()
+  readonly #awaitingValidation = new Map<number, GossipMessage>()
   #gossipIds = 0
   #running = true
   #watched: ReadonlySet<NodeId> = new Set()
@@ -87,7 +87,7 @@ export class Station {
   #wanted: readonly string[] = []
   #reportedSelf = false
 
-  constructor(attachment: Attachment, dialler: Dialler) {
+  constructor(attachment: SimulatedTransportDeps, dialler: SimulatedDialler) {
     this.id = attachment.id
     this.location = attachment.location ?? internet
     this.#source = attachment.source ?? (() => this.addresses[0] ?? '')
@@ -126,11 +126,11 @@ export class Station {
   }
 
   /** Returns the open connections, oldest first. */
-  connections(): Connection<Station>[] {
+  connections(): SimulatedConnection<SimulatedTransport>[] {
     return [...this.#connections.values()]
   }
 
-  connection(peer: NodeId): Connection<Station> | undefined {
+  connection(peer: NodeId): SimulatedConnection<SimulatedTransport> | undefined {
     return this.#connections.get(peer)
   }
 
@@ -152,30 +152,30 @@ export class Station {
    * Negotiates the cluster key for a connection to `to`. Returns its id, an empty string if neither side has keys, or
    * undefined if no key is acceptable to both.
    */
-  keyFor(to: Station): string | undefined {
+  keyFor(to: SimulatedTransport): string | undefined {
     const ours = this.#members.keyIds?.() ?? []
     const theirs = to.#members.keyIds?.() ?? []
     const keyId = ours.length + theirs.length === 0 ? '' : ours.find((id) => theirs.includes(id))
     if (keyId === undefined) return undefined
-    const admits = (one: Station, other: Station) =>
+    const admits = (one: SimulatedTransport, other: SimulatedTransport) =>
       one.#members.admitsKey?.(other.id, keyId) ?? true
     return admits(this, to) && admits(to, this) ? keyId : undefined
   }
 
   /** Creates a connection to a process that answered, if their keys allow it. */
-  connect(to: Station, address: string): void {
+  connect(to: SimulatedTransport, address: string): void {
     const keyId = this.keyFor(to)
     if (keyId === undefined) return
     // The other side may still have an old connection without knowing that it is dead.
     to.connection(this.id)?.close(to)
-    const connection = new Connection<Station>(this, to)
+    const connection = new SimulatedConnection<SimulatedTransport>(this, to)
     const { site, outside } = this.location
     const isTranslated = outside && site !== to.location.site
     to.opened(connection, isTranslated ? `/ip4/${outside.text}/tcp/1` : this.#source(), keyId)
     this.opened(connection, address, keyId)
   }
 
-  opened(connection: Connection<Station>, address: string, keyId = ''): void {
+  opened(connection: SimulatedConnection<SimulatedTransport>, address: string, keyId = ''): void {
     const peer = connection.other(this).id
     for (const one of [address, ...connection.other(this).addresses.slice(0, 1)])
       this.#found.set(one, peer)
@@ -190,7 +190,7 @@ export class Station {
   }
 
   /** Called once by the connection. */
-  closed(connection: Connection<Station>): void {
+  closed(connection: SimulatedConnection<SimulatedTransport>): void {
     const peer = connection.other(this)
     this.#connections.delete(peer.id)
     this.#graft()
@@ -198,7 +198,7 @@ export class Station {
     for (const address of peer.addresses) this.#dialLater(address)
   }
 
-  mesh(): Connection<Station>[] {
+  mesh(): SimulatedConnection<SimulatedTransport>[] {
     return this.connections().filter(({ isInMesh }) => isInMesh)
   }
 
@@ -209,7 +209,7 @@ export class Station {
   #graft(): void {
     const lacking = meshMin - this.mesh().length
     if (lacking <= 0) return
-    const load = ({ other }: Connection<Station>) => other(this).mesh().length
+    const load = ({ other }: SimulatedConnection<SimulatedTransport>) => other(this).mesh().length
     const others = this.connections().filter(({ isInMesh }) => !isInMesh)
     for (const connection of others.sort((a, b) => load(a) - load(b)).slice(0, lacking))
       connection.isInMesh = true
@@ -219,7 +219,7 @@ export class Station {
    * Checks a peer's certificate. Returns the reason for rejecting it, after notifying the agent, or undefined if
    * the peer is admitted.
    */
-  refuses(peer: Station): string | undefined {
+  refuses(peer: SimulatedTransport): string | undefined {
     const certificate = peer.#certificate()
     const reason = this.#refusal(peer.id, certificate)
     const address = socketOf(peer.addresses[0] ?? '')
@@ -271,18 +271,18 @@ export class Station {
    * Passes new gossip to the agent. With `again`, a duplicate is delivered too, as happens after gossipsub's cache is
    * reset.
    */
-  receive(gossip: Gossip & { readonly again: boolean }, now: Millis): void {
+  receive(gossip: GossipMessage & { readonly again: boolean }, now: Millis): void {
     if (!this.remember(gossip.entry.hash, now) && !gossip.again) return
     this.#gossipIds += 1
-    this.#unjudged.set(this.#gossipIds, gossip)
+    this.#awaitingValidation.set(this.#gossipIds, gossip)
     const { entry, from } = gossip
     this.deliver({ type: 'gossip-received', id: this.#gossipIds, from, entry })
   }
 
   /** Applies the agent's validation result to a gossip message. Returns the message if it is to be forwarded. */
-  judge(id: number, verdict: Verdict): Gossip | undefined {
-    const gossip = this.#unjudged.get(id)
-    this.#unjudged.delete(id)
+  reportValidation(id: number, verdict: GossipVerdict): GossipMessage | undefined {
+    const gossip = this.#awaitingValidation.get(id)
+    this.#awaitingValidation.delete(id)
     return verdict === 'accept' ? gossip : undefined
   }
 

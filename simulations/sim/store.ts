@@ -1,14 +1,14 @@
 /** A simulated disk, which loses everything that was not synced before a crash. */
 
 import type { LeaseChange } from '../../src/core/addresses/lease.ts'
-import type { OwnState, StoredLists, StoredState } from '../../src/core/effect.ts'
+import type { OwnNodeState, StoredLists, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { Carried } from '../../src/core/sync-message.ts'
-import type { Answer } from '../../src/ports/answer.ts'
-import { Later } from './later.ts'
+import type { EntryWithTtl } from '../../src/core/sync-message.ts'
+import type { AsyncResult } from '../../src/ports/answer.ts'
+import { VirtualPromise } from './later.ts'
 import { LeaseTable } from './lease-table.ts'
 
-const emptyOwn: OwnState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
+const emptyOwn: OwnNodeState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
 
 export interface FakeStoreOptions {
   /** Schedules the completion of a write. `extraMs`: additional delay of a slow disk. */
@@ -19,10 +19,10 @@ export class FakeStore {
   readonly #later: (synced: () => void) => void
   /** Additional delay of each write. */
   delayMs: Millis = 0
-  #own: OwnState = emptyOwn
-  #known: readonly Carried[] = []
+  #own: OwnNodeState = emptyOwn
+  #known: readonly EntryWithTtl[] = []
   /** The latest records. Each pending write stores these. */
-  #newestKnown: readonly Carried[] = []
+  #newestKnown: readonly EntryWithTtl[] = []
   #lists: readonly StoredLists[] = []
   readonly #leases = new LeaseTable()
   #boot = 0
@@ -54,24 +54,24 @@ export class FakeStore {
     return { own: this.#own, known: this.#known, ...lists, leases: this.#leases.stored() }
   }
 
-  persistOwn(own: OwnState): Answer<void> {
+  persistOwn(own: OwnNodeState): AsyncResult<void> {
     return this.#write(() => {
       this.#own = own
     })
   }
 
-  persistLeases(changes: readonly LeaseChange[]): Answer<void> {
+  persistLeases(changes: readonly LeaseChange[]): AsyncResult<void> {
     return this.#write(() => this.#leases.apply(changes))
   }
 
-  persistKnown(known: readonly Carried[]): Answer<void> {
+  persistKnown(known: readonly EntryWithTtl[]): AsyncResult<void> {
     this.#newestKnown = known
     return this.#write(() => {
       this.#known = this.#newestKnown
     })
   }
 
-  persistLists(lists: StoredLists): Answer<void> {
+  persistLists(lists: StoredLists): AsyncResult<void> {
     return this.#write(() => {
       this.#lists = withStoredLists(this.#lists, lists)
     })
@@ -82,7 +82,7 @@ export class FakeStore {
     this.#hanging = []
   }
 
-  #write(change: () => void): Answer<void> {
+  #write(change: () => void): AsyncResult<void> {
     const boot = this.#boot
     const plan = (synced: () => void) => {
       const unlessCrashed = () => {
@@ -91,7 +91,7 @@ export class FakeStore {
       if (this.#state === 'hung') this.#hanging.push(unlessCrashed)
       else this.#later(unlessCrashed)
     }
-    return new Later(plan, () => {
+    return new VirtualPromise(plan, () => {
       if (this.#state === 'full') throw new Error('ENOSPC')
       change()
     })

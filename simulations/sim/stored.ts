@@ -2,22 +2,22 @@
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
 import { type Entry, isRecord, type NodeRecord } from '../../src/core/records/record.ts'
-import type { Host } from './host.ts'
+import type { SimulatedHost } from './host.ts'
 
-export function ownEntry(host: Host): Entry<NodeRecord> | undefined {
+export function ownEntry(host: SimulatedHost): Entry<NodeRecord> | undefined {
   const { entry } = host.store.load().own
   return entry && isRecord(entry) ? entry : undefined
 }
 
-export const ownRecord = (host: Host): NodeRecord | undefined => ownEntry(host)?.body
+export const ownRecord = (host: SimulatedHost): NodeRecord | undefined => ownEntry(host)?.body
 
 /** Returns everything on a host's disk. */
-export function storedBy({ store }: Host): Entry[] {
+export function storedEntriesOf({ store }: SimulatedHost): Entry[] {
   const { known, own } = store.load()
   return [...known.map(({ entry }) => entry), ...(own.entry ? [own.entry] : [])]
 }
 
-export function leasesOf(host: Host): readonly Lease[] {
+export function leasesOf(host: SimulatedHost): readonly Lease[] {
   const { leases } = host.store.load()
   return typeof leases === 'string' ? [] : leases.leases
 }

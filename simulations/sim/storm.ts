@@ -4,20 +4,20 @@
  */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import { afresh } from './afresh.ts'
+import { compareWithFreshCluster } from './afresh.ts'
 import { faults } from './faults.ts'
-import type { Host } from './host.ts'
+import type { SimulatedHost } from './host.ts'
 import { Random } from './random.ts'
-import { onlyFirst, type Scenario, wide } from './scenario.ts'
-import { forbidPlaintext, gatherInOffice, siteFaults, spreadOverSites } from './sites.ts'
-import type { Swarm } from './swarm.ts'
-import { networkFaults, travelFaults } from './travels.ts'
-import { drawConditions } from './underlay.ts'
+import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import { forbidPlaintext, placeBehindOneRouter, siteFaults, spreadOverSites } from './sites.ts'
+import type { SimulatedCluster } from './swarm.ts'
+import { hostMoveFaults, networkFaults } from './travels.ts'
+import { randomUnderlayConditions } from './underlay.ts'
 
-const allFaults = { ...faults, ...siteFaults, ...networkFaults, ...travelFaults }
+const allFaults = { ...faults, ...siteFaults, ...networkFaults, ...hostMoveFaults }
 
 /** One scheduled fault. It is independent of the cluster size and of the other faults, so a storm can be shrunk. */
-export interface DrawnFault {
+export interface RandomFault {
   readonly name: keyof typeof allFaults
   readonly atMs: Millis
   readonly forMs: Millis
@@ -31,7 +31,7 @@ const faultMsMax = 30_000
 /** The time limit for converging after the last fault is repaired. */
 const mendedMs = 60_000
 /** The time within which nodes withdraw their reports about nodes that have left or been evicted. */
-export const endedMs = 180_000
+export const reportExpiryMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
 const harmless =
@@ -44,10 +44,10 @@ export const hasSites = (seed: number): boolean => seed % 13 >= 10
  * Draws a storm's faults from its seed. Network faults are drawn separately, because there are so few kinds that they
  * would otherwise rarely occur.
  */
-export function drawFaults(seed: number): DrawnFault[] {
+export function pickRandomFaults(seed: number): RandomFault[] {
   const random = new Random(seed).fork()
-  const draw = (kinds: object, count: number): DrawnFault[] => {
-    const names = Object.keys(kinds) as DrawnFault['name'][]
+  const draw = (kinds: object, count: number): RandomFault[] => {
+    const names = Object.keys(kinds) as RandomFault['name'][]
     return Array.from({ length: count }, () => ({
       name: names[random.below(names.length)] ?? 'crash',
       atMs: random.between(0, stormMs),
@@ -59,15 +59,15 @@ export function drawFaults(seed: number): DrawnFault[] {
   return hasSites(seed)
     ? [
         ...draw({ ...faults, ...siteFaults }, 1 + random.below(12)),
-        ...draw({ ...networkFaults, ...travelFaults }, 1 + random.below(4)),
+        ...draw({ ...networkFaults, ...hostMoveFaults }, 1 + random.below(4)),
       ]
     : [...draw(faults, 1 + random.below(12)), ...draw(networkFaults, random.below(3))]
 }
 
-const byTime = (a: DrawnFault, b: DrawnFault): number => a.atMs - b.atMs
+const byTime = (a: RandomFault, b: RandomFault): number => a.atMs - b.atMs
 
 /** Hooks for what the operator does in each phase of a storm. The object is created before the hosts start. */
-export interface Story {
+export interface StormHooks {
   duringHarmlessFaults(): void
   duringAllFaults(): void
   afterFaults(): void
@@ -76,16 +76,16 @@ export interface Story {
 }
 
 /** Creates the storm scenario for a seed. `only` restricts it to the faults with these indexes. */
-export const storm = (
+export const stormScenario = (
   seed: number,
   only?: ReadonlySet<number>,
-  storyOf?: (swarm: Swarm) => Story,
+  storyOf?: (swarm: SimulatedCluster) => StormHooks,
 ): Scenario => ({
   name: 'storm',
   promise: 'whatever happens together, all is right once it is over',
   nodesMin: 3,
-  seeds: onlyFirst,
-  pool: wide,
+  seeds: firstHostAsSeed,
+  pool: widePool,
   isSigned: seed % 4 === 1,
   ...(only && { chosenBy: `--scenario storm --only ${[...only].join()}` }),
   timing: {
@@ -96,13 +96,13 @@ export const storm = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (hasSites(seed) && seed % 5 === 1) gatherInOffice(swarm)
+    if (hasSites(seed) && seed % 5 === 1) placeBehindOneRouter(swarm)
     else if (hasSites(seed)) spreadOverSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
       hasSites(seed) ? 1 : 1 + ((seed % 5) % 3),
-      drawFaults(seed)
+      pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),
       storyOf?.(swarm),
@@ -111,19 +111,24 @@ export const storm = (
 })
 
 /** Gives about half of the hosts adverse network conditions, which are never repaired. */
-function roughen(swarm: Swarm): void {
+function roughen(swarm: SimulatedCluster): void {
   const { random } = swarm.world
   swarm.isRough = true
   swarm.acceptsDetours = true
   for (const { kernel } of swarm.hosts)
-    if (random.chance(0.5)) kernel.conditions = drawConditions(random)
+    if (random.chance(0.5)) kernel.conditions = randomUnderlayConditions(random)
 }
 
 /**
  * Runs a storm on hosts spread over `lans` LANs. First it injects only the harmless faults and checks that traffic
  * continues, then it injects all faults.
  */
-function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: Story): void {
+function play(
+  swarm: SimulatedCluster,
+  lans: number,
+  drawn: readonly RandomFault[],
+  story?: StormHooks,
+): void {
   const { world } = swarm
   for (const [index, host] of swarm.hosts.entries()) {
     if (index % lans > 0) swarm.readdress(host, index % lans)
@@ -137,7 +142,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
   swarm.referee.keepTraffic(() => {
     const endsAt = world.now + stormMs + faultMsMax
     story?.duringHarmlessFaults()
-    blow(
+    injectFaults(
       swarm,
       drawn.filter(({ name }) => harmless.test(name)),
     )
@@ -146,16 +151,16 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
     swarm.settle('after the harmless faults', mendedMs)
   })
   story?.duringAllFaults()
-  blow(swarm, drawn)
+  injectFaults(swarm, drawn)
   story?.afterFaults()
   world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
   // Allow time for replaced nodes to be evicted, and for the reports about them to be withdrawn.
-  world.runFor(endedMs)
+  world.runFor(reportExpiryMs)
   story?.atEnd()
   swarm.settle('calm', mendedMs)
   swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))
-  swarm.violations.push(...afresh(swarm))
+  swarm.violations.push(...compareWithFreshCluster(swarm))
 }
 
 /**
@@ -163,7 +168,7 @@ function play(swarm: Swarm, lans: number, drawn: readonly DrawnFault[], story?: 
  * reintroduces removed nodes. If an attacker's fake nodes then outnumber the live hosts, agents must not evict
  * automatically, and ask the operator instead.
  */
-function evictRevived(swarm: Swarm): void {
+function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)
   const ledger = swarm.referee.ledgers.of(0)
   for (const problem of seed.agent?.view().problems ?? []) {
@@ -173,23 +178,23 @@ function evictRevived(swarm: Swarm): void {
   }
 }
 
-function blow(swarm: Swarm, drawn: readonly DrawnFault[]): void {
+function injectFaults(swarm: SimulatedCluster, drawn: readonly RandomFault[]): void {
   const { world } = swarm
   const from = world.now
   const fixes: { readonly at: Millis; readonly mend: () => void }[] = []
   for (const fault of drawn) {
-    mendDue(swarm, fixes, from + fault.atMs)
-    world.trace.add(`${world.now} ${faultText(fault)}`)
+    repairDueFaults(swarm, fixes, from + fault.atMs)
+    world.trace.add(`${world.now} ${formatRandomFault(fault)}`)
     swarm.mark(fault.name)
     const fix = allFaults[fault.name](swarm, hostsOf(swarm, fault))
     fixes.push({ at: world.now + fault.forMs, mend: fix })
   }
-  mendDue(swarm, fixes, Number.POSITIVE_INFINITY)
+  repairDueFaults(swarm, fixes, Number.POSITIVE_INFINITY)
 }
 
 /** Runs the simulation up to `until`, and repairs each fault when its time is up. */
-function mendDue(
-  { world }: Swarm,
+function repairDueFaults(
+  { world }: SimulatedCluster,
   fixes: { readonly at: Millis; readonly mend: () => void }[],
   until: Millis,
 ): void {
@@ -204,10 +209,10 @@ function mendDue(
   if (Number.isFinite(until)) world.runFor(Math.max(0, until - world.now))
 }
 
-export const faultText = ({ name, atMs, forMs }: DrawnFault): string =>
+export const formatRandomFault = ({ name, atMs, forMs }: RandomFault): string =>
   `${name} at ${(atMs / 1_000).toFixed(1)} s for ${(forMs / 1_000).toFixed(1)} s`
 
-function hostsOf({ hosts }: Swarm, { which, share }: DrawnFault): Host[] {
+function hostsOf({ hosts }: SimulatedCluster, { which, share }: RandomFault): SimulatedHost[] {
   const count = Math.max(1, Math.floor(share * hosts.length * 0.8))
   const first = Math.floor(which * hosts.length)
   return Array.from({ length: count }, (_, step) => hosts[(first + step) % hosts.length]).filter(

@@ -6,7 +6,7 @@ import type { KernelChange, RouteChange } from '../../src/core/kernel/route.ts'
 import type { Entry } from '../../src/core/records/record.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 
-export function summary(item: Event | Effect): string {
+export function summariseForTrace(item: Event | Effect): string {
   switch (item.type) {
     case 'gossip-received':
       return `${item.type} ${item.id} ${entryText(item.entry)} from ${item.from.slice(-6)}`

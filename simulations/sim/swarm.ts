@@ -13,22 +13,22 @@ import type { Note } from '../../src/core/note.ts'
 import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { Host } from './host.ts'
+import type { SimulatedHost } from './host.ts'
 import { Insider } from './insider.ts'
-import type { Location } from './location.ts'
-import { clusterName, type Likeness, makeHost, placeOf } from './make-host.ts'
-import { Network, type NetworkFaults } from './network.ts'
+import type { NetworkLocation } from './location.ts'
+import { clusterName, type HostOverrides, makeHost, uplinkAddressesOf } from './make-host.ts'
+import { type NetworkFaults, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
-import { Operator } from './operator.ts'
+import { SimulatedOperator } from './operator.ts'
 import { sum } from './phase.ts'
 import { Referee } from './referee.ts'
-import { keyText } from './route-table.ts'
-import { type Mark, type Sample, sampleOf } from './sampling.ts'
-import { leasesOf, ownEntry, ownRecord, storedBy } from './stored.ts'
-import { World } from './world.ts'
+import { formatRouteKey } from './route-table.ts'
+import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
+import { leasesOf, ownEntry, ownRecord, storedEntriesOf } from './stored.ts'
+import { SimulatedWorld } from './world.ts'
 
-export interface SwarmOptions {
-  readonly world: World
+export interface SimulatedClusterOptions {
+  readonly world: SimulatedWorld
   readonly nodes: number
   readonly faults: NetworkFaults
   readonly pool: Pool
@@ -43,7 +43,7 @@ export interface SwarmOptions {
   readonly sampleMs?: Millis
 }
 
-export interface Sizes {
+export interface HostStateSizes {
   readonly known: number
   readonly tombstones: number
   readonly fences: number
@@ -54,16 +54,16 @@ export interface Sizes {
 const answerMsMax = 10_000
 const retryMs = 1_000
 
-export class Swarm {
-  readonly world: World
-  readonly network: Network
-  hosts: Host[] = []
+export class SimulatedCluster {
+  readonly world: SimulatedWorld
+  readonly network: SimulatedNetwork
+  hosts: SimulatedHost[] = []
   readonly referee: Referee
   readonly remarks: string[] = []
   /** One sample per `sampleMs`, if set. */
-  readonly samples: Sample[] = []
+  readonly samples: ClusterSample[] = []
   /** A timeline of the scenario's actions, for reports. */
-  readonly marks: Mark[] = []
+  readonly marks: TimelineMark[] = []
   /**
    * True if network conditions block some preferred paths. Agents then keep writing test routes, which the checkers
    * ignore.
@@ -75,22 +75,23 @@ export class Swarm {
    */
   acceptsDetours = false
   /** An extra check that runs after every port call on a host's kernel. */
-  checkKernel: (host: Host) => Violation[] = () => []
+  checkKernel: (host: SimulatedHost) => Violation[] = () => []
   onNote: (note: Note) => void = () => undefined
-  readonly #make: (index: number, likeness?: Likeness) => Host
-  readonly #operator: Operator | undefined
+  readonly #make: (index: number, likeness?: HostOverrides) => SimulatedHost
+  readonly #operator: SimulatedOperator | undefined
   /** All nodes that ever existed. */
   readonly #nodes = new Set<NodeId>()
-  readonly #options: SwarmOptions
-  readonly #places = new Map<string, Host>()
-  readonly hostAt = ({ text }: Address): Host | undefined => this.#places.get(text)
+  readonly #options: SimulatedClusterOptions
+  readonly #places = new Map<string, SimulatedHost>()
+  readonly hostAt = ({ text }: Address): SimulatedHost | undefined => this.#places.get(text)
   #moves = 0
 
-  constructor(options: SwarmOptions) {
+  constructor(options: SimulatedClusterOptions) {
     this.world = options.world
     this.#options = options
-    this.network = new Network(options.world, options.faults)
-    if (options.isSigned) this.#operator = new Operator(clusterName, options.world.random.bytes(32))
+    this.network = new SimulatedNetwork(options.world, options.faults)
+    if (options.isSigned)
+      this.#operator = new SimulatedOperator(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
     this.referee = new Referee(this, operator)
     const around = {
@@ -114,10 +115,10 @@ export class Swarm {
   }
 
   /** Creates a fresh cluster of the same size and settings, in a separate simulation. */
-  twin(): Swarm {
+  twin(): SimulatedCluster {
     const { sampleMs: _, ...options } = this.#options
-    const world = new World(this.world.random.below(2 ** 31))
-    return new Swarm({ ...options, nodes: this.hosts.length, world })
+    const world = new SimulatedWorld(this.world.random.below(2 ** 31))
+    return new SimulatedCluster({ ...options, nodes: this.hosts.length, world })
   }
 
   mark(what: string): void {
@@ -125,7 +126,7 @@ export class Swarm {
   }
 
   #sampleEvery(everyMs: Millis): void {
-    const sample = sampleOf(this.running, this.referee.islands(), this.referee.work())
+    const sample = takeClusterSample(this.running, this.referee.islands(), this.referee.work())
     this.samples.push({ atMs: this.world.now, ...sample })
     this.world.after(everyMs, () => this.#sampleEvery(everyMs))
   }
@@ -136,18 +137,18 @@ export class Swarm {
 
   settle: Referee['settle'] = (name, withinMs) => this.referee.settle(name, withinMs)
 
-  host(index: number): Host {
+  host(index: number): SimulatedHost {
     const host = this.hosts[index]
     invariant(host !== undefined, 'a scenario names hosts that exist')
     return host
   }
 
-  get running(): Host[] {
+  get running(): SimulatedHost[] {
     return this.hosts.filter((host) => host.isRunning)
   }
 
   /** Starts hosts at random times within `spreadMs`. */
-  start(hosts: readonly Host[], spreadMs: Millis): void {
+  start(hosts: readonly SimulatedHost[], spreadMs: Millis): void {
     for (const host of hosts) {
       this.referee.wanted.add(host)
       this.world.after(this.world.random.between(0, spreadMs), () => this.#boot(host))
@@ -155,27 +156,27 @@ export class Swarm {
   }
 
   /** Kills the host's agent, like `kill -9`. */
-  crash(host: Host): void {
+  crash(host: SimulatedHost): void {
     this.mark(`crash ${host.name}`)
     this.referee.wanted.delete(host)
     host.crash()
   }
 
   /** Cuts the host's power. It becomes unreachable without closing its connections. */
-  powerOff(host: Host): void {
+  powerOff(host: SimulatedHost): void {
     this.mark(`power off ${host.name}`)
     this.network.power(host.config.self, false)
     this.crash(host)
   }
 
-  powerOn(host: Host): void {
+  powerOn(host: SimulatedHost): void {
     this.mark(`power on ${host.name}`)
     this.network.power(host.config.self, true)
     this.start([host], 0)
   }
 
   /** Reinstalls the host: starts a replacement with the same addresses, a new identity and no stored state. */
-  setUpAnew(host: Host): Host {
+  setUpAnew(host: SimulatedHost): SimulatedHost {
     this.mark(`${host.name} set up anew`)
     const index = this.hosts.indexOf(host)
     this.crash(host)
@@ -191,7 +192,7 @@ export class Swarm {
    * True if another host has stored this host's latest record, so that the record would survive the loss of this host's
    * disk.
    */
-  isReachable(host: Host): boolean {
+  isReachable(host: SimulatedHost): boolean {
     const hash = ownEntry(host)?.hash
     return this.hosts.some(
       (other) =>
@@ -200,7 +201,7 @@ export class Swarm {
   }
 
   /** Replaces a host that has left for good. */
-  replace(host: Host): Host {
+  replace(host: SimulatedHost): SimulatedHost {
     const index = this.hosts.indexOf(host)
     const fresh = this.#make(index)
     this.hosts[index] = fresh
@@ -210,10 +211,14 @@ export class Swarm {
   /**
    * Starts a clone with a copy of the host's disk and identity. The checkers do not require the clone to keep running.
    */
-  copy(host: Host): Host {
+  copy(host: SimulatedHost): SimulatedHost {
     this.#moves += 1
     const index = this.hosts.length + this.#moves
-    const twin = this.#make(index, { place: placeOf(index + 4_096), keys: host.keys, beside: host })
+    const twin = this.#make(index, {
+      place: uplinkAddressesOf(index + 4_096),
+      keys: host.keys,
+      beside: host,
+    })
     const { publicAddress: _, ...location } = host.location
     twin.location = location
     twin.store.copy(host.store.load())
@@ -223,7 +228,7 @@ export class Swarm {
   }
 
   /** Marks a host as stolen. Its agent keeps running, but the checkers expect the other nodes to exclude it. */
-  disown(host: Host): void {
+  disown(host: SimulatedHost): void {
     this.mark(`${host.name} is stolen`)
     this.hosts = this.hosts.filter((other) => other !== host)
     // New addresses derive from `hosts.length + #moves`, so compensate for the removed host.
@@ -235,7 +240,7 @@ export class Swarm {
   }
 
   /** Restarts a disowned host under a new identity. */
-  impersonate(host: Host): Host {
+  impersonate(host: SimulatedHost): SimulatedHost {
     if (host.isRunning) host.crash()
     this.#moves += 1
     const anew = this.#make(this.hosts.length + this.#moves, { place: host.place, beside: host })
@@ -247,30 +252,30 @@ export class Swarm {
   /**
    * Restores a backup on a stopped host. The host may then reuse version numbers, so it is exempted from that check.
    */
-  restore(host: Host, copy: StoredState): void {
+  restore(host: SimulatedHost, copy: StoredState): void {
     host.store.copy(copy)
     this.referee.versions.exempt(host.config.self)
   }
 
-  endCopy(copy: Host): void {
+  endCopy(copy: SimulatedHost): void {
     if (copy.isRunning) this.crash(copy)
     this.#loseDisk(copy)
   }
 
   /** Removes from the ledgers any record that was only on this host's disk, so that the checkers do not expect it. */
-  #loseDisk({ config: { self } }: Host): void {
-    const left = this.hosts.flatMap(storedBy).filter(({ body }) => body.origin === self)
+  #loseDisk({ config: { self } }: SimulatedHost): void {
+    const left = this.hosts.flatMap(storedEntriesOf).filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
   }
 
   /** Returns how much a host knows and stores. */
-  sizeOf(host: Host): Sizes {
+  sizeOf(host: SimulatedHost): HostStateSizes {
     const view = host.agent?.view()
     return {
       known: view?.nodes.length ?? 0,
       tombstones: view?.tombstones ?? 0,
       fences: view?.fences ?? 0,
-      bytes: sum(storedBy(host), ({ envelope }) => envelope.length),
+      bytes: sum(storedEntriesOf(host), ({ envelope }) => envelope.length),
     }
   }
 
@@ -285,7 +290,7 @@ export class Swarm {
   }
 
   /** Revokes a host's certificate and informs all other running hosts. */
-  revoke(host: Host): void {
+  revoke(host: SimulatedHost): void {
     if (!this.#operator || this.running.every((other) => other === host)) return
     this.mark(`revoke ${host.name}`)
     this.#installRevocation(this.#operator.revoke(host.config.self), host)
@@ -293,7 +298,7 @@ export class Swarm {
   }
 
   /** Sends the revocation to all other agents. Like an operator, retries until one confirms that it has stored it. */
-  #installRevocation(revocation: Uint8Array, revoked: Host): void {
+  #installRevocation(revocation: Uint8Array, revoked: SimulatedHost): void {
     const others = this.running.filter((other) => other !== revoked)
     const ids = others.map((other) => other.command({ type: 'install', credentials: [revocation] }))
     this.world.after(retryMs, () => {
@@ -303,7 +308,7 @@ export class Swarm {
   }
 
   /** Issues and installs a new certificate, which pins the subnets in `pinned` to the host. */
-  certify(host: Host, pinned: readonly Prefix[] = []): void {
+  certify(host: SimulatedHost, pinned: readonly Prefix[] = []): void {
     if (!this.#operator) return
     this.mark(`certify ${host.name}`)
     host.certify(this.#operator.certify(host.config.self, host.name, pinned))
@@ -315,40 +320,43 @@ export class Swarm {
   }
 
   /** Gives the host unused addresses on that LAN. */
-  readdress(host: Host, lan = 0): void {
+  readdress(host: SimulatedHost, lan = 0): void {
     this.mark(`${host.name} has other addresses`)
     this.#moves += 1
     // A host behind NAT stays there, so it uses a separate range of LAN numbers.
     this.place(
       host,
-      placeOf(this.hosts.length + 4_096 + this.#moves, host.location.outside ? 9 + lan : lan),
+      uplinkAddressesOf(
+        this.hosts.length + 4_096 + this.#moves,
+        host.location.outside ? 9 + lan : lan,
+      ),
     )
   }
 
-  place(host: Host, place: readonly Address[]): void {
+  place(host: SimulatedHost, place: readonly Address[]): void {
     host.readdress(place)
     this.#locate(host)
   }
 
   /** Takes the host to another site. Without `place` it gets unused addresses there. */
-  relocate(host: Host, location: Location, place?: readonly Address[]): void {
+  relocate(host: SimulatedHost, location: NetworkLocation, place?: readonly Address[]): void {
     host.location = location
     if (place) this.place(host, place)
     else this.readdress(host)
   }
 
   /** Gives the host a second interface, or takes it away. */
-  connectPrivately(host: Host, address: Address | undefined): void {
+  connectPrivately(host: SimulatedHost, address: Address | undefined): void {
     host.privateAddress = address
     if (address) this.#places.set(address.text, host)
   }
 
-  #locate(host: Host): void {
+  #locate(host: SimulatedHost): void {
     for (const { text } of host.place) this.#places.set(text, host)
   }
 
   /** Makes the host leave the cluster, and runs the simulation until its agent has exited. */
-  leave(host: Host): void {
+  leave(host: SimulatedHost): void {
     this.referee.wanted.delete(host)
     host.command({ type: 'leave' })
     this.world.runUntil(() => !host.isRunning, { withinMs: answerMsMax, everyMs: 10 })
@@ -356,11 +364,11 @@ export class Swarm {
   }
 
   /** Sends a command, runs the simulation until it completes, and checks that it succeeded. */
-  command(host: Host, command: Command): void {
+  command(host: SimulatedHost, command: Command): void {
     this.#await(host, host.command(command), command.type)
   }
 
-  #await(host: Host, id: number, what: string): void {
+  #await(host: SimulatedHost, id: number, what: string): void {
     this.world.runUntil(() => host.replyTo(id) !== undefined, {
       withinMs: answerMsMax,
       everyMs: 10,
@@ -370,24 +378,25 @@ export class Swarm {
   }
 
   /** Grants addresses to `containers` new containers. */
-  allocate(host: Host, containers: number): void {
+  allocate(host: SimulatedHost, containers: number): void {
     for (let count = 0; count < containers; count += 1) {
-      this.#await(host, this.referee.allocations.ask(host), 'allocate')
+      this.#await(host, this.referee.allocations.request(host), 'allocate')
     }
   }
 
   /** Grants a specific address to a new container. */
-  allocateAt(host: Host, address: Address): void {
-    this.#await(host, this.referee.allocations.ask(host, [address]), 'allocate')
+  allocateAt(host: SimulatedHost, address: Address): void {
+    this.#await(host, this.referee.allocations.request(host, [address]), 'allocate')
   }
 
   /** Requests a few addresses without waiting for the answers. */
-  tryAllocate(host: Host): void {
-    for (let count = 0; count < 3 && host.isRunning; count += 1) this.referee.allocations.ask(host)
+  tryAllocate(host: SimulatedHost): void {
+    for (let count = 0; count < 3 && host.isRunning; count += 1)
+      this.referee.allocations.request(host)
   }
 
   /** Releases one container's addresses without waiting for the result. */
-  tryRelease(host: Host): void {
+  tryRelease(host: SimulatedHost): void {
     const { attachment } = leasesOf(host)[0] ?? {}
     if (!attachment || !host.isRunning) return
     this.referee.allocations.grants.mayBeReleased(host, attachment.id)
@@ -395,7 +404,7 @@ export class Swarm {
   }
 
   /** Releases these leases and waits for each result. */
-  release(host: Host, leases: readonly Lease[]): void {
+  release(host: SimulatedHost, leases: readonly Lease[]): void {
     for (const { attachment } of leases) {
       this.referee.allocations.grants.mayBeReleased(host, attachment.id)
       this.command(host, { type: 'release', attachment, address: undefined })
@@ -407,12 +416,12 @@ export class Swarm {
     this.referee.ledgers.reduce((group) =>
       this.referee
         .hostsIn(group, this.hosts)
-        .flatMap(storedBy)
+        .flatMap(storedEntriesOf)
         .filter(({ body }) => this.#nodes.has(body.origin)),
     )
   }
 
-  partition(groups: readonly (readonly Host[])[]): void {
+  partition(groups: readonly (readonly SimulatedHost[])[]): void {
     this.mark('partition')
     const groupOf = new Map(
       groups.flatMap((hosts, group) => hosts.map((host) => [host.config.self, group] as const)),
@@ -430,14 +439,14 @@ export class Swarm {
   }
 
   /** Adds a route on behalf of another program, replacing any route with the same key. */
-  plant(host: Host, route: Omit<KernelRoute, 'owned'>): void {
+  plant(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
     const alien = { ...route, owned: false }
-    this.referee.planted.get(host)?.set(keyText(route), alien)
+    this.referee.planted.get(host)?.set(formatRouteKey(route), alien)
     host.kernel.putRoute(alien)
   }
 
-  unplant(host: Host, route: Omit<KernelRoute, 'owned'>): void {
-    this.referee.planted.get(host)?.delete(keyText(route))
+  unplant(host: SimulatedHost, route: Omit<KernelRoute, 'owned'>): void {
+    this.referee.planted.get(host)?.delete(formatRouteKey(route))
     host.kernel.removeRoute(route)
   }
 
@@ -450,7 +459,7 @@ export class Swarm {
   }
 
   /** Returns the host's latest published record. */
-  wordOf(host: Host): Entry<NodeRecord> | undefined {
+  ownEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
     return ownEntry(host)
   }
 
@@ -459,11 +468,11 @@ export class Swarm {
   }
 
   /** Returns the host's confirmed subnet as text. */
-  subnetOf(host: Host): string | undefined {
+  subnetOf(host: SimulatedHost): string | undefined {
     return ownRecord(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
   }
 
-  #boot(host: Host): void {
+  #boot(host: SimulatedHost): void {
     // Two overlapping faults may both try to restart it.
     if (host.isRunning) return
     this.referee.booting(host)

@@ -4,23 +4,26 @@ import type { Address } from '../../src/core/ip/address.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
-import { holds, overlaps } from '../../src/core/ip/prefix.ts'
+import { containsAddress, overlaps } from '../../src/core/ip/prefix.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Violation } from './observed.ts'
 import { linkMtu, pathMtu } from './underlay.ts'
-import { deviceName, type FakeWireguard } from './wireguard.ts'
+import { type FakeWireguard, wireguardDeviceName } from './wireguard.ts'
 
 /** A container that sends and receives test traffic. `name` and `subnet` are those of its host. */
-export interface Endpoint extends Socket {
+export interface TrafficEndpoint extends Socket {
   readonly name: string
   readonly subnet: Prefix
 }
 
 /** Checks that the containers of `host` exchange packets with those of `others`, and with the outside. */
-export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[] {
+export function checkTraffic(
+  host: TrafficEndpoint,
+  others: Iterable<TrafficEndpoint>,
+): Violation[] {
   const { kernel, subnet } = host
   const { masquerade, opening } = kernel.firewall
-  const isCut = (other: Endpoint) => other !== host && !exchange(host, other)
+  const isCut = (other: TrafficEndpoint) => other !== host && !canExchangePackets(host, other)
   return [
     !kernel.has(gatewayOf(subnet)) && 'its containers have no gateway',
     !(kernel.forwards && opening) && 'it does not forward',
@@ -30,8 +33,8 @@ export function traffic(host: Endpoint, others: Iterable<Endpoint>): Violation[]
 }
 
 /** Checks that a host which requires encryption never sends container packets to a known subnet in plaintext. */
-export function noPlaintext(
-  { name, kernel }: Pick<Endpoint, 'name' | 'kernel'>,
+export function checkNoPlaintext(
+  { name, kernel }: Pick<TrafficEndpoint, 'name' | 'kernel'>,
   { known, own }: Record<'known' | 'own', readonly Prefix[]>,
 ): Violation[] {
   if (kernel.linkIndex('starling0') === undefined) return []
@@ -41,7 +44,7 @@ export function noPlaintext(
     const type = kernel.routeTo(to)?.type ?? 'via'
     const { pools = [], aliens = [] } = kernel.firewall.killSwitch ?? {}
     const [isInPool, isAlien] = [pools, aliens].map((all) =>
-      all.some((prefix) => holds(prefix, to)),
+      all.some((prefix) => containsAddress(prefix, to)),
     )
     return (type === 'via' || type === 'tunnel') && !isCovered(kernel, to) && (!isInPool || isAlien)
   }
@@ -56,7 +59,7 @@ export function noPlaintext(
     isForwarded(subnet) &&
     kernel.has(gatewayOf(subnet)) &&
     kernel.routeTo(address(subnet.family, subnet.last - 1n))?.type === 'via' &&
-    kernel.linkIndex(deviceName) !== undefined &&
+    kernel.linkIndex(wireguardDeviceName) !== undefined &&
     !kernel.firewall.killSwitch?.deliveries.some(({ prefix }) => prefix.text === subnet.text)
   return [...known.filter(leaks), ...own.filter(strays)].map(({ text }) => ({
     checker: 'no-plaintext',
@@ -66,7 +69,7 @@ export function noPlaintext(
 }
 
 const isCovered = ({ firewall }: FakeKernel, other: Address): boolean =>
-  firewall.killSwitch?.covered.some((prefix) => holds(prefix, other)) === true
+  firewall.killSwitch?.covered.some((prefix) => containsAddress(prefix, other)) === true
 
 interface Socket {
   readonly wireguard?: FakeWireguard
@@ -74,10 +77,11 @@ interface Socket {
   readonly address: Address
 }
 
-export const exchange = (a: Socket, b: Socket): boolean => delivers(a, b) && delivers(b, a)
+export const canExchangePackets = (a: Socket, b: Socket): boolean =>
+  canDeliverPacket(a, b) && canDeliverPacket(b, a)
 
 /** True if a packet reaches the other host and is accepted there. `size` defaults to the route's MTU. */
-export function delivers(from: Socket, to: Socket, size?: number): boolean {
+export function canDeliverPacket(from: Socket, to: Socket, size?: number): boolean {
   const target = from.kernel.routeTo(to.address)
   if (target?.type === 'encrypted')
     return from.wireguard?.carry({ from: from.address, to: to.address }, 'look') === to.kernel
@@ -93,6 +97,6 @@ export function delivers(from: Socket, to: Socket, size?: number): boolean {
   if (to.kernel.linkIndex('starling-x') === undefined) return false
   const { senders = [] } = to.kernel.firewall.guard ?? {}
   return senders.some(
-    (one) => one.address.text === target.near.text && holds(one.prefix, from.address),
+    (one) => one.address.text === target.near.text && containsAddress(one.prefix, from.address),
   )
 }

@@ -5,11 +5,11 @@
 
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type Fault, faults, nothing, start } from './faults.ts'
-import type { Host } from './host.ts'
+import { type Fault, faults, noRepair, startStoppedHosts } from './faults.ts'
+import type { SimulatedHost } from './host.ts'
 import { uplinkIndex } from './kernel.ts'
-import { behindNat, type Location } from './location.ts'
-import type { Swarm } from './swarm.ts'
+import { behindNat, type NetworkLocation } from './location.ts'
+import type { SimulatedCluster } from './swarm.ts'
 
 const home = behindNat(addressOf('203.0.113.77'))
 /** The shortest stay at another site. It is long enough for the agent to detect its new NAT situation. */
@@ -45,31 +45,31 @@ export const networkFaults = {
   'late-seed': (swarm, hosts) => {
     const { network, world } = swarm
     const host = hosts.at(-1)
-    if (!host?.isRunning || host === swarm.host(0)) return nothing
+    if (!host?.isRunning || host === swarm.host(0)) return noRepair
     const { self } = host.config
     swarm.crash(host)
     network.mute(
       [self],
       swarm.hosts.map(({ config }) => config.self),
     )
-    start(swarm, [host])
+    startStoppedHosts(swarm, [host])
     world.runFor(defaultTiming.joinTimeoutMs - 200)
     network.unmute()
     network.clog(self, 500)
     host.connectNow(swarm.host(0))
     world.runFor(1_000)
     network.clog(self, 0)
-    return nothing
+    return noRepair
   },
 } as const satisfies Record<string, Fault>
 
-export const travelFaults = {
+export const hostMoveFaults = {
   travel: (swarm, hosts) => visit(swarm, hosts, () => home),
   // Moves a host to a home network, then brings it back and reinstalls it. The old node's record still shows the home
   // network until the operator evicts it.
   'return-set-up-anew': (swarm, hosts) => {
     const host = hosts.findLast(({ location }) => location.outside)
-    if (!host) return nothing
+    if (!host) return noRepair
     const { location, place } = host
     swarm.relocate(host, home)
     swarm.world.runFor(visitMsMin)
@@ -96,7 +96,7 @@ export const travelFaults = {
       swarm.network.losesDialBacks.add(host.config.self)
       swarm.crash(host)
     }
-    start(swarm, hit)
+    startStoppedHosts(swarm, hit)
     return () => {
       for (const { config } of hit) swarm.network.losesDialBacks.delete(config.self)
     }
@@ -105,14 +105,14 @@ export const travelFaults = {
 
 /** Moves one host behind NAT to `destination`. The repair usually moves it back to its previous site and addresses. */
 function visit(
-  swarm: Swarm,
-  hosts: readonly Host[],
-  destination: (from: Location) => Location | undefined,
+  swarm: SimulatedCluster,
+  hosts: readonly SimulatedHost[],
+  destination: (from: NetworkLocation) => NetworkLocation | undefined,
 ): () => void {
   const { random } = swarm.world
   const host = hosts.findLast(({ location }) => location.outside)
   const to = host && destination(host.location)
-  if (!host || !to) return nothing
+  if (!host || !to) return noRepair
   const { location: from, place } = host
   swarm.relocate(host, to)
   swarm.world.runFor(visitMsMin)

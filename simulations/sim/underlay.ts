@@ -5,7 +5,7 @@ import type { RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeRecord } from '../../src/core/records/record.ts'
 import type { Random } from './random.ts'
 
-export interface Conditions {
+export interface UnderlayConditions {
   /** True if the host's switch port drops packets whose source is a pool address. */
   readonly checksSources?: boolean
   /** True if tunnelled packets reach the host only over IPv6. */
@@ -18,7 +18,7 @@ export interface Conditions {
   readonly lossRate?: number
 }
 
-export const drawConditions = (random: Random): Conditions => ({
+export const randomUnderlayConditions = (random: Random): UnderlayConditions => ({
   checksSources: random.chance(0.4),
   blocksIpv4: random.chance(0.2),
   dropsInput: random.chance(0.5),
@@ -29,7 +29,7 @@ export const drawConditions = (random: Random): Conditions => ({
 export const linkMtu = 1_500
 
 /** The largest packet that passes on this route between hosts with these conditions. */
-export function pathMtu(target: RouteTarget, ends: readonly Conditions[]): number {
+export function pathMtu(target: RouteTarget, ends: readonly UnderlayConditions[]): number {
   const headers = target.type !== 'tunnel' ? 0 : target.far.family === 4 ? 36 : 56
   return Math.min(...ends.map(({ mtu = linkMtu }) => mtu)) - headers
 }
@@ -38,14 +38,14 @@ interface Viewpoint {
   readonly own: NodeRecord | undefined
   readonly uplink: number
   readonly tunnel: number
-  readonly conditionsAt?: (address: Address) => Conditions | undefined
+  readonly conditionsAt?: (address: Address) => UnderlayConditions | undefined
 }
 
 /**
  * Returns the route target that an agent should choose for `other`, or undefined if `other` has no next hop in this
  * family.
  */
-export function bestTarget(
+export function bestRouteTarget(
   { own, uplink, tunnel, conditionsAt }: Viewpoint,
   other: NodeRecord | undefined,
   family: Family,
@@ -72,9 +72,9 @@ export function bestTarget(
 }
 
 /** The address of the host that a route leads to. */
-export const hostBehind = (target: RouteTarget | undefined): Address | undefined =>
+export const targetHostAddress = (target: RouteTarget | undefined): Address | undefined =>
   target?.type === 'via' ? target.nextHop : target?.type === 'tunnel' ? target.far : undefined
 
 /** True if the target leads to the host with these next hops. */
 export const leadsTo = (target: RouteTarget | undefined, theirs: readonly Address[]): boolean =>
-  theirs.some(({ text }) => text === hostBehind(target)?.text)
+  theirs.some(({ text }) => text === targetHostAddress(target)?.text)

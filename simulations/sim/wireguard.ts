@@ -7,16 +7,19 @@ import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type { ResourceOutcome, WireguardState } from '../../src/core/kernel/resources.ts'
 import type {
   DevicePeer,
-  PeerChange,
   PeerEndpoint,
+  WireguardPeerChange,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
-import { countersOf, PeerChanges } from '../../src/core/paths/encryption/wireguard-peers.ts'
+import {
+  keepalivePeerCounters,
+  WireguardPeerPlanner,
+} from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { isEqual } from '../../src/core/step/equal.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { FakeKernel } from './kernel.ts'
 import { internet } from './location.ts'
 
-export const deviceName = 'starling-w'
+export const wireguardDeviceName = 'starling-w'
 
 interface Peer extends Omit<DevicePeer, 'allowed'> {
   endpoint: PeerEndpoint | undefined
@@ -51,13 +54,13 @@ export class FakeWireguard {
 
   /** Creates the function with which one agent process configures the device. */
   adapter(publicKey: string): (wanted: WireguardState | undefined) => ResourceOutcome {
-    const changes = new PeerChanges()
+    const changes = new WireguardPeerPlanner()
     return (wanted) => {
-      if (this.kernel.linkIndex(deviceName) === undefined) {
+      if (this.kernel.linkIndex(wireguardDeviceName) === undefined) {
         this.#peers.clear()
         this.#allowed = new PrefixTrie()
       }
-      this.kernel.configureTunnel(wanted, deviceName)
+      this.kernel.configureTunnel(wanted, wireguardDeviceName)
       this.#publicKey = publicKey
       this.#port = wanted?.port ?? 0
       const byKey = Map.groupBy(this.#allowed.values(), ({ key }) => key)
@@ -66,7 +69,7 @@ export class FakeWireguard {
         allowed: byKey.get(key)?.map(({ prefix }) => prefix) ?? [],
       }))
       for (const change of changes.take(wanted?.peers ?? [], found)) this.#apply(change)
-      return { counters: countersOf(wanted?.peers ?? [], found) }
+      return { counters: keepalivePeerCounters(wanted?.peers ?? [], found) }
     }
   }
 
@@ -128,7 +131,7 @@ export class FakeWireguard {
   }
 
   get #isUp(): boolean {
-    return !this.isBlocked && this.kernel.isUp(this.kernel.linkIndex(deviceName) ?? 0)
+    return !this.isBlocked && this.kernel.isUp(this.kernel.linkIndex(wireguardDeviceName) ?? 0)
   }
 
   #peerFor(address: Address): Peer | undefined {
@@ -144,7 +147,7 @@ export class FakeWireguard {
     added = [],
     endpoint,
     keepaliveSeconds = 0,
-  }: PeerChange): void {
+  }: WireguardPeerChange): void {
     const before = this.#peers.get(key)
     if (isRemoved) {
       for (const one of [...this.#allowed.values()])

@@ -2,17 +2,17 @@
 
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import { Agenda } from './agenda.ts'
+import { EventHeap } from './agenda.ts'
 import { Random } from './random.ts'
 import { Trace } from './trace.ts'
 
 /** The limit on scheduled events. No scenario needs this many, so reaching it indicates an endless loop. */
 const happeningsMax = 200_000_000
 
-export class World {
+export class SimulatedWorld {
   readonly random: Random
   readonly trace: Trace
-  readonly #agenda = new Agenda()
+  readonly #agenda = new EventHeap()
   #now: Millis = 0
   #seq = 0
 

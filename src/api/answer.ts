@@ -9,9 +9,9 @@ import type { CommandResult } from '../core/effect.ts'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { BaseCalls } from '../wire/proto/starling.ts'
-import { codeKey } from './service.ts'
+import { errorCodeMetadataKey } from './service.ts'
 
-export class Refused extends CodedError<FailureCode> {
+export class CallRefusedError extends CodedError<FailureCode> {
   readonly status: grpc.status
 
   constructor(
@@ -24,14 +24,14 @@ export class Refused extends CodedError<FailureCode> {
   }
 }
 
-export type Handlers<Of extends Record<keyof Of, [unknown, unknown]> = BaseCalls> = {
+export type CallHandlers<Of extends Record<keyof Of, [unknown, unknown]> = BaseCalls> = {
   readonly [Name in keyof Of]: (
     request: Of[Name][0],
     call: ServerUnaryCall<Of[Name][0], Of[Name][1]>,
   ) => Promise<Of[Name][1]>
 }
 
-export const answers = (
+export const toGrpcHandlers = (
   handlers: Readonly<Record<string, (request: never, call: never) => Promise<object>>>,
 ): UntypedServiceImplementation =>
   Object.fromEntries(
@@ -41,26 +41,26 @@ export const answers = (
         // The callers' types pair each request with its call, but `Object.entries` loses that.
         handle(call.request as never, call as never).then(
           (response) => reply(null, response),
-          (thrown: unknown) => reply(serviceError(thrown)),
+          (thrown: unknown) => reply(toServiceError(thrown)),
         )
       },
     ]),
   )
 
-export function accepted(result: CommandResult): Extract<CommandResult, { ok: true }> {
+export function unwrapCommandResult(result: CommandResult): Extract<CommandResult, { ok: true }> {
   if (result.ok) return result
-  throw new Refused(result.code, result.message)
+  throw new CallRefusedError(result.code, result.message)
 }
 
-export function asRefused(thrown: unknown): Refused {
-  if (thrown instanceof Refused) return thrown
-  return new Refused('internal', `internal error: ${String(thrown)}`)
+export function toCallRefusedError(thrown: unknown): CallRefusedError {
+  if (thrown instanceof CallRefusedError) return thrown
+  return new CallRefusedError('internal', `internal error: ${String(thrown)}`)
 }
 
-export function serviceError(thrown: unknown): Partial<grpc.ServiceError> & Error {
-  const refused = asRefused(thrown)
+export function toServiceError(thrown: unknown): Partial<grpc.ServiceError> & Error {
+  const refused = toCallRefusedError(thrown)
   const metadata = new grpc.Metadata()
-  metadata.set(codeKey, refused.code)
+  metadata.set(errorCodeMetadataKey, refused.code)
   return Object.assign(new Error(refused.message), {
     code: refused.status,
     details: refused.message,

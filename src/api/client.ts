@@ -4,8 +4,13 @@ import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
-import { codeKey, methodOf, operatorServiceWith, type ProtoPart } from './service.ts'
-import { connectionError, provesAbsence } from './socket.ts'
+import {
+  buildOperatorService,
+  errorCodeMetadataKey,
+  type ProtoPart,
+  serviceMethod,
+} from './service.ts'
+import { provesNoListener, tryConnect } from './socket.ts'
 
 export interface ApiClient {
   call<Name extends keyof Calls>(
@@ -43,9 +48,10 @@ export async function connectApi(
   protos: readonly ProtoPart[] = [],
 ): Promise<ApiClient> {
   // Try a plain connection first: it fails faster than grpc does, and with a more precise error.
-  const error = await connectionError(socket)
-  if (error) throw new ApiError('unreachable', unreachableText(error, socket), provesAbsence(error))
-  const service = operatorServiceWith(protos)
+  const error = await tryConnect(socket)
+  if (error)
+    throw new ApiError('unreachable', unreachableText(error, socket), provesNoListener(error))
+  const service = buildOperatorService(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.
     'grpc.max_receive_message_length': 64 * 1_048_576,
@@ -53,7 +59,11 @@ export async function connectApi(
   return {
     call: (name, request, timeoutMs) =>
       new Promise((resolve, reject) => {
-        const { path, requestSerialize: write, responseDeserialize: read } = methodOf(service, name)
+        const {
+          path,
+          requestSerialize: write,
+          responseDeserialize: read,
+        } = serviceMethod(service, name)
         const deadline = Date.now() + timeoutMs
         client.makeUnaryRequest(path, write, read, request, { deadline }, (error, response) => {
           if (error) reject(apiError(error, socket))
@@ -62,7 +72,11 @@ export async function connectApi(
       }),
     watch: (signal, started, event, request = { last: 0 }) =>
       new Promise((resolve, reject) => {
-        const { path, requestSerialize, responseDeserialize: read } = methodOf(service, 'Watch')
+        const {
+          path,
+          requestSerialize,
+          responseDeserialize: read,
+        } = serviceMethod(service, 'Watch')
         const stream = client.makeServerStreamRequest(path, requestSerialize, read, request)
         signal.addEventListener('abort', () => stream.cancel())
         stream.on('metadata', started)
@@ -82,7 +96,7 @@ export async function connectApi(
  * Connects to the agent, runs `talk` and disconnects. Returns the result of `talk`, or the ApiError if the agent
  * refused or could not be reached.
  */
-export async function talkTo<T>(
+export async function withApiClient<T>(
   socket: string,
   talk: (agent: ApiClient) => Promise<T>,
   protos: readonly ProtoPart[] = [],
@@ -110,7 +124,7 @@ function unreachableText({ code = '', message }: NodeJS.ErrnoException, socket: 
 }
 
 function apiError(error: ServiceError, socket: string): ApiError {
-  const [code] = error.metadata.get(codeKey)
+  const [code] = error.metadata.get(errorCodeMetadataKey)
   // The cast is unchecked: a newer agent may send codes that this version does not know.
   if (typeof code === 'string') return new ApiError(code as FailureCode, error.details)
   if (error.code === grpc.status.DEADLINE_EXCEEDED) {

@@ -1,15 +1,15 @@
 /** Asks all nodes for their health, and lists them, worst first. */
 
-import type { NodeHealth, NoReport } from '../core/health.ts'
+import type { MissingReportReason, NodeHealth } from '../core/health.ts'
 import type { Convergence } from '../core/view.ts'
-import type { Operator } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/operator.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
-import { accepted } from './answer.ts'
+import { unwrapCommandResult } from './answer.ts'
 
 const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
 
-export async function clusterHealth(operator: Operator): Promise<ClusterHealthResponse> {
-  const { health = [] } = accepted(await operator.command({ type: 'survey' }))
+export async function queryClusterHealth(operator: AgentControl): Promise<ClusterHealthResponse> {
+  const { health = [] } = unwrapCommandResult(await operator.command({ type: 'survey' }))
   return healthMessage(health)
 }
 
@@ -39,11 +39,11 @@ function hostMessage({ report, ...host }: NodeHealth): HostHealthMessage {
   }))
   const rest = { ...host, problems, problemCount }
   if (!convergence.converged)
-    return { ...rest, state: 'not-converged', reason: lackOf(convergence) }
+    return { ...rest, state: 'not-converged', reason: whyNotConverged(convergence) }
   return { ...rest, state: problemCount > 0 ? 'problems' : 'ok', reason: '' }
 }
 
-const reasons: Readonly<Record<NoReport, string>> = {
+const reasons: Readonly<Record<MissingReportReason, string>> = {
   'agent-down': 'its agent does not answer',
   'host-down': 'the host does not answer',
   displaced: 'another node has its address',
@@ -51,7 +51,7 @@ const reasons: Readonly<Record<NoReport, string>> = {
   'no-answer': 'it did not answer in time',
 }
 
-function lackOf({ claimed, digestsEqual, kernelEqual }: Convergence): string {
+function whyNotConverged({ claimed, digestsEqual, kernelEqual }: Convergence): string {
   if (!claimed) return 'it has no confirmed subnet, or waits for a first peer'
   if (!kernelEqual) return 'some of its routes or rules are missing or do not work'
   return digestsEqual ? 'it is testing its paths' : 'its records differ from those of a peer'

@@ -1,14 +1,14 @@
 /** Answers `starling explain` for a node or a prefix. */
 
-import { exclusionsIn } from '../core/claims/subnets.ts'
+import { respectedExclusionsInPools } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
 import { recordsIn } from '../core/paths/explain/owner.ts'
-import { nodeNameOf } from '../core/records/node-name.ts'
+import { shortenNodeName } from '../core/records/node-name.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { Refused } from './answer.ts'
-import { timeText } from './lease-views.ts'
+import { CallRefusedError } from './answer.ts'
+import { formatTimestamp } from './lease-views.ts'
 import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
 
 /** The maximum length of each list in a response, because a broad prefix overlaps everything. */
@@ -21,7 +21,9 @@ export function explainPrefix(
   links: LinkNames,
 ): api.ExplainPrefixResponse {
   const view = { ...live }
-  const claims = view.claims.filter(({ claim }) => overlaps(claim.prefix, prefix)).sort(winnerFirst)
+  const claims = view.claims
+    .filter(({ claim }) => overlaps(claim.prefix, prefix))
+    .sort(compareWinnerFirst)
   const of = (those: (record: NodeRecord) => readonly Prefix[]): api.AnnouncerMessage[] =>
     recordsIn(view).flatMap((record) =>
       those(record)
@@ -29,7 +31,7 @@ export function explainPrefix(
         .map(({ text }) => ({ prefix: text, name: record.name, node: record.origin })),
     )
   const announcers = of(({ extras }) => extras)
-  const excludedBy = of(({ exclusions }) => exclusionsIn(view.own.pools, exclusions))
+  const excludedBy = of(({ exclusions }) => respectedExclusionsInPools(view.own.pools, exclusions))
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,
@@ -60,7 +62,7 @@ export function explainNode(
       .slice(0, listedMax)
       .map((route) => routeMessage(route, view.phase, links)),
     incarnation: record.version.incarnation,
-    started: timeText(record.bootedAtMs),
+    started: formatTimestamp(record.bootedAtMs),
     pools: record.pools.map(poolText),
     exclusions: record.exclusions.slice(0, listedMax).map(({ text }) => text),
     differences: differences(node, view),
@@ -72,16 +74,16 @@ function nodeNamed(view: AgentView, named: string): NodeView {
   const nodes = view.nodes.some(({ self }) => self) ? view.nodes : [selfOf(view), ...view.nodes]
   const byId = nodes.find(({ record }) => record.origin === named)
   if (byId) return byId
-  const [match, ...more] = nodes.filter(({ record }) => record.name === nodeNameOf(named))
+  const [match, ...more] = nodes.filter(({ record }) => record.name === shortenNodeName(named))
   if (!match) {
     const message = `no node is named ${named}, and it is not an address or prefix: starling peers lists the nodes`
-    throw new Refused('unknown-node', message)
+    throw new CallRefusedError('unknown-node', message)
   }
   if (more.length === 0) return match
   const ids = [match, ...more].map(({ record }) => record.origin)
   const shown = ids.slice(0, idsMax).join(', ')
   const message = `${ids.length} nodes are named ${named}: name one by its id (${shown}${ids.length > idsMax ? ', ...' : ''})`
-  throw new Refused('ambiguous-node', message)
+  throw new CallRefusedError('ambiguous-node', message)
 }
 
 const selfOf = ({ own }: AgentView): NodeView => ({
@@ -111,6 +113,6 @@ function differences({ record, self, digestEqual }: NodeView, { own }: AgentView
 const poolText = ({ prefix, subnetLength }: NodeRecord['pools'][number]): string =>
   `${prefix.text} in subnets of /${subnetLength}`
 
-export const winnerFirst = (a: ClaimView, b: ClaimView): number =>
+export const compareWinnerFirst = (a: ClaimView, b: ClaimView): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner') ||
   b.claim.prefix.length - a.claim.prefix.length

@@ -2,19 +2,19 @@
 
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
-import { ownerOf } from '../core/paths/explain/owner.ts'
-import { conclude, step } from '../core/paths/explain/step.ts'
+import { findAddressOwner } from '../core/paths/explain/owner.ts'
+import { concludeTrace, traceStep } from '../core/paths/explain/step.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
-import type { Flow } from '../ports/inspection.ts'
+import type { InspectedFlow } from '../ports/inspection.ts'
 import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
-import { asRefused, Refused } from './answer.ts'
+import { CallRefusedError, toCallRefusedError } from './answer.ts'
 
 /**
  * Asks a node's agent, possibly the local agent, to inspect its host's part of the path in both directions. Rejects
- * with a `Refused`.
+ * with a `CallRefusedError`.
  */
-export type AskHost = (node: NodeRecord, ends: Flow) => Promise<InspectResponse>
+export type QueryHost = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
 
 /** How many targets of a translated address are traced. Each target costs a rate-limited query to its host. */
 const targetsMax = 4
@@ -25,8 +25,8 @@ const targetsMax = 4
  */
 export async function explainPath(
   view: AgentView,
-  ends: Flow,
-  ask: AskHost,
+  ends: InspectedFlow,
+  ask: QueryHost,
 ): Promise<ExplainPathResponse> {
   const translation = view.translationOf?.(ends.to)
   if (!translation) return follow(view, ends, ask)
@@ -36,21 +36,25 @@ export async function explainPath(
   const path = paths.find(({ verdict }) => verdict !== 'ok') ?? paths[0]
   const message = `${ends.to.text} is ${text}`
   const first = path
-    ? step('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
-    : step('nat', 'wrong', message, fix)
+    ? traceStep('nat', 'ok', `${message}; checked ${paths.length}, and shown is ${path.to}`)
+    : traceStep('nat', 'wrong', message, fix)
   const here = { name: view.name, node: view.self, unanswered: '', steps: [first] }
   const hop = { direction: 'there', ...here } as const
   const addresses = { from: ends.from.text, to: ends.to.text }
-  return { ...(path ?? conclude([hop])), ...addresses, hops: [hop, ...(path?.hops ?? [])] }
+  return { ...(path ?? concludeTrace([hop])), ...addresses, hops: [hop, ...(path?.hops ?? [])] }
 }
 
-async function follow(view: AgentView, ends: Flow, ask: AskHost): Promise<ExplainPathResponse> {
+async function follow(
+  view: AgentView,
+  ends: InspectedFlow,
+  ask: QueryHost,
+): Promise<ExplainPathResponse> {
   const { from, to } = ends
-  const near = ownerOf(view, from)
-  const far = ownerOf(view, to)
+  const near = findAddressOwner(view, from)
+  const far = findAddressOwner(view, to)
   if (!near && !far) {
     const message = `neither ${from.text} nor ${to.text} belongs to a node of this cluster: give the address of a container or host (starling claims)`
-    throw new Refused('unknown-address', message)
+    throw new CallRefusedError('unknown-address', message)
   }
   const isOne = near !== undefined && near.origin === far?.origin
   const answers = await Promise.all([
@@ -58,7 +62,7 @@ async function follow(view: AgentView, ends: Flow, ask: AskHost): Promise<Explai
     ...(isOne ? [] : [answerOf(far, to, (node) => ask(node, ends))]),
   ])
   const hops = [...hopsOf(answers, 'there'), ...hopsOf(answers.toReversed(), 'back')]
-  return { from: from.text, to: to.text, hops, ...conclude(hops) }
+  return { from: from.text, to: to.text, hops, ...concludeTrace(hops) }
 }
 
 interface HostAnswer extends InspectResponse {
@@ -81,7 +85,7 @@ async function answerOf(
   try {
     return { ...host, unanswered: '', ...(await ask(node)) }
   } catch (thrown) {
-    const { status, message } = asRefused(thrown)
+    const { status, message } = toCallRefusedError(thrown)
     const isOld = status === grpc.status.UNIMPLEMENTED
     const unanswered = isOld
       ? `${node.name} runs ${node.software}, which lacks this check: update its agent`
@@ -112,7 +116,7 @@ function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
  * Sanitizes the steps that a peer sent: truncates the list and its strings, and maps unrecognized verdicts to
  * `unknown`.
  */
-export function boundedSteps(steps: readonly StepMessage[]): StepMessage[] {
+export function sanitizeSteps(steps: readonly StepMessage[]): StepMessage[] {
   return steps.slice(0, stepsMax).map((step) => ({
     code: step.code.slice(0, wordMax),
     verdict: verdictOf(step).verdict,

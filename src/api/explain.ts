@@ -3,52 +3,54 @@
 import type { Lease } from '../core/addresses/lease.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
-import { holds, type Prefix } from '../core/ip/prefix.ts'
-import { ownerOf, recordsIn, routeTo } from '../core/paths/explain/owner.ts'
+import { containsAddress, type Prefix } from '../core/ip/prefix.ts'
+import { findAddressOwner, recordsIn, routeTo } from '../core/paths/explain/owner.ts'
 import type { NodeId, NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView } from '../core/view.ts'
-import type { Inspection } from '../ports/inspection.ts'
-import type { Operator } from '../ports/operator.ts'
-import { reasonOf } from '../ports/thrown.ts'
+import type { HostInspector } from '../ports/inspection.ts'
+import type { AgentControl } from '../ports/operator.ts'
+import { errorMessageOf } from '../ports/thrown.ts'
 import type { ExplainResponse, LeaseMessage } from '../wire/proto/starling.ts'
-import { winnerFirst } from './explain-node.ts'
-import { lookUpMessage } from './inspect.ts'
-import { leaseMessages, timeText } from './lease-views.ts'
+import { compareWinnerFirst } from './explain-node.ts'
+import { describeKernelLookup } from './inspect.ts'
+import { formatTimestamp, leaseMessages } from './lease-views.ts'
 import { readLinkNames } from './link-names.ts'
 import { claimMessage, peerMessage, routeMessage } from './views.ts'
 
 /**
  * Queries the node that owns an address's subnet for the lease. Rejects with a message that can be shown to the user.
  */
-export type AskLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
+export type QueryLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
 type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
 
 export async function explainAddress(
-  operator: Operator,
+  operator: AgentControl,
   address: Address,
   /** Undefined if the call was forwarded by another agent. In that case, neither peers nor the kernel are queried. */
-  asks: { readonly askLease: AskLease; readonly inspection: Inspection } | undefined,
+  asks: { readonly askLease: QueryLease; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
   const view = { ...operator.view() }
-  const claims = view.claims.filter(({ claim }) => holds(claim.prefix, address)).sort(winnerFirst)
+  const claims = view.claims
+    .filter(({ claim }) => containsAddress(claim.prefix, address))
+    .sort(compareWinnerFirst)
   const [winner] = claims
   const route = routeTo(view.routes, address)
-  const held = await holding(view, {
+  const held = await findLeaseState(view, {
     address,
     winner,
     // The node whose container kept the address when the subnet changed hands.
     keeper: route?.kind === 'kept' ? route.origin : undefined,
     askLease: asks?.askLease,
   })
-  const origin = ownerOf(view, address)?.origin
+  const origin = findAddressOwner(view, address)?.origin
   const owner = view.nodes.find(({ record }) => record.origin === origin)
   const translation = view.translationOf?.(address)?.text ?? ''
   // Skip neighbour resolution for an on-link address without a lease: it would take seconds and find nothing.
   const kernel =
     asks && translation === ''
-      ? await lookUpMessage(
+      ? await describeKernelLookup(
           asks.inspection,
           address,
           ({ isLink }) => !isLink || held.lease !== null,
@@ -59,7 +61,7 @@ export async function explainAddress(
     claims: claims.map(claimMessage),
     announcers: recordsIn(view).flatMap(({ origin: node, name, extras }) =>
       extras
-        .filter((prefix) => holds(prefix, address))
+        .filter((prefix) => containsAddress(prefix, address))
         .map(({ text: prefix }) => ({ prefix, name, node })),
     ),
     route: route ? routeMessage(route, view.phase, links) : null,
@@ -75,27 +77,27 @@ interface HoldingRequest {
   readonly address: Address
   readonly winner: ClaimView | undefined
   readonly keeper: NodeId | undefined
-  readonly askLease: AskLease | undefined
+  readonly askLease: QueryLease | undefined
 }
 
-async function holding(
+async function findLeaseState(
   view: AgentView,
   { address, winner, keeper, askLease }: HoldingRequest,
 ): Promise<Holding> {
   const nothing = { lease: null, last: null, released: '', unanswered: '' }
-  const own = ownHolding(view, address)
+  const own = localLeaseState(view, address)
   if (own && (keeper === undefined || own.lease)) return own
   if (!winner) return { ...nothing, state: 'outside' }
   const fixed = fixedState(winner.claim.prefix, address)
   if (fixed) return { ...nothing, state: fixed }
-  const asked = keeper ?? winner.origin
-  const record = recordsIn(view).find(({ origin }) => origin === asked)
-  if (asked === view.self || !record || !askLease) return { ...nothing, state: 'unknown' }
+  const queried = keeper ?? winner.origin
+  const record = recordsIn(view).find(({ origin }) => origin === queried)
+  if (queried === view.self || !record || !askLease) return { ...nothing, state: 'unknown' }
   try {
     const { state, lease, last, released } = await askLease(record, address)
     return { state, lease, last, released, unanswered: '' }
   } catch (thrown) {
-    return { ...nothing, state: 'unknown', unanswered: reasonOf(thrown) }
+    return { ...nothing, state: 'unknown', unanswered: errorMessageOf(thrown) }
   }
 }
 
@@ -103,18 +105,18 @@ async function holding(
  * The state of an address in the local IPAM. Undefined if the address has no lease here and is outside this node's
  * subnets.
  */
-function ownHolding(view: AgentView, address: Address): Holding | undefined {
+function localLeaseState(view: AgentView, address: Address): Holding | undefined {
   const { ipam } = view
   const lease = ipam.at(address)
   const last = ipam.lastAt(address)
   const facts = {
     lease: messageOf(lease, view),
     last: messageOf(last?.lease, view),
-    released: last ? timeText(last.releasedAtMs) : '',
+    released: last ? formatTimestamp(last.releasedAtMs) : '',
     unanswered: '',
   }
   if (lease) return { ...facts, state: 'leased' }
-  const subnet = ipam.subnets.find(({ prefix }) => holds(prefix, address))
+  const subnet = ipam.subnets.find(({ prefix }) => containsAddress(prefix, address))
   if (!subnet) return undefined
   return { ...facts, state: fixedState(subnet.prefix, address) ?? (last ? 'resting' : 'free') }
 }

@@ -1,16 +1,19 @@
 /** The hooks through which a feature extends the operator API. */
 
 import type { AgentView } from '../core/view.ts'
-import type { Offers } from '../ports/offers.ts'
-import type { Operator } from '../ports/operator.ts'
+import type { FeatureOffers } from '../ports/offers.ts'
+import type { AgentControl } from '../ports/operator.ts'
 import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
-import type { Handlers } from './answer.ts'
+import type { CallHandlers } from './answer.ts'
 import type { ProtoPart } from './service.ts'
 
 export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
   readonly proto: ProtoPart
-  calls(agent: { readonly operator: Operator; readonly offers: Offers }): Partial<Handlers<Calls>>
+  calls(agent: {
+    readonly operator: AgentControl
+    readonly offers: FeatureOffers
+  }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */
   readonly changing?: readonly (keyof Calls)[]
   status(view: AgentView): Partial<StatusResponse>

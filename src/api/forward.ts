@@ -4,33 +4,38 @@ import grpc, { type ServiceDefinition } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { Clock } from '../ports/clock.ts'
-import { type Flow, type Inspection, protocols } from '../ports/inspection.ts'
-import type { Operator } from '../ports/operator.ts'
-import type { Remote } from '../ports/remote.ts'
-import { reasonOf } from '../ports/thrown.ts'
+import { type HostInspector, type InspectedFlow, transportProtocols } from '../ports/inspection.ts'
+import type { AgentControl } from '../ports/operator.ts'
+import type { PeerRpc } from '../ports/remote.ts'
+import { errorMessageOf } from '../ports/thrown.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { asRefused, Refused } from './answer.ts'
-import { type AskLease, explainAddress } from './explain.ts'
-import { type AskHost, boundedSteps } from './explain-path.ts'
+import { CallRefusedError, toCallRefusedError } from './answer.ts'
+import { explainAddress, type QueryLease } from './explain.ts'
+import { type QueryHost, sanitizeSteps } from './explain-path.ts'
 import { inspectHost } from './inspect.ts'
-import { rateLimit } from './lasting.ts'
-import { addressOf } from './leases.ts'
-import { type FeatureService, methodOf, operatorServiceWith, type Perform } from './service.ts'
+import { createRateLimiter } from './lasting.ts'
+import { parseRequestAddress } from './leases.ts'
+import {
+  buildOperatorService,
+  type FeatureService,
+  serviceMethod,
+  type UnaryHandler,
+} from './service.ts'
 
 // A request is the call's name, a line feed and the message. An answer is `+` and the
 // message, or `-` and the failure as JSON: [status, code, text].
 
-const operatorService = operatorServiceWith([])
+const operatorService = buildOperatorService([])
 
-export const askLeaseBy =
-  (remote: Remote): AskLease =>
+export const createLeaseQuery =
+  (remote: PeerRpc): QueryLease =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
-    return (await carry(remote, node, call)) as api.ExplainResponse
+    return (await forwardCall(remote, node, call)) as api.ExplainResponse
   }
 
-export const askHostBy =
-  (remote: Remote): AskHost =>
+export const createHostQuery =
+  (remote: PeerRpc): QueryHost =>
   async (node, { from, to, port }) => {
     const request: api.ExplainPathRequest = {
       from: from.text,
@@ -39,37 +44,41 @@ export const askHostBy =
       protocol: port?.protocol ?? '',
     }
     const call = { service: operatorService, method: 'Inspect', request }
-    const { there, back } = (await carry(remote, node, call)) as api.InspectResponse
-    return { there: boundedSteps(there), back: boundedSteps(back) }
+    const { there, back } = (await forwardCall(remote, node, call)) as api.InspectResponse
+    return { there: sanitizeSteps(there), back: sanitizeSteps(back) }
   }
 
-export async function carry(
-  remote: Remote,
+export async function forwardCall(
+  remote: PeerRpc,
   node: NodeRecord,
   { service, method, request }: { service: ServiceDefinition; method: string; request: object },
 ): Promise<object> {
-  const { requestSerialize, responseDeserialize } = methodOf(service, method)
+  const { requestSerialize, responseDeserialize } = serviceMethod(service, method)
   const bytes = Buffer.concat([Buffer.from(`${method}\n`), requestSerialize(request)])
   const answered = Buffer.from(await callNode(remote, node, bytes))
   const rest = answered.subarray(1)
-  if (answered[0] !== success) throw refusedBy(node, rest.toString())
+  if (answered[0] !== success) throw parsePeerFailure(node, rest.toString())
   return responseDeserialize(rest)
 }
 
 /** Answers calls from other nodes. A forwarded call is not forwarded again. */
-export function answerForwarded(
-  remote: Remote,
+export function serveForwardedCalls(
+  remote: PeerRpc,
   services: readonly FeatureService[],
-  { operator, inspection, clock }: { operator: Operator; inspection: Inspection; clock: Clock },
+  {
+    operator,
+    inspection,
+    clock,
+  }: { operator: AgentControl; inspection: HostInspector; clock: Clock },
 ): void {
-  const turn = rateLimit(inspections, clock)
+  const turn = createRateLimiter(inspections, clock)
   const explain = ({ address }: api.ExplainRequest) =>
-    explainAddress(operator, addressOf(address), undefined)
+    explainAddress(operator, parseRequestAddress(address), undefined)
   const inspect = async (request: api.ExplainPathRequest) => {
     await turn()
-    return inspectHost(operator.view(), inspection, endsOf(request))
+    return inspectHost(operator.view(), inspection, parseFlow(request))
   }
-  const calls = new Map<string, readonly [ServiceDefinition, Perform]>([
+  const calls = new Map<string, readonly [ServiceDefinition, UnaryHandler]>([
     ...services.flatMap(({ definition, forwarded }) =>
       Object.entries(forwarded).map(([name, perform]) => [name, [definition, perform]] as const),
     ),
@@ -82,14 +91,14 @@ export function answerForwarded(
       const name = Buffer.from(request.subarray(0, end)).toString()
       const [service, perform] = calls.get(name) ?? []
       if (!service || !perform)
-        throw new Refused('unsupported', 'this agent does not support that call')
-      const { requestDeserialize, responseSerialize } = methodOf(service, name)
+        throw new CallRefusedError('unsupported', 'this agent does not support that call')
+      const { requestDeserialize, responseSerialize } = serviceMethod(service, name)
       const response = await perform(
         requestDeserialize(Buffer.from(request.subarray(end + 1))) as never,
       )
       return Buffer.concat([Buffer.from([success]), responseSerialize(response)])
     } catch (thrown) {
-      const { status, code, message } = asRefused(thrown)
+      const { status, code, message } = toCallRefusedError(thrown)
       return Buffer.from(`-${JSON.stringify([status, code, message])}`)
     }
   })
@@ -98,15 +107,15 @@ export function answerForwarded(
 /** The rate limit for `Inspect` calls from peers. Each inspection spawns several processes. */
 const inspections = { burst: 4, perSecond: 2, waiting: 3 } as const
 
-export function endsOf(request: api.ExplainPathRequest): Flow {
-  const from = addressOf(request.from)
-  const to = addressOf(request.to)
-  const protocol = protocols.find((each) => each === (request.protocol || 'tcp'))
+export function parseFlow(request: api.ExplainPathRequest): InspectedFlow {
+  const from = parseRequestAddress(request.from)
+  const to = parseRequestAddress(request.to)
+  const protocol = transportProtocols.find((each) => each === (request.protocol || 'tcp'))
   if (request.port && (!protocol || request.port > 65_535))
-    throw new Refused('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
+    throw new CallRefusedError('invalid-port', 'give a port from 1 to 65535, and tcp, udp or sctp')
   if (from.family !== to.family) {
     const message = `${from.text} and ${to.text} are in different address families`
-    throw new Refused('invalid-address', message)
+    throw new CallRefusedError('invalid-address', message)
   }
   return request.port && protocol
     ? { from, to, port: { protocol, number: request.port } }
@@ -116,30 +125,30 @@ export function endsOf(request: api.ExplainPathRequest): Flow {
 const success = '+'.charCodeAt(0)
 
 async function callNode(
-  remote: Remote,
+  remote: PeerRpc,
   node: NodeRecord,
   request: Uint8Array,
 ): Promise<Uint8Array> {
   try {
     return await remote.call(node.origin, node.addresses, request)
   } catch (thrown) {
-    const message = `node ${node.name}, whose subnet it is, does not answer: ${node.nat ? 'it is behind NAT, and not connected' : reasonOf(thrown)}`
-    throw new Refused('node-unreachable', message)
+    const message = `node ${node.name}, whose subnet it is, does not answer: ${node.nat ? 'it is behind NAT, and not connected' : errorMessageOf(thrown)}`
+    throw new CallRefusedError('node-unreachable', message)
   }
 }
 
 /** Parses the failure that a peer returned, and truncates its strings. Malformed input becomes `node-unreachable`. */
-function refusedBy(node: NodeRecord, text: string): Refused {
+function parsePeerFailure(node: NodeRecord, text: string): CallRefusedError {
   try {
     const [status, code, message] = JSON.parse(text) as unknown[]
     const known = typeof status === 'number' && status > 0 && status in grpc.status
-    return new Refused(
+    return new CallRefusedError(
       String(code).slice(0, 64) as FailureCode,
       String(message).slice(0, 1_024),
       known ? status : grpc.status.UNKNOWN,
     )
   } catch {
     // The peer has an incompatible version or is broken.
-    return new Refused('node-unreachable', `node ${node.name} sent an unreadable answer`)
+    return new CallRefusedError('node-unreachable', `node ${node.name} sent an unreadable answer`)
   }
 }

@@ -4,8 +4,8 @@
  */
 
 import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
-import { answers, Refused } from './answer.ts'
-import type { LastingCalls } from './lasting.ts'
+import { CallRefusedError, toGrpcHandlers } from './answer.ts'
+import type { LongRunningCalls } from './lasting.ts'
 
 interface Request {
   readonly service: string
@@ -18,15 +18,18 @@ interface Response {
 /** Creates the handlers. `services` lists the names that can be queried. The empty name means the whole server. */
 export function healthHandlers(
   services: readonly string[],
-  lasting: LastingCalls,
+  lasting: LongRunningCalls,
 ): UntypedServiceImplementation {
   const isServed = (service: string) => service === '' || services.includes(service)
   const check = async ({ service }: Request): Promise<Response> => {
     if (isServed(service)) return { status: 'SERVING' }
-    throw new Refused('unknown-service', `no service ${service.slice(0, 128)} is served here`)
+    throw new CallRefusedError(
+      'unknown-service',
+      `no service ${service.slice(0, 128)} is served here`,
+    )
   }
   return {
-    ...answers({ Check: check }),
+    ...toGrpcHandlers({ Check: check }),
     // The state never changes, so the stream stays open until the agent stops.
     Watch: lasting.stream((call: ServerWritableStream<Request, Response>) =>
       call.write({ status: isServed(call.request.service) ? 'SERVING' : 'SERVICE_UNKNOWN' }),

@@ -2,21 +2,21 @@
 
 import type { EventEmitter } from 'node:events'
 import { type Clock, sleep } from '../ports/clock.ts'
-import { Refused, serviceError } from './answer.ts'
+import { CallRefusedError, toServiceError } from './answer.ts'
 
 /** Limit on simultaneous waits and watches. Further callers are refused. */
-const lastingMax = 64
+const longRunningCallsMax = 64
 
-export class LastingCalls {
+export class LongRunningCalls {
   readonly #controllers = new Set<AbortController>()
 
   /**
    * Registers a call, and returns a controller that aborts when the caller disconnects or the server stops. Throws a
-   * `Refused` if too many calls are open.
+   * `CallRefusedError` if too many calls are open.
    */
   start(call: EventEmitter): AbortController {
-    if (this.#controllers.size >= lastingMax) {
-      throw new Refused('too-many-callers', 'too many callers wait')
+    if (this.#controllers.size >= longRunningCallsMax) {
+      throw new CallRefusedError('too-many-callers', 'too many callers wait')
     }
     const controller = new AbortController()
     this.#controllers.add(controller)
@@ -35,7 +35,7 @@ export class LastingCalls {
         serve(call, controller)
         controller.signal.addEventListener('abort', () => call.end())
       } catch (thrown) {
-        call.emit('error', serviceError(thrown))
+        call.emit('error', toServiceError(thrown))
       }
     }
   }
@@ -45,7 +45,7 @@ export class LastingCalls {
   }
 }
 
-export interface Rate {
+export interface CallRateLimit {
   readonly burst: number
   readonly perSecond: number
   readonly waiting: number
@@ -55,14 +55,18 @@ export interface Rate {
  * Creates a token-bucket rate limiter. The returned function resolves when the caller may proceed, and rejects if too
  * many callers are already waiting.
  */
-export function rateLimit({ burst, perSecond, waiting }: Rate, clock: Clock): () => Promise<void> {
+export function createRateLimiter(
+  { burst, perSecond, waiting }: CallRateLimit,
+  clock: Clock,
+): () => Promise<void> {
   let left = burst
   let at = clock.now()
   return () => {
     const now = clock.now()
     left = Math.min(burst, left + ((now - at) / 1_000) * perSecond)
     at = now
-    if (left - 1 < -waiting) return Promise.reject(new Refused('too-many-callers', tooMany))
+    if (left - 1 < -waiting)
+      return Promise.reject(new CallRefusedError('too-many-callers', tooMany))
     left -= 1
     if (left >= 0) return Promise.resolve()
     return sleep(clock, (-left / perSecond) * 1_000)

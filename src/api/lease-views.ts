@@ -1,7 +1,7 @@
 /** Converts leases for the API. */
 
 import type { Lease } from '../core/addresses/lease.ts'
-import { holds } from '../core/ip/prefix.ts'
+import { containsAddress } from '../core/ip/prefix.ts'
 import type { AgentView, SubnetView } from '../core/view.ts'
 import type { KeptUseMessage, LeaseMessage, SubnetUseMessage } from '../wire/proto/starling.ts'
 
@@ -21,14 +21,14 @@ const leaseMessage = (lease: Lease, lostTo: string | undefined): LeaseMessage =>
   id: lease.attachment.id,
   interface: lease.attachment.ifname,
   name: lease.name,
-  since: timeText(lease.sinceMs),
+  since: formatTimestamp(lease.sinceMs),
   mac: lease.mac,
   standing: lostTo === undefined ? 'current' : lostTo === '' ? 'kept' : 'lost',
   lostTo: lostTo ?? '',
   names: lease.naming?.names ?? [],
 })
 
-export function keptMessages({
+export function lostSubnetMessages({
   kept,
   claims,
 }: Keeping & Pick<AgentView, 'claims'>): KeptUseMessage[] {
@@ -38,7 +38,9 @@ export function keptMessages({
     const [first] = inside
     const winner = claims.find(
       ({ claim, standing }) =>
-        standing === 'winner' && first !== undefined && holds(claim.prefix, first.lease.address),
+        standing === 'winner' &&
+        first !== undefined &&
+        containsAddress(claim.prefix, first.lease.address),
     )
     const lost = inside.filter(({ lostTo }) => lostTo !== '').length
     return { prefix, holder: winner?.name ?? '', addresses: inside.length, lost }
@@ -48,7 +50,7 @@ export function keptMessages({
 /**
  * Converts a subnet's usage. Counts are capped, because the size of an IPv6 subnet may exceed the largest safe integer.
  */
-export const subnetUseMessage = (view: SubnetView): SubnetUseMessage => ({
+export const subnetUsageMessage = (view: SubnetView): SubnetUseMessage => ({
   prefix: view.prefix.text,
   gateway: view.gateway.text,
   size: rounded(view.size),
@@ -63,7 +65,7 @@ const rounded = (count: bigint): number => Math.min(Number(count), Number.MAX_SA
 /**
  * Formats a timestamp as ISO 8601. Returns an empty string if it is out of range, as a broken node's timestamp may be.
  */
-export function timeText(ms: number): string {
+export function formatTimestamp(ms: number): string {
   const date = new Date(ms)
   return Number.isNaN(date.getTime()) ? '' : date.toISOString()
 }

@@ -2,7 +2,7 @@
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
-import type { LastingCalls } from './lasting.ts'
+import type { LongRunningCalls } from './lasting.ts'
 import type { ProtoFile } from './service.ts'
 
 interface Request {
@@ -17,7 +17,7 @@ type Call = ServerDuplexStream<Request, object>
 export function reflectionHandlers(
   services: readonly string[],
   files: readonly ProtoFile[],
-  lasting: LastingCalls,
+  lasting: LongRunningCalls,
 ): UntypedServiceImplementation {
   return {
     ServerReflectionInfo: lasting.stream((call: Call, controller) => {
@@ -55,7 +55,7 @@ function fileAnswer(files: readonly ProtoFile[], name: string | undefined): obje
   const file = files.find((each) => each.name === name)
   if (!file) return failure(grpc.status.NOT_FOUND, 'no .proto file of this server defines it')
   const fileDescriptorProto = [file.name, ...file.imports].map((wanted) =>
-    joinedFile(files.filter((each) => each.name === wanted)),
+    mergeProtoFiles(files.filter((each) => each.name === wanted)),
   )
   return { fileDescriptorResponse: { fileDescriptorProto } }
 }
@@ -67,7 +67,7 @@ const namedFields = [4, 6]
  * Merges the parts of a .proto file into one FileDescriptorProto. Protobuf decoders merge concatenated messages, so the
  * definitions of a message or service with the same name are simply concatenated.
  */
-export function joinedFile(parts: readonly ProtoFile[]): Buffer {
+export function mergeProtoFiles(parts: readonly ProtoFile[]): Buffer {
   if (parts.length === 1) return Buffer.from(parts[0]?.bytes ?? '', 'base64')
   const fields = new Map<string, { tag: number; bytes: Uint8Array }>()
   for (const part of parts) {

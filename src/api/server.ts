@@ -3,35 +3,41 @@
 import { createServer, type Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
 import type { Address } from '../core/ip/address.ts'
-import type { Listener } from '../ports/listener.ts'
+import type { ClosableListener } from '../ports/listener.ts'
 import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
-import { answers } from './answer.ts'
+import { toGrpcHandlers } from './answer.ts'
 import { explainAddress } from './explain.ts'
-import { answerForwarded, askLeaseBy } from './forward.ts'
-import { type HandlerParts, operatorHandlers } from './handlers.ts'
+import { createLeaseQuery, serveForwardedCalls } from './forward.ts'
+import { type HandlerDeps, operatorHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
-import { LastingCalls } from './lasting.ts'
+import { LongRunningCalls } from './lasting.ts'
 import { readProto } from './read-proto.ts'
 import { reflectionHandlers } from './reflection.ts'
 import {
+  buildOperatorService,
   type FeatureService,
   loadService,
-  operatorServiceWith,
   type ProtoFile,
   serviceNames,
 } from './service.ts'
-import { giveToGroup, gracefully, graceMs, groupId, listenOnSocket } from './socket.ts'
+import {
+  closeGraceMs,
+  listenOnSocket,
+  resolveGroupId,
+  setSocketGroup,
+  withGracefulClose,
+} from './socket.ts'
 
 const reflection = readProto(new URL('../wire/proto/reflection.proto', import.meta.url))
 
 const health = readProto(new URL('../wire/proto/health.proto', import.meta.url))
 
-export interface ApiServer extends Listener {
+export interface AgentApiServer extends ClosableListener {
   explain(address: Address): Promise<ExplainResponse>
 }
 
-export interface ApiOptions extends HandlerParts {
+export interface ApiOptions extends HandlerDeps {
   readonly socket: string
   /** The group that may use the socket. Undefined for the agent's own group. */
   readonly group?: string | undefined
@@ -50,17 +56,17 @@ type Offer = readonly [
  * Starts the API server. Rejects with a SocketError, whose code is `already-running` if another agent is listening on
  * the socket.
  */
-export async function serveApi(options: ApiOptions): Promise<ApiServer> {
+export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const { operator, remote, inspection, clock, socket, services = [] } = options
-  answerForwarded(remote, services, options)
-  const askLease = askLeaseBy(remote)
-  const lasting = new LastingCalls()
+  serveForwardedCalls(remote, services, options)
+  const askLease = createLeaseQuery(remote)
+  const lasting = new LongRunningCalls()
   // The read-only socket has its own limit, so that its waits and watches cannot lock out callers on the main socket.
-  const readersLasting = new LastingCalls()
+  const readersLasting = new LongRunningCalls()
   const protos = options.features.map(({ proto }) => proto)
-  const operatorOffer = (calls: LastingCalls, access: 'all' | 'read-only'): Offer => [
+  const operatorOffer = (calls: LongRunningCalls, access: 'all' | 'read-only'): Offer => [
     serviceNames.operator,
-    operatorServiceWith(protos),
+    buildOperatorService(protos),
     operatorHandlers(options, calls, access),
   ]
   const files = [
@@ -68,19 +74,23 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
 
     ...[...protos, ...services].flatMap(({ files }) => files),
   ]
-  const group = groupId(options.group, '--socket-group')
-  const readGroup = groupId(options.readGroup, '--socket-read-group')
-  const listeners: Listener[] = []
-  const open = (offers: readonly Offer[], calls: LastingCalls, credentials = insecure): Server => {
+  const group = resolveGroupId(options.group, '--socket-group')
+  const readGroup = resolveGroupId(options.readGroup, '--socket-read-group')
+  const listeners: ClosableListener[] = []
+  const open = (
+    offers: readonly Offer[],
+    calls: LongRunningCalls,
+    credentials = insecure,
+  ): Server => {
     const server = serverOf(offers, files, calls)
     const injector = server.createConnectionInjector(credentials)
     // Use our own listener: grpc would create the socket with the wrong file mode and no connection limit.
     const listening = createServer((connection) => injector.injectConnection(connection))
     listening.maxConnections = connectionsMax
-    const { close } = gracefully(listening, clock)
+    const { close } = withGracefulClose(listening, clock)
     listeners.push({
       close() {
-        injector.drain(graceMs)
+        injector.drain(closeGraceMs)
         return close().then(() => server.forceShutdown())
       },
     })
@@ -91,11 +101,11 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
       open([operatorOffer(lasting, 'all'), ...services.map(offerOf)], lasting),
       socket,
     )
-    if (group !== undefined) giveToGroup(socket, group)
+    if (group !== undefined) setSocketGroup(socket, group)
     if (readGroup !== undefined) {
       const readers = open([operatorOffer(readersLasting, 'read-only')], readersLasting)
-      await listenOnSocket(readers, readSocketOf(socket))
-      giveToGroup(readSocketOf(socket), readGroup)
+      await listenOnSocket(readers, readOnlySocketPath(socket))
+      setSocketGroup(readOnlySocketPath(socket), readGroup)
     }
     for (const service of services) {
       const tcp = service.tcp?.()
@@ -117,13 +127,14 @@ export async function serveApi(options: ApiOptions): Promise<ApiServer> {
 
 const insecure = grpc.ServerCredentials.createInsecure()
 
-export const readSocketOf = (socket: string): string => socket.replace(/(\.sock)?$/, '-read.sock')
+export const readOnlySocketPath = (socket: string): string =>
+  socket.replace(/(\.sock)?$/, '-read.sock')
 
 /** Creates a gRPC server with the given services, plus health and reflection. */
 function serverOf(
   offers: readonly Offer[],
   files: readonly ProtoFile[],
-  lasting: LastingCalls,
+  lasting: LongRunningCalls,
 ): grpc.Server {
   const { health: healthName, reflection: current, reflectionAlpha: former } = serviceNames
   const names = [...offers.map(([name]) => name), healthName, current, former]
@@ -148,7 +159,7 @@ function serverOf(
 const offerOf = ({ name, definition, calls }: FeatureService): Offer => [
   name,
   definition,
-  answers(calls),
+  toGrpcHandlers(calls),
 ]
 
 /** Node closes any connection beyond this number. */

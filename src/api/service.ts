@@ -14,17 +14,17 @@ export interface FeatureService {
   readonly definition: ServiceDefinition
   /** The service's .proto file and its imports. */
   readonly files: readonly ProtoFile[]
-  readonly calls: Readonly<Record<string, Perform>>
+  readonly calls: Readonly<Record<string, UnaryHandler>>
   /** The calls that other agents may forward to this agent. */
-  readonly forwarded: Readonly<Record<string, Perform>>
+  readonly forwarded: Readonly<Record<string, UnaryHandler>>
   /** Offers the service on TCP too. Throws a SocketError. */
-  readonly tcp?: (() => TcpOffer) | undefined
+  readonly tcp?: (() => TcpServiceBinding) | undefined
 }
 
-/** Handles a unary call. Rejects with a `Refused`. */
-export type Perform = (request: never) => Promise<object>
+/** Handles a unary call. Rejects with a `CallRefusedError`. */
+export type UnaryHandler = (request: never) => Promise<object>
 
-export interface TcpOffer {
+export interface TcpServiceBinding {
   readonly credentials: ServerCredentials
   listen(listener: Server): Promise<void>
 }
@@ -79,7 +79,7 @@ export function loadService(descriptor: unknown, name: string, servedAs = name):
   )
 }
 
-export function methodOf(service: ServiceDefinition, name: string): ServiceDefinition[string] {
+export function serviceMethod(service: ServiceDefinition, name: string): ServiceDefinition[string] {
   const method = service[name]
   invariant(method !== undefined, 'a call is one of its service')
   return method
@@ -105,7 +105,7 @@ const reader =
     type().toObject(type().decode(bytes), { defaults: true, longs: Number, oneofs: true })
 
 /** The metadata key that carries a failure's stable code. The error message is in the status details. */
-export const codeKey = 'starling-code'
+export const errorCodeMetadataKey = 'starling-code'
 
 export const serviceNames = {
   operator: 'starling.v1.Operator',
@@ -114,10 +114,10 @@ export const serviceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const operatorServiceWith = (parts: readonly ProtoPart[]): ServiceDefinition =>
-  loadService(descriptorWith(parts), serviceNames.operator)
+export const buildOperatorService = (parts: readonly ProtoPart[]): ServiceDefinition =>
+  loadService(mergeDescriptors(parts), serviceNames.operator)
 
-export const descriptorWith = (parts: readonly ProtoPart[]): unknown =>
+export const mergeDescriptors = (parts: readonly ProtoPart[]): unknown =>
   parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)
 
 function merged(base: unknown, added: unknown): unknown {

@@ -6,8 +6,14 @@ import { lstat, mkdir, unlink } from 'node:fs/promises'
 import { connect, type Server, type Socket } from 'node:net'
 import { dirname } from 'node:path'
 import type { Clock } from '../ports/clock.ts'
-import type { Listener } from '../ports/listener.ts'
-import { CodedError, codeOf, errorOf, reasonOf, unlessAbsent } from '../ports/thrown.ts'
+import type { ClosableListener } from '../ports/listener.ts'
+import {
+  CodedError,
+  errorCodeOf,
+  errorMessageOf,
+  ignoreMissingFile,
+  toError,
+} from '../ports/thrown.ts'
 
 export class SocketError extends CodedError<
   'already-running' | 'not-a-socket' | 'socket-unusable'
@@ -29,21 +35,21 @@ export async function listenOnSocket(
 ): Promise<void> {
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })
-    await clearSocket(path)
+    await removeStaleSocket(path)
     await listen(server, path, mode)
   } catch (thrown) {
     if (thrown instanceof SocketError) throw thrown
     throw new SocketError(
       'socket-unusable',
-      `cannot listen on ${path} (${reasonOf(thrown)})`,
+      `cannot listen on ${path} (${errorMessageOf(thrown)})`,
       `set ${flag} to a path that the agent can create`,
     )
   }
 }
 
 /** Removes a stale socket file. Rejects with a SocketError if a server is still listening on it. */
-export async function clearSocket(path: string): Promise<void> {
-  const stats = await lstat(path).catch(unlessAbsent)
+export async function removeStaleSocket(path: string): Promise<void> {
+  const stats = await lstat(path).catch(ignoreMissingFile)
   if (!stats) return
   if (!stats.isSocket()) {
     throw new SocketError(
@@ -52,7 +58,7 @@ export async function clearSocket(path: string): Promise<void> {
       'remove it or set --socket to another path',
     )
   }
-  if (await isAnswered(path)) {
+  if (await hasListener(path)) {
     throw new SocketError(
       'already-running',
       `another agent already runs on ${path}`,
@@ -62,19 +68,19 @@ export async function clearSocket(path: string): Promise<void> {
   await unlink(path)
 }
 
-export const isAnswered = async (path: string): Promise<boolean> =>
-  !provesAbsence(await connectionError(path))
+export const hasListener = async (path: string): Promise<boolean> =>
+  !provesNoListener(await tryConnect(path))
 
 /**
  * Whether a connection error proves that no server is listening. Other errors may come from a live server that is
  * frozen or has a full backlog.
  */
-export const provesAbsence = (error: unknown): boolean =>
-  ['ECONNREFUSED', 'ENOENT'].includes(codeOf(error))
+export const provesNoListener = (error: unknown): boolean =>
+  ['ECONNREFUSED', 'ENOENT'].includes(errorCodeOf(error))
 
-export async function connectionError(path: string): Promise<Error | undefined> {
+export async function tryConnect(path: string): Promise<Error | undefined> {
   const probe = connect(path)
-  const error = await once(probe, 'connect').then(() => undefined, errorOf)
+  const error = await once(probe, 'connect').then(() => undefined, toError)
   probe.destroy()
   return error
 }
@@ -92,7 +98,7 @@ async function listen(server: Server, path: string, mode: number): Promise<void>
 }
 
 /** Wraps a server so that `close` gives open connections a grace period. Must be called before the server listens. */
-export function gracefully(server: Server, clock: Clock): Listener {
+export function withGracefulClose(server: Server, clock: Clock): ClosableListener {
   const connections = new Set<Socket>()
   server.on('connection', (connection) => {
     connections.add(connection)
@@ -102,7 +108,7 @@ export function gracefully(server: Server, clock: Clock): Listener {
   server.on('error', () => {})
   return {
     async close() {
-      const cancel = clock.schedule(clock.now() + graceMs, () => {
+      const cancel = clock.schedule(clock.now() + closeGraceMs, () => {
         for (const connection of connections) connection.destroy()
       })
       await new Promise((resolve) => server.close(resolve))
@@ -111,10 +117,10 @@ export function gracefully(server: Server, clock: Clock): Listener {
   }
 }
 
-export const graceMs = 500
+export const closeGraceMs = 500
 
 /** Resolves a group name from /etc/group, or a number, to a group id. Throws a SocketError if the name is unknown. */
-export function groupId(
+export function resolveGroupId(
   group: string | undefined,
   flag: '--socket-group' | '--socket-read-group',
 ): number | undefined {
@@ -132,13 +138,13 @@ export function groupId(
 }
 
 /** Changes the socket's group, so that the group's members can connect as well as the owner. */
-export function giveToGroup(path: string, group: number): void {
+export function setSocketGroup(path: string, group: number): void {
   try {
     chownSync(path, process.geteuid?.() ?? 0, group)
   } catch (thrown) {
     throw new SocketError(
       'socket-unusable',
-      `cannot give ${path} to group ${group} (${reasonOf(thrown)})`,
+      `cannot give ${path} to group ${group} (${errorMessageOf(thrown)})`,
       'run the agent as root, or as a member of that group',
     )
   }

@@ -1,20 +1,20 @@
 /** Converts an agent's view for the API. */
 
-import { causesOf } from '../core/codes/causes.ts'
-import { type Description, levelsBySeverity } from '../core/codes/code.ts'
+import { findProblemCauses } from '../core/codes/causes.ts'
+import { type CodeDescription, levelsBySeverity } from '../core/codes/code.ts'
 import type { Address } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { contains } from '../core/ip/prefix.ts'
-import { isWrapping, type KernelRoute, type RouteTarget } from '../core/kernel/route.ts'
+import { isEncapsulating, type KernelRoute, type RouteTarget } from '../core/kernel/route.ts'
 import type { PathView } from '../core/paths/findings.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../core/view.ts'
-import { type Describe, describeBase } from '../messages/catalogue.ts'
-import type { Noted } from '../ports/telemetry.ts'
+import { type DescribeNote, describeBaseNote } from '../messages/catalogue.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { inTurns } from './in-turns.ts'
-import { keptMessages, subnetUseMessage, timeText } from './lease-views.ts'
+import { collectInBatches } from './in-turns.ts'
+import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease-views.ts'
 
 export type LinkNames = ReadonlyMap<number, string>
 
@@ -22,13 +22,16 @@ export type LinkNames = ReadonlyMap<number, string>
  * Takes a snapshot of the view for a status response. Convergence is captured synchronously, so that the response shows
  * the state that ended the caller's wait. Only the long lists are collected asynchronously.
  */
-export async function statusView(view: AgentView): Promise<AgentView> {
+export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))
   const rest = Object.fromEntries(names.map((name) => [name, Reflect.get(view, name)]))
   // A status needs claims only to name the holders of lost subnets.
   const claims = view.kept.length > 0 ? view.claims : []
   const lists = view.lazily?.() ?? view
-  const [routes, nodes] = await Promise.all([inTurns(lists.routes), inTurns(lists.nodes)])
+  const [routes, nodes] = await Promise.all([
+    collectInBatches(lists.routes),
+    collectInBatches(lists.nodes),
+  ])
   return { ...(rest as AgentView), claims, routes, nodes }
 }
 
@@ -36,7 +39,7 @@ export function statusMessage(
   view: AgentView,
   uptimeMs: number,
   links: LinkNames,
-  describe: Describe,
+  describe: DescribeNote,
 ): Omit<api.StatusResponse, 'inabilities'> {
   // Read once, because each property is computed when it is read and there may be thousands of nodes.
   const { own, nodes, problems, routes, convergence } = view
@@ -66,11 +69,11 @@ export function statusMessage(
     incarnation: view.incarnation,
     software: own.software,
     uptimeMs: Math.round(uptimeMs),
-    subnets: view.ipam.subnets.map(subnetUseMessage),
+    subnets: view.ipam.subnets.map(subnetUsageMessage),
     bridge: view.bridge,
     uplink: view.uplink,
     missed: missedMessage(nodes),
-    kept: keptMessages(view),
+    kept: lostSubnetMessages(view),
     discovery: view.discovery ?? null,
     looksForNobody: view.looksForNobody,
     ...disagreement(nodes),
@@ -119,7 +122,7 @@ function disagreement(
     differing: differing.slice(0, differingMax).map(({ record, digestEqual }) => ({
       name: record.name,
       node: record.origin,
-      digest: digestWord(digestEqual),
+      digest: formatDigestMatch(digestEqual),
     })),
     differingPeers: differing.length,
   }
@@ -135,7 +138,7 @@ function versionCounts(own: string, nodes: readonly NodeView[]): api.StatusRespo
 
 const versionsMax = 8
 
-export const digestWord = (equal: boolean | undefined): string =>
+export const formatDigestMatch = (equal: boolean | undefined): string =>
   equal === undefined ? 'unknown' : equal ? 'equal' : 'different'
 
 function missedMessage(nodes: readonly NodeView[]): api.MissedMessage {
@@ -158,7 +161,7 @@ export const claimMessage = ({ claim, origin, lost, ...view }: ClaimView): api.C
   standing: view.standing,
   fence: claim.fence,
   used: claim.used,
-  confirmedAt: claim.state === 'confirmed' ? timeText(claim.confirmedAtMs) : '',
+  confirmedAt: claim.state === 'confirmed' ? formatTimestamp(claim.confirmedAtMs) : '',
   lostTo: lost?.to ?? '',
   lostBy: lost?.by ?? '',
 })
@@ -199,7 +202,7 @@ const pathMessage = ({
   wrapped: wrapped ?? '',
   untested: untested ?? '',
   rttUs: Math.ceil(rttMs * 1_000),
-  answeredAt: answeredAtMs === 0 ? '' : timeText(answeredAtMs),
+  answeredAt: answeredAtMs === 0 ? '' : formatTimestamp(answeredAtMs),
 })
 
 function pathCounts(nodes: readonly NodeView[]): api.PathCountsMessage {
@@ -214,28 +217,28 @@ export const peerMessage = ({ record, self, liveness, ...view }: NodeView): api.
   self,
   connected: view.connected,
   address: view.address,
-  digest: digestWord(self || view.digestEqual),
+  digest: formatDigestMatch(self || view.digestEqual),
   subnets: record.claims.map(({ prefix }) => prefix.text),
   announced: record.extras.map(({ text }) => text),
   nextHops: record.nextHops.map(({ text }) => text),
   draining: record.draining,
   software: record.software,
   liveness,
-  since: liveness === 'alive' ? '' : timeText(view.sinceMs),
+  since: liveness === 'alive' ? '' : formatTimestamp(view.sinceMs),
   missedBy: [...view.missedBy],
   paths: view.paths.map(pathMessage),
   seedAddresses: record.nat ? [] : record.addresses.flatMap((each) => each.split('/')[2] ?? []),
 })
 
 export function eventMessage(
-  { note, timeMs }: Noted,
-  describe: Describe,
+  { note, timeMs }: TimestampedNote,
+  describe: DescribeNote,
   dropped = 0,
 ): api.EventMessage {
   const { code, ...facts } = note
   const { level, message, fix } = describe(note)
   return {
-    time: timeText(timeMs),
+    time: formatTimestamp(timeMs),
     code,
     level,
     message,
@@ -248,14 +251,14 @@ export function eventMessage(
 /** Converts problems, most severe first. `cause` is the 1-based position of the underlying problem, or 0 for none. */
 function problemMessages(
   { problems: unordered, nodes }: Pick<AgentView, 'problems' | 'nodes'>,
-  describe: Describe,
+  describe: DescribeNote,
 ): api.ProblemMessage[] {
   const problems = unordered
     .map((problem) => ({ problem, text: describe(problem) }))
     .sort((a, b) => levelsBySeverity.indexOf(a.text.level) - levelsBySeverity.indexOf(b.text.level))
   if (problems.length === 0) return []
   const addresses = new Map(nodes.map(({ record }) => [record.origin, record.addresses]))
-  const causes = causesOf(
+  const causes = findProblemCauses(
     problems.map(({ problem }) => problem),
     (node) => addresses.get(node) ?? [],
   )
@@ -278,12 +281,12 @@ function routeCounts(routes: readonly RouteView[]): api.RouteCountsMessage {
     failed: count('failed'),
     shadowed: count('shadowed'),
     dead: count('dead'),
-    wrapped: routes.filter(({ wanted }) => isWrapping(wanted)).length,
+    wrapped: routes.filter(({ wanted }) => isEncapsulating(wanted)).length,
     leftover: count('leftover'),
   }
 }
 
-type Explanation = Pick<Description, 'message' | 'fix'>
+type Explanation = Pick<CodeDescription, 'message' | 'fix'>
 
 const nothingWrong: Explanation = { message: '', fix: '' }
 
@@ -304,31 +307,32 @@ function explain(route: RouteView, phase: AgentView['phase']): Explanation {
         fix: '',
       }
     case 'alien':
-      return origin ? describeBase({ code: 'route-alien', prefix, origin }) : nothingWrong
+      return origin ? describeBaseNote({ code: 'route-alien', prefix, origin }) : nothingWrong
     case 'not-on-link': {
       const { offLink } = route
       return origin && offLink
-        ? describeBase({ code: 'route-off-link', prefix, origin, ...offLink })
+        ? describeBaseNote({ code: 'route-off-link', prefix, origin, ...offLink })
         : nothingWrong
     }
     case 'refused':
       return origin && refusal && kind !== 'leftover'
-        ? describeBase({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
+        ? describeBaseNote({ code: 'route-refused', prefix, origin, kind, why: refusal, by })
         : nothingWrong
     case 'shadowed':
     case 'dead':
       return bypassText(route)
     case 'failed':
-      return describeBase({ code: 'route-failed', prefix, error: route.error })
+      return describeBaseNote({ code: 'route-failed', prefix, error: route.error })
     default:
       return unreachable(route.state)
   }
 }
 
 function bypassText({ prefix, shadow }: RouteView): Explanation {
-  if (shadow?.type !== 'shadowed') return describeBase({ code: 'route-dead', prefix: prefix.text })
+  if (shadow?.type !== 'shadowed')
+    return describeBaseNote({ code: 'route-dead', prefix: prefix.text })
   const { type: _, ...facts } = shadow
-  return describeBase({ code: 'route-shadowed', prefix: prefix.text, ...facts })
+  return describeBaseNote({ code: 'route-shadowed', prefix: prefix.text, ...facts })
 }
 
 const kernelMessage = (route: KernelRoute, links: LinkNames): api.KernelRouteMessage => ({

@@ -1,13 +1,13 @@
 /** Waits for convergence and makes the agent compare digests meanwhile. */
 
 import type { Clock } from '../ports/clock.ts'
-import type { Operator } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/operator.ts'
 
 /**
  * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Concurrent waits
  * share their digest probes.
  */
-export function convergenceWaits(operator: Operator, clock: Clock) {
+export function createConvergenceWaiter(operator: AgentControl, clock: Clock) {
   const probe = limitedProbe(operator, clock)
   return (timeoutMs: number, signal: AbortSignal): Promise<void> =>
     new Promise((resolve) => {
@@ -45,7 +45,7 @@ const probeEveryMs = 250
 const noteDelayMs = 20
 
 /** Runs one probe at a time and at most one per interval, however many callers wait. */
-function limitedProbe(operator: Operator, clock: Clock): () => void {
+function limitedProbe(operator: AgentControl, clock: Clock): () => void {
   let lastAt = Number.NEGATIVE_INFINITY
   let running = false
   return () => {

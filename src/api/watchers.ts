@@ -1,9 +1,9 @@
 /** Streams notes to callers, each with its own bounded queue. */
 
 import type { EventEmitter } from 'node:events'
-import type { Describe } from '../messages/catalogue.ts'
-import type { Operator } from '../ports/operator.ts'
-import type { Noted } from '../ports/telemetry.ts'
+import type { DescribeNote } from '../messages/catalogue.ts'
+import type { AgentControl } from '../ports/operator.ts'
+import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
 import { eventMessage } from './views.ts'
 
@@ -14,9 +14,9 @@ export interface EventStream extends EventEmitter {
 
 /** Writes the `earlier` notes and then all new ones, until the returned function is called. */
 export function streamNotes(
-  { operator, describe }: { readonly operator: Operator; readonly describe: Describe },
+  { operator, describe }: { readonly operator: AgentControl; readonly describe: DescribeNote },
   stream: EventStream,
-  earlier: readonly Noted[] = [],
+  earlier: readonly TimestampedNote[] = [],
 ): () => void {
   // When the queue is full, the oldest note is dropped. The next message reports how many notes were dropped.
   const queue = [...earlier]

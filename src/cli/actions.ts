@@ -1,19 +1,25 @@
 /** Commands that change something with a single call and print one sentence. */
 
-import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
-import { ask, exitCode, fail, type Shared, sentence } from './session.ts'
+import { parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
+import {
+  type CommonOptions,
+  callAndPrint,
+  exitCode,
+  formatMessage,
+  reportFailure,
+} from './session.ts'
 
 export const announce = changing('Announce')
 export const withdraw = changing('Withdraw')
 
-export const leave = (options: Shared & { readonly force?: true }): Promise<number> =>
-  ask(options, 'Leave', { force: options.force === true }, sentence)
+export const leave = (options: CommonOptions & { readonly force?: true }): Promise<number> =>
+  callAndPrint(options, 'Leave', { force: options.force === true }, formatMessage)
 
-export const evict = (node: string, shared: Shared): Promise<number> =>
-  ask(shared, 'Evict', { node }, sentence)
+export const evict = (node: string, shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Evict', { node }, formatMessage)
 
-export async function purge(shared: Shared): Promise<number> {
-  const code = await ask(shared, 'Purge', {}, sentence)
+export async function purge(shared: CommonOptions): Promise<number> {
+  const code = await callAndPrint(shared, 'Purge', {}, formatMessage)
   if (code === exitCode.unreachable) {
     // No agent is reachable, so show how to remove its routes with `ip`.
     console.error('without an agent, remove its routes by hand:')
@@ -26,15 +32,16 @@ export async function purge(shared: Shared): Promise<number> {
   return code
 }
 
-export const resync = (shared: Shared): Promise<number> => ask(shared, 'Resync', {}, sentence)
+export const resync = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Resync', {}, formatMessage)
 
 function changing(name: 'Announce' | 'Withdraw') {
-  return async (prefix: string, shared: Shared): Promise<number> => {
-    if (parsePrefix(prefix)) return ask(shared, name, { prefix }, sentence)
-    const canonical = parseInterface(prefix)?.prefix.text
+  return async (prefix: string, shared: CommonOptions): Promise<number> => {
+    if (parsePrefix(prefix)) return callAndPrint(shared, name, { prefix }, formatMessage)
+    const canonical = parseInterfaceAddress(prefix)?.prefix.text
     const message = canonical
       ? `${prefix} has host bits set: write ${canonical}`
       : `${JSON.stringify(prefix)} is not a prefix: write address/length, such as 10.9.0.0/16`
-    return fail(shared, 'usage', message)
+    return reportFailure(shared, 'usage', message)
   }
 }

@@ -10,23 +10,31 @@ import {
   type Revocation,
 } from '../core/admission/credential.ts'
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
-import { printable } from '../core/text/printable.ts'
+import { toPrintable } from '../core/text/printable.ts'
 import {
   credentialReader,
-  credentialsIn,
-  credentialText,
+  formatCredential,
+  formatOperatorKey,
+  formatToken,
+  type JoinToken,
   makeToken,
-  operatorText,
+  parseCredentials,
   parseToken,
   signCertificate,
   signRevocation,
-  type Token,
-  tokenText,
 } from '../wire/credential.ts'
 import { credentialLines } from '../wire/files/credentials.ts'
 import { isNodeId, keyPairFromSeed, nodeIdOf } from '../wire/signature.ts'
-import { type Operator, openOperator, parseTime } from './operator-key.ts'
-import { ask, CommandError, exitCode, fail, printJson, type Shared, sentence } from './session.ts'
+import { loadOperatorKey, type OperatorSigner, parseFutureTime } from './operator-key.ts'
+import {
+  CommandError,
+  type CommonOptions,
+  callAndPrint,
+  exitCode,
+  formatMessage,
+  printJson,
+  reportFailure,
+} from './session.ts'
 
 interface Offline {
   readonly json?: true
@@ -61,7 +69,7 @@ export async function init(options: InitOptions): Promise<number> {
   const { dir, cluster } = options
   if (!namePattern.test(cluster)) throw usage(`${cluster} is not a cluster name`)
   const seed = randomBytes(32)
-  const key = operatorText(keyPairFromSeed(seed).publicKey)
+  const key = formatOperatorKey(keyPairFromSeed(seed).publicKey)
   const file = join(dir, 'key')
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 })
@@ -71,7 +79,7 @@ export async function init(options: InitOptions): Promise<number> {
     const message = isThere
       ? `${dir} already has an operator key, which is kept: name another directory with --dir`
       : `cannot write ${file}: ${String(thrown)}`
-    return fail(options, isThere ? 'exists' : 'unwritable', message)
+    return reportFailure(options, isThere ? 'exists' : 'unwritable', message)
   }
   if (options.json)
     printJson({
@@ -115,7 +123,10 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
     const { cluster, keys } = operator
     const content = { cluster, serial, node, name, pinned, announce, notAfterMs }
     const bytes = signCertificate(content, keys)
-    const lines = [`# certificate of ${name} (${node}), cluster ${cluster}`, credentialText(bytes)]
+    const lines = [
+      `# certificate of ${name} (${node}), cluster ${cluster}`,
+      formatCredential(bytes),
+    ]
     return {
       lines,
       json: {
@@ -128,7 +139,7 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
         /** Serial number, which increases each time the operator signs. */
         serial,
         /** The certificate, for `starling admin install`. */
-        paper: credentialText(bytes),
+        paper: formatCredential(bytes),
       },
     }
   })
@@ -138,7 +149,7 @@ export async function revoke(id: string, options: Signing): Promise<number> {
   if (!isNodeId(id)) throw usage(`${id} is not the id of a node or a token`)
   return signing(options, ({ cluster, keys }, serial) => {
     const bytes = signRevocation({ cluster, serial, subject: id }, keys)
-    const lines = [`# revocation of ${id}, cluster ${cluster}`, credentialText(bytes)]
+    const lines = [`# revocation of ${id}, cluster ${cluster}`, formatCredential(bytes)]
     return {
       lines,
       json: {
@@ -149,7 +160,7 @@ export async function revoke(id: string, options: Signing): Promise<number> {
         /** Serial number, which increases each time the operator signs. */
         serial,
         /** The revocation, for `starling admin install`. */
-        paper: credentialText(bytes),
+        paper: formatCredential(bytes),
       },
     }
   })
@@ -166,10 +177,10 @@ export async function token(options: TokenOptions): Promise<number> {
       /** Id of the token, for `starling admin revoke`. */
       id: nodeIdOf(each.keys.publicKey),
       /** The token itself, which is secret. */
-      token: tokenText(each),
+      token: formatToken(each),
     }))
     return {
-      lines: made.map(tokenText),
+      lines: made.map(formatToken),
       json: {
         /** Always `tokens`. */
         kind: 'tokens',
@@ -184,20 +195,20 @@ export async function token(options: TokenOptions): Promise<number> {
 
 export async function show(file: string, options: Offline): Promise<number> {
   const lines = await linesIn(file)
-  if (lines.length === 0) return fail(options, 'malformed', `${file} is empty`)
+  if (lines.length === 0) return reportFailure(options, 'malformed', `${file} is empty`)
   const shown: Shown[] = []
   const read = credentialReader([])
   for (const line of lines) {
     if (line.startsWith('#')) continue
     const made = parseToken(line)
-    const [bytes] = credentialsIn(line) ?? []
+    const [bytes] = parseCredentials(line) ?? []
     const credential = bytes && read(bytes)
     if (made) shown.push(shownToken(made))
     else if (typeof credential === 'object') shown.push(shownCredential(credential))
     else {
       const why =
         credential === undefined ? 'is neither a certificate, a revocation nor a token' : credential
-      return fail(options, 'malformed', `a line of ${file} is refused: ${why}`)
+      return reportFailure(options, 'malformed', `a line of ${file} is refused: ${why}`)
     }
   }
   if (options.json)
@@ -209,14 +220,14 @@ export async function show(file: string, options: Offline): Promise<number> {
   return exitCode.fine
 }
 
-export async function install(file: string, shared: Shared): Promise<number> {
+export async function install(file: string, shared: CommonOptions): Promise<number> {
   const lines = await linesIn(file)
-  const credentials = credentialsIn(lines.join('\n'))
+  const credentials = parseCredentials(lines.join('\n'))
   if (!credentials || credentials.length === 0)
     throw usage(
       `${file} holds neither a certificate nor a revocation: give it what starling admin admit or revoke printed`,
     )
-  return ask(shared, 'InstallCertificate', { papers: credentials }, sentence)
+  return callAndPrint(shared, 'InstallCertificate', { papers: credentials }, formatMessage)
 }
 
 interface Shown {
@@ -259,7 +270,7 @@ function shownCredential(credential: Certificate | Revocation): Shown {
   }
 }
 
-function shownToken({ keys, grant }: Token): Shown {
+function shownToken({ keys, grant }: JoinToken): Shown {
   const { cluster, serial, names: name, notAfterMs } = grant
   const until = timeText(notAfterMs)
   return { ...plain, kind: 'token', cluster, serial, id: nodeIdOf(keys.publicKey), name, until }
@@ -278,7 +289,7 @@ function shownText(shown: Shown): string {
   ]
   return facts
     .filter(([, value]) => value !== '')
-    .map(([label, value]) => `${label.padEnd(12)}${printable(value)}`)
+    .map(([label, value]) => `${label.padEnd(12)}${toPrintable(value)}`)
     .join('\n')
 }
 
@@ -291,18 +302,18 @@ function timeText(ms: number | undefined): string {
 async function signing(
   options: Signing & { readonly until?: string },
   make: (
-    operator: Operator,
+    operator: OperatorSigner,
     serial: number,
     notAfterMs: number | undefined,
   ) => { lines: readonly string[]; json: object },
 ): Promise<number> {
-  const notAfterMs = options.until === undefined ? undefined : parseTime(options.until)
+  const notAfterMs = options.until === undefined ? undefined : parseFutureTime(options.until)
   if (options.until !== undefined && notAfterMs === undefined)
     throw usage(
       `${options.until} is not a time in the future: write a date (2027-01-31) or a time from now (12h, 90d)`,
     )
-  const operator = await openOperator(options.dir)
-  if (typeof operator === 'string') return fail(options, 'no-operator-key', operator)
+  const operator = await loadOperatorKey(options.dir)
+  if (typeof operator === 'string') return reportFailure(options, 'no-operator-key', operator)
   const { lines, json } = make(operator, await operator.nextSerial(), notAfterMs)
   const printed = options.json ? `${JSON.stringify(json, null, 2)}\n` : `${lines.join('\n')}\n`
   if (options.out === undefined) process.stdout.write(printed)
@@ -311,7 +322,7 @@ async function signing(
       // The file may contain a secret token, and an existing file must not be overwritten.
       await writeFile(options.out, printed, { flag: 'wx', mode: 0o600 })
     } catch (thrown) {
-      return fail(options, 'unwritable', `cannot write ${options.out}: ${String(thrown)}`)
+      return reportFailure(options, 'unwritable', `cannot write ${options.out}: ${String(thrown)}`)
     }
   }
   return exitCode.fine

@@ -2,36 +2,38 @@
 
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { parseInterface } from '../core/ip/prefix.ts'
-import { codeOf } from '../ports/thrown.ts'
-import { type JsonObject, objectIn, objectOf } from '../wire/files/foreign-json.ts'
-import { writtenText } from '../wire/files/text.ts'
+import { parseInterfaceAddress } from '../core/ip/prefix.ts'
+import { errorCodeOf } from '../ports/thrown.ts'
+import { type JsonObject, objectOrEmpty, parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
+import { decodeText } from '../wire/files/text.ts'
 import type { LeaseMessage } from '../wire/proto/starling.ts'
 
-export type Found = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
+export type CachedCniLease = Pick<LeaseMessage, 'address' | 'door' | 'network' | 'id' | 'interface'>
 
 /**
  * Returns the cached leases, or an error message if the directory or any file in it is unreadable. Files that are not
  * CNI results are skipped.
  */
-export async function readCniResults(directory: string): Promise<readonly Found[] | string> {
+export async function readCniResults(
+  directory: string,
+): Promise<readonly CachedCniLease[] | string> {
   try {
     const entries = await readdir(directory, { withFileTypes: true })
     const files = entries.filter((entry) => !entry.isDirectory())
-    const found: Found[] = []
+    const found: CachedCniLease[] = []
     for (const { name } of files) {
-      found.push(...leasesOf(objectIn(writtenText(await readFile(join(directory, name))))))
+      found.push(...leasesOf(parseObjectOrEmpty(decodeText(await readFile(join(directory, name))))))
     }
     return found
   } catch (thrown) {
-    return `cannot read ${directory} (${codeOf(thrown)}): name the cache of the CNI runtime with --from, an empty directory if nothing runs`
+    return `cannot read ${directory} (${errorCodeOf(thrown)}): name the cache of the CNI runtime with --from, an empty directory if nothing runs`
   }
 }
 
-function leasesOf(cached: JsonObject): Found[] {
+function leasesOf(cached: JsonObject): CachedCniLease[] {
   const { containerId: id, ifName, networkName: network, result } = cached
   if (typeof id !== 'string' || typeof ifName !== 'string' || typeof network !== 'string') return []
-  return addressesOf(objectOf(result)).map((address) => ({
+  return addressesOf(objectOrEmpty(result)).map((address) => ({
     address,
     door: 'cni',
     network,
@@ -43,11 +45,11 @@ function leasesOf(cached: JsonObject): Found[] {
 /** Extracts the addresses from a CNI result of any version: either the `ips` list, or `ip4` and `ip6`. */
 function addressesOf({ ips, ip4, ip6 }: JsonObject): string[] {
   const texts = [
-    ...(Array.isArray(ips) ? ips.map((each) => objectOf(each).address) : []),
-    objectOf(ip4).ip,
-    objectOf(ip6).ip,
+    ...(Array.isArray(ips) ? ips.map((each) => objectOrEmpty(each).address) : []),
+    objectOrEmpty(ip4).ip,
+    objectOrEmpty(ip6).ip,
   ]
   return texts.flatMap((text) =>
-    typeof text === 'string' ? (parseInterface(text)?.address.text ?? []) : [],
+    typeof text === 'string' ? (parseInterfaceAddress(text)?.address.text ?? []) : [],
   )
 }

@@ -3,26 +3,31 @@
 import { Command, CommanderError } from 'commander'
 import { version } from '../config/version.ts'
 import { CodedError } from '../ports/thrown.ts'
-import { addAdmin } from './admin-commands.ts'
+import { addAdminCommands } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
-import { addChange, addIp, addSee, addWords } from './commands.ts'
-import { addExamples, examplesWith } from './examples.ts'
-import { commandsOf, type Features } from './feature.ts'
+import {
+  addChangeCommands,
+  addHelpCommands,
+  addInspectCommands,
+  addIpCommands,
+} from './commands.ts'
+import { addExamples, parseExamples } from './examples.ts'
+import { type CliFeatures, loadFeatureCommands } from './feature.ts'
 import { helpLayout, helpParagraph } from './help-layout.ts'
-import { exitCode, fail, outputOf } from './session.ts'
+import { exitCode, parseOutputFlags, reportFailure } from './session.ts'
 
-export async function runCli(args: readonly string[], features: Features): Promise<number> {
-  endQuietlyWithReader()
+export async function runCli(args: readonly string[], features: CliFeatures): Promise<number> {
+  exitQuietlyOnBrokenPipe()
   try {
     return await runCommand(args, features)
   } catch (thrown) {
     if (!(thrown instanceof CodedError)) throw thrown
-    return fail(outputOf(args), thrown.code, thrown.message)
+    return reportFailure(parseOutputFlags(args), thrown.code, thrown.message)
   }
 }
 
-async function runCommand(args: readonly string[], features: Features): Promise<number> {
-  if (args.length === 0) return (await import('./first-steps.ts')).firstSteps()
+async function runCommand(args: readonly string[], features: CliFeatures): Promise<number> {
+  if (args.length === 0) return (await import('./first-steps.ts')).printFirstSteps()
   const [command, ...rest] = args
   const asksForHelp = rest.includes('--help') || rest.includes('-h')
   if (command === 'up' && !asksForHelp) return (await import('./up/up.ts')).up(rest, features)
@@ -36,7 +41,7 @@ async function runCommand(args: readonly string[], features: Features): Promise<
   const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args
   if (settingsCommands.includes(subject)) {
-    const [{ describeSettings }, { schemaOf }] = await Promise.all([
+    const [{ addSettingsHelp: describeSettings }, { schemaOf }] = await Promise.all([
       import('./settings-help.ts'),
       import('../config/schema.ts'),
     ])
@@ -56,7 +61,10 @@ const exitCodesText =
   'Exit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.'
 
 /** Builds the command tree. The many flags for settings are left out; `describeSettings` adds them when needed. */
-export async function createProgram(features: Features, outcome = { code: 0 }): Promise<Command> {
+export async function createProgram(
+  features: CliFeatures,
+  outcome = { code: 0 },
+): Promise<Command> {
   const program = new Command('starling')
     .description('Container subnets and routes for every host of a cluster.')
     .version(version, '-V, --version', 'print the version')
@@ -115,19 +123,19 @@ export async function createProgram(features: Features, outcome = { code: 0 }): 
       outcome.code = await module[name](...(given as never[]))
     }
   const means = { program, features, run }
-  const featureCommands = await commandsOf(features)
-  addSee(means)
-  addChange(means)
-  addIp(means)
+  const featureCommands = await loadFeatureCommands(features)
+  addInspectCommands(means)
+  addChangeCommands(means)
+  addIpCommands(means)
   for (const { addCommands } of featureCommands) addCommands(means)
-  addAdmin(means)
-  addWords(means)
-  addExamples(program, examplesWith(featureCommands))
+  addAdminCommands(means)
+  addHelpCommands(means)
+  addExamples(program, parseExamples(featureCommands))
   return program
 }
 
 /** Exits quietly on EPIPE, so that `starling routes | head` does not print an error. */
-function endQuietlyWithReader(): void {
+function exitQuietlyOnBrokenPipe(): void {
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(exitCode.fine)
     throw error

@@ -1,24 +1,24 @@
 /** Implements `starling status --cluster`: one line for each host, worst first, and then what to do. */
 
-import { printable } from '../core/text/printable.ts'
+import { toPrintable } from '../core/text/printable.ts'
 import { clusterVerdictOf, hostStateOf } from '../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
-import { type Column, table, toneColours, verdictLines, wrap } from './layout.ts'
-import { actionMs, exitCode, print, type Shared, withAgent } from './session.ts'
+import { formatTable, type TableColumn, toneColours, verdictLines, wrapText } from './layout.ts'
+import { actionTimeoutMs, type CommonOptions, exitCode, printResult, withAgent } from './session.ts'
 
-export const clusterStatus = (options: Shared): Promise<number> =>
+export const clusterStatus = (options: CommonOptions): Promise<number> =>
   withAgent(options, async (agent) => {
-    const health = await agent.call('ClusterHealth', {}, actionMs)
-    print(options, health, () => clusterText(health).join('\n'))
+    const health = await agent.call('ClusterHealth', {}, actionTimeoutMs)
+    printResult(options, health, () => clusterText(health).join('\n'))
     return health.well ? exitCode.fine : exitCode.failed
   })
 
 function clusterText(health: ClusterHealthResponse): string[] {
-  const [titles = '', ...rows] = table(health.hosts, columns)
+  const [titles = '', ...rows] = formatTable(health.hosts, columns)
   return [...verdictLines(clusterVerdictOf(health)), '', titles, ...rows, ...adviceLines(health)]
 }
 
-const columns: readonly Column<HostHealthMessage>[] = [
+const columns: readonly TableColumn<HostHealthMessage>[] = [
   { title: 'HOST', text: ({ name }) => name, shorten: { to: 24, keep: 'start' } },
   {
     title: 'STATE',
@@ -46,9 +46,9 @@ function adviceLines({ hosts }: ClusterHealthResponse): string[] {
     .flatMap((alike) => alike.slice(0, 1))
     .slice(0, explainedMax)
     .flatMap(({ name, code, message, mend: fix }) => {
-      const start = `  on ${printable(name)}: `
-      const advice = fix === '' ? [] : wrap(`${' '.repeat(start.length)}-> `, fix)
-      return [...wrap(start, `${message} [${code}]`), ...advice]
+      const start = `  on ${toPrintable(name)}: `
+      const advice = fix === '' ? [] : wrapText(`${' '.repeat(start.length)}-> `, fix)
+      return [...wrapText(start, `${message} [${code}]`), ...advice]
     })
   return lines.length > 0 ? ['', ...lines] : []
 }

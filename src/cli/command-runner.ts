@@ -1,7 +1,7 @@
 /** Shared parts of the command definitions: common options, and how commands are run. */
 
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { usualSocket } from '../config/socket-path.ts'
+import { socketFromEnvironment } from '../config/socket-path.ts'
 
 export type { CommandRunner } from './feature.ts'
 
@@ -12,20 +12,20 @@ export type { CommandRunner } from './feature.ts'
 export const settingsCommands: readonly string[] = ['up', 'down', 'agent', 'config', 'doctor']
 
 /** Adds the description, `--socket` and `--json` to a command that calls the agent. */
-export const shared = (command: Command, about: string): Command =>
-  withSocket(command.option('--json', 'print JSON'), about)
+export const withAgentOptions = (command: Command, about: string): Command =>
+  withSocketOption(command.option('--json', 'print JSON'), about)
 
 /** Adds only the description and `--socket`, for commands without JSON output. */
-export const withSocket = (command: Command, about: string): Command =>
+export const withSocketOption = (command: Command, about: string): Command =>
   command
     .description(about)
     .addOption(
       new Option('--socket <path>', 'unix socket of the agent (STARLING_SOCKET)').default(
-        usualSocket(),
+        socketFromEnvironment(),
       ),
     )
 
-export const countFrom = (least: number) => (text: string) => {
+export const countParser = (least: number) => (text: string) => {
   if (/^[0-9]{1,4}$/.test(text) && Number(text) >= least && Number(text) <= 1_000)
     return Number(text)
   throw new InvalidArgumentError(`Give a whole number from ${least} to 1000.`)

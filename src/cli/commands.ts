@@ -1,13 +1,18 @@
 /** Defines the commands that do not belong to a feature. */
 
 import { Argument, type Command, InvalidArgumentError, Option } from 'commander'
-import { type CommandRunner, countFrom, shared, withSocket } from './command-runner.ts'
+import {
+  type CommandRunner,
+  countParser,
+  withAgentOptions,
+  withSocketOption,
+} from './command-runner.ts'
 
 const lists = () => import('./lists.ts')
 
-export function addSee({ program, run }: CommandRunner): void {
+export function addInspectCommands({ program, run }: CommandRunner): void {
   const see = (name: string, about: string): Command =>
-    shared(program.command(name), about).helpGroup('See:')
+    withAgentOptions(program.command(name), about).helpGroup('See:')
 
   see('status', 'Show whether all is well, and what to do if it is not. Exits with 0 if it is.')
     .option(
@@ -22,7 +27,7 @@ export function addSee({ program, run }: CommandRunner): void {
       ).conflicts('wait'),
     )
     .action(run(() => import('./status-text.ts'), 'status'))
-  withSocket(program.command('top'), 'Show the status and the latest events, live. q quits.')
+  withSocketOption(program.command('top'), 'Show the status and the latest events, live. q quits.')
     .helpGroup('See:')
     .option('--once', 'print one frame and exit, as on a pipe')
     .action(run(() => import('./top.ts'), 'top'))
@@ -39,7 +44,7 @@ export function addSee({ program, run }: CommandRunner): void {
     )
     .action(run(() => import('./explain.ts'), 'explain'))
   see('watch', 'Print events as they happen.')
-    .option('--last <count>', 'start with this many past events, at most 1000', countFrom(0), 0)
+    .option('--last <count>', 'start with this many past events, at most 1000', countParser(0), 0)
     .action(run(() => import('./watch.ts'), 'watch'))
 }
 
@@ -59,9 +64,9 @@ function seconds(text: string): number {
 const actions = () => import('./actions.ts')
 
 /** Adds commands that change announcements, kernel routes and the membership of nodes. */
-export function addChange({ program, run }: CommandRunner): void {
+export function addChangeCommands({ program, run }: CommandRunner): void {
   const change = (name: string, about: string): Command =>
-    shared(program.command(name), about).helpGroup('Change:')
+    withAgentOptions(program.command(name), about).helpGroup('Change:')
 
   change('set', 'Change settings of this host, and restart its agent.')
     .argument('[setting=value...]', 'commas separate the values of a list')
@@ -110,30 +115,30 @@ const keys = () => import('./key/key.ts')
 
 function addKey({ program, run }: Pick<CommandRunner, 'program' | 'run'>): void {
   const key = program.command('key').description('Change the cluster key.').helpGroup('Change:')
-  shared(key.command('rotate'), 'Make a new key, and print the line for the other hosts.')
+  withAgentOptions(key.command('rotate'), 'Make a new key, and print the line for the other hosts.')
     .option('--without <node...>', 'lock these nodes out: names, addresses or ids')
     .option('--dry-run', dryRunText)
     .action(run(keys, 'rotate'))
-  shared(key.command('switch'), 'Switch this host to the key that another host has made.')
+  withAgentOptions(key.command('switch'), 'Switch this host to the key that another host has made.')
     .argument('<key>', 'what starling key rotate printed, or - for standard input')
     .option('--dry-run', dryRunText)
     .action(run(keys, 'switchKey'))
-  shared(key.command('show'), 'Print the line of the last rotation again.').action(
+  withAgentOptions(key.command('show'), 'Print the line of the last rotation again.').action(
     run(keys, 'show'),
   )
 }
 
 const leases = () => import('./ip.ts')
 
-export function addIp({ program, run }: CommandRunner): void {
+export function addIpCommands({ program, run }: CommandRunner): void {
   const ip = program
     .command('ip')
     .description("Manage the addresses of this host's containers.")
     .helpGroup('Containers:')
-  shared(ip.command('list'), 'List who has which address, and how many are free.').action(
+  withAgentOptions(ip.command('list'), 'List who has which address, and how many are free.').action(
     run(leases, 'list'),
   )
-  shared(ip.command('allocate'), 'Grant addresses to something that no runtime manages.')
+  withAgentOptions(ip.command('allocate'), 'Grant addresses to something that no runtime manages.')
     .argument('<id>', 'any name; the same id gets the same addresses')
     .option('--address <address...>', 'grant exactly these addresses')
     .option(
@@ -141,16 +146,16 @@ export function addIp({ program, run }: CommandRunner): void {
       'its DNS name; a later request by this name gets the same addresses while they are free',
     )
     .action(run(leases, 'allocate'))
-  shared(ip.command('release'), 'Release one address, or all addresses of an id.')
+  withAgentOptions(ip.command('release'), 'Release one address, or all addresses of an id.')
     .argument('<address|id>')
     .action(run(leases, 'release'))
-  shared(ip.command('adopt'), 'Rebuild lost leases from what CNI runtimes remember.')
+  withAgentOptions(ip.command('adopt'), 'Rebuild lost leases from what CNI runtimes remember.')
     .option('--from <directory>', 'cache of the CNI runtime', '/var/lib/cni/results')
     .action(run(leases, 'adopt'))
 }
 
 /** Adds help and shell completion. */
-export function addWords(runner: CommandRunner): void {
+export function addHelpCommands(runner: CommandRunner): void {
   const { program, run } = runner
   program
     .command('help')

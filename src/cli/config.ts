@@ -3,19 +3,21 @@
  * shows the settings that a new agent would use.
  */
 
-import { storedPools } from '../adapters/store/store.ts'
+import { readStoredPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
 import { schemaOf } from '../config/schema.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
-import type { Features } from './feature.ts'
-import { type Column, table } from './layout.ts'
-import { answerMs, exitCode, printJson } from './session.ts'
+import type { CliFeatures } from './feature.ts'
+import { formatTable, type TableColumn } from './layout.ts'
+import { exitCode, printJson, queryTimeoutMs } from './session.ts'
 
-export async function config(args: readonly string[], features: Features): Promise<number> {
-  const result = loadOrReport(args, ['--json'], features)
+export async function config(args: readonly string[], features: CliFeatures): Promise<number> {
+  const result = loadConfigOrReport(args, ['--json'], features)
   if (!result) return exitCode.usage
   const isBare = result.settings.every(({ key, from }) => from === 'default' || key === 'socket')
-  const running = isBare ? await inForce(result.config.socket, result.settings) : undefined
+  const running = isBare
+    ? await fetchRunningSettings(result.config.socket, result.settings)
+    : undefined
   const settings = running ?? result.settings
   if (args.includes('--json')) {
     printJson({
@@ -27,7 +29,7 @@ export async function config(args: readonly string[], features: Features): Promi
   }
   // Truncate values only on a terminal, because piped output is searched and saved.
   const shown = process.stdout.isTTY ? columns : columns.map(({ shorten: _, ...whole }) => whole)
-  console.log(table(settings, shown).join('\n'))
+  console.log(formatTable(settings, shown).join('\n'))
   console.log(
     running
       ? '\nThe agent of this host runs with these settings.'
@@ -40,13 +42,19 @@ export async function config(args: readonly string[], features: Features): Promi
  * Loads the settings. If they are invalid, prints the problems and returns undefined. `others` lists the command's own
  * flags, which are not settings.
  */
-export function loadOrReport(
+export function loadConfigOrReport(
   args: readonly string[],
   others: readonly string[],
-  features: Features,
+  features: CliFeatures,
 ): LoadedConfig | undefined {
   const schema = schemaOf(features)
-  const result = loadConfig({ schema, args, env: process.env, others, storedPools })
+  const result = loadConfig({
+    schema,
+    args,
+    env: process.env,
+    others,
+    storedPools: readStoredPools,
+  })
   if (!result.ok) {
     if (args.includes('--json')) printJson({ problems: result.problems })
     console.error(printProblems(result.problems))
@@ -60,12 +68,12 @@ export function loadOrReport(
  * Fetches the running agent's settings, or undefined if no agent responds. Each value is converted to the type that it
  * has in `defaults`.
  */
-async function inForce(
+async function fetchRunningSettings(
   socket: string,
   defaults: readonly EffectiveSetting[],
 ): Promise<readonly EffectiveSetting[] | undefined> {
-  const { ApiError, talkTo } = await import('../api/client.ts')
-  const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, answerMs))
+  const { ApiError, withApiClient: talkTo } = await import('../api/client.ts')
+  const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
   if (answer instanceof ApiError) return undefined
   const running = new Map(answer.settings.map((setting) => [setting.key, setting]))
   return defaults.flatMap(({ key, value }) => {
@@ -87,7 +95,7 @@ function typedLike(
   return typeof usual === 'number' ? Number(value) : value
 }
 
-const columns: readonly Column<EffectiveSetting>[] = [
+const columns: readonly TableColumn<EffectiveSetting>[] = [
   { title: 'SETTING', text: ({ key }) => key },
   {
     title: 'VALUE',

@@ -3,7 +3,7 @@
 import type { Command } from 'commander'
 import { helpCommandLine, helpParagraph } from './help-layout.ts'
 
-export interface Example {
+export interface HelpExample {
   readonly about: string
   readonly line: string
 }
@@ -166,9 +166,9 @@ completion
   starling completion fish > ~/.config/fish/completions/starling.fish
 `
 
-type Examples = ReadonlyMap<string, readonly Example[]>
+type Examples = ReadonlyMap<string, readonly HelpExample[]>
 
-export const examplesWith = (features: readonly { readonly examples: string }[]): Examples =>
+export const parseExamples = (features: readonly { readonly examples: string }[]): Examples =>
   new Map(
     [
       ...[written, ...features.map((each) => each.examples)]
@@ -195,5 +195,5 @@ export function addExamples(command: Command, examples: Examples, above = ''): v
   }
 }
 
-const helpText = (own: readonly Example[]): string =>
+const helpText = (own: readonly HelpExample[]): string =>
   `\nExamples:\n${own.map(({ about, line }) => `${helpParagraph(about, '  # ')}\n${helpCommandLine(line)}`).join('\n')}`

@@ -2,20 +2,37 @@
 
 import type { ApiClient } from '../api/client.ts'
 import { parseAddress } from '../core/ip/address.ts'
-import { parseInterface, parsePrefix } from '../core/ip/prefix.ts'
-import { printable } from '../core/text/printable.ts'
-import { claimFacts, dialText, namesText, secondText } from '../messages/status/facts.ts'
-import { connectionText, fullPeerText, isMissed } from '../messages/status/peer.ts'
-import { lookupText, routeStateText, wantedText } from '../messages/status/route.ts'
+import { parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
+import { toPrintable } from '../core/text/printable.ts'
+import {
+  describeClaim,
+  formatLeaseNames,
+  formatMultiaddr,
+  truncateToSeconds,
+} from '../messages/status/facts.ts'
+import {
+  formatConnectionState,
+  formatPeerStateInDetail,
+  isUnresponsive,
+} from '../messages/status/peer.ts'
+import { formatRouteLookup, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { factLines, paint, wrap } from './layout.ts'
-import { attachmentText } from './lease-text.ts'
-import { findNamed } from './named.ts'
-import { actionMs, ask, exitCode, fail, print, type Shared, withAgent } from './session.ts'
+import { colourize, formatLabelledRows, wrapText } from './layout.ts'
+import { formatLeaseHolder } from './lease-text.ts'
+import { resolveNodeOrContainer } from './named.ts'
+import {
+  actionTimeoutMs,
+  type CommonOptions,
+  callAndPrint,
+  exitCode,
+  printResult,
+  reportFailure,
+  withAgent,
+} from './session.ts'
 
 type Rows = readonly (readonly [label: string, text: string])[]
 
-interface Options extends Shared {
+interface Options extends CommonOptions {
   readonly port?: Pick<api.ExplainPathRequest, 'port' | 'protocol'>
 }
 
@@ -26,33 +43,38 @@ export async function explain(
 ): Promise<number> {
   if (destination !== undefined) return explainEnds([target, destination], shared)
   if (shared.port)
-    return fail(shared, 'usage', '--port needs two ends: starling explain FROM TO --port PORT')
+    return reportFailure(
+      shared,
+      'usage',
+      '--port needs two ends: starling explain FROM TO --port PORT',
+    )
   const address = parseAddress(target)
   if (address) {
-    return ask(shared, 'Explain', { address: address.text }, (answer) =>
+    return callAndPrint(shared, 'Explain', { address: address.text }, (answer) =>
       textOf(addressRows(answer)),
     )
   }
   const prefix = parsePrefix(target)
   if (prefix) {
-    return ask(shared, 'ExplainPrefix', { prefix: prefix.text }, (answer) =>
+    return callAndPrint(shared, 'ExplainPrefix', { prefix: prefix.text }, (answer) =>
       textOf(prefixRows(answer)),
     )
   }
-  const canonical = parseInterface(target)?.prefix.text
-  if (canonical) return fail(shared, 'usage', `${target} has host bits set: write ${canonical}`)
+  const canonical = parseInterfaceAddress(target)?.prefix.text
+  if (canonical)
+    return reportFailure(shared, 'usage', `${target} has host bits set: write ${canonical}`)
   if (!isName(target)) {
     const text = `${JSON.stringify(target)} is not an address, prefix or name`
-    return fail(shared, 'usage', `${text}: starling peers lists the nodes`)
+    return reportFailure(shared, 'usage', `${text}: starling peers lists the nodes`)
   }
   return withAgent(shared, async (agent) => {
-    const named = await findNamed(agent, target, shared.features)
-    if ('code' in named) return fail(shared, named.code, named.message)
-    if (named.node) return print(shared, named.node, (answer) => textOf(nodeRows(answer)))
+    const named = await resolveNodeOrContainer(agent, target, shared.features)
+    if ('code' in named) return reportFailure(shared, named.code, named.message)
+    if (named.node) return printResult(shared, named.node, (answer) => textOf(nodeRows(answer)))
     const [address = ''] = named.addresses
     const row = ['name', `${target} has ${named.addresses.join(' and ')}`] as const
-    const answer = await agent.call('Explain', { address }, actionMs)
-    return print(shared, answer, () => textOf([row, ...addressRows(answer)]))
+    const answer = await agent.call('Explain', { address }, actionTimeoutMs)
+    return printResult(shared, answer, () => textOf([row, ...addressRows(answer)]))
   })
 }
 
@@ -64,7 +86,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
   const wrong = ends.find((end) => !parseAddress(end) && !isName(end))
   if (wrong !== undefined) {
     const message = `${JSON.stringify(wrong)} is not an address or name: a path needs one at each end`
-    return fail(shared, 'usage', message)
+    return reportFailure(shared, 'usage', message)
   }
   return withAgent(shared, async (agent) => {
     const found: (readonly string[])[] = []
@@ -72,10 +94,10 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
       const address = parseAddress(end)
       const named = address
         ? { addresses: [address.text] }
-        : await findNamed(agent, end, shared.features)
-      if ('code' in named) return fail(shared, named.code, named.message)
+        : await resolveNodeOrContainer(agent, end, shared.features)
+      if ('code' in named) return reportFailure(shared, named.code, named.message)
       if (named.addresses.length === 0)
-        return fail(
+        return reportFailure(
           shared,
           'unknown-address',
           `node ${end} has no address: starling explain ${end}`,
@@ -96,7 +118,7 @@ async function explainEnds(ends: readonly string[], shared: Options): Promise<nu
 const isName = (text: string): boolean =>
   /^[a-z0-9-]+\/.*[a-z]/.test(text) || (text !== '' && !/[/:]|^[0-9.]+$/.test(text))
 
-const textOf = (rows: Rows): string => factLines(rows).join('\n')
+const textOf = (rows: Rows): string => formatLabelledRows(rows).join('\n')
 
 function addressRows(answer: api.ExplainResponse): Rows {
   const [winner, ...others] = answer.claims
@@ -110,7 +132,7 @@ function addressRows(answer: api.ExplainResponse): Rows {
     ...announcerRows(answer.announcers),
     ['node', owner ? `${owner.name}: ${peerText(owner)}` : ''],
     ['route', routeText(answer, winner)],
-    ['kernel', kernel ? lookupText(kernel, answer.address) : ''],
+    ['kernel', kernel ? formatRouteLookup(kernel, answer.address) : ''],
   ]
 }
 
@@ -142,7 +164,7 @@ const rowsMax = 8
 
 function nodeRows(answer: api.ExplainNodeResponse): Rows {
   const { peer, claims, routes, pools, exclusions, differences, incarnation, started } = answer
-  const since = started === '' ? '' : `, up since ${secondText(started)} by its own clock`
+  const since = started === '' ? '' : `, up since ${truncateToSeconds(started)} by its own clock`
   return [
     ['node', `${peer.name}${peer.self ? ' (this node)' : ''}  ${peer.node}`],
     ['state', peerText(peer)],
@@ -164,10 +186,10 @@ const announcerRows = (announcers: readonly api.AnnouncerMessage[]): Rows =>
 
 /** Formats a peer's state, such as `connected, agrees, at 10.0.1.71:7871, version 0.1.0`. */
 function peerText(peer: api.PeerMessage): string {
-  const state = fullPeerText(peer, Date.now())
+  const state = formatPeerStateInDetail(peer, Date.now())
   if (peer.self) return state
-  const connection = isMissed(peer) ? [connectionText(peer)] : []
-  const address = peer.connected ? [`at ${dialText(peer.address)}`] : []
+  const connection = isUnresponsive(peer) ? [formatConnectionState(peer)] : []
+  const address = peer.connected ? [`at ${formatMultiaddr(peer.address)}`] : []
   return [state, ...connection, ...address, `version ${peer.software}`].join(', ')
 }
 
@@ -194,13 +216,13 @@ function holder({ state, lease, unanswered, claims, route }: api.ExplainResponse
 }
 
 const leaseText = (lease: api.LeaseMessage): string =>
-  `is held by ${attachmentText(lease)} since ${secondText(lease.since)}${namesText(lease) && `, for ${namesText(lease)}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
+  `is held by ${formatLeaseHolder(lease)} since ${truncateToSeconds(lease.since)}${formatLeaseNames(lease) && `, for ${formatLeaseNames(lease)}`}${lease.standing === 'lost' ? `, and lost to a container of ${lease.lostTo}` : ''}`
 
 const lastText = ({ last, released }: api.ExplainResponse): string =>
-  last ? `held by ${attachmentText(last)} until ${secondText(released)}` : ''
+  last ? `held by ${formatLeaseHolder(last)} until ${truncateToSeconds(released)}` : ''
 
 const claimText = (claim: api.ClaimMessage): string =>
-  `${claim.prefix} of ${claim.name}${claim.own ? ' (this node)' : ''}, ${claimFacts(claim, secondText)}`
+  `${claim.prefix} of ${claim.name}${claim.own ? ' (this node)' : ''}, ${describeClaim(claim, truncateToSeconds)}`
 
 function routeText({ route }: api.ExplainResponse, winner: api.ClaimMessage | undefined): string {
   if (!route) return winner?.own ? 'on the bridge of this host' : 'no route of starling leads to it'
@@ -210,19 +232,19 @@ function routeText({ route }: api.ExplainResponse, winner: api.ClaimMessage | un
 
 function wholeRoute(route: api.RouteMessage, remark = ''): string {
   const { prefix, kernel, state, reason, mend: fix } = route
-  const wanted = `${prefix} ${wantedText(route)}`.trimEnd()
+  const wanted = `${prefix} ${formatWantedRoute(route)}`.trimEnd()
   const alien = kernel && !kernel.owned ? ' (not ours)' : ''
-  return `${wanted}, ${routeStateText(state)}${alien}${remark}${reason && `: ${reason}`}${fix && ` -> ${fix}`}`
+  return `${wanted}, ${formatRouteState(state)}${alien}${remark}${reason && `: ${reason}`}${fix && ` -> ${fix}`}`
 }
 
 /** Traces a packet and its reply from host to host, and marks the first problem. */
 async function explainPath(
   agent: ApiClient,
   request: api.ExplainPathRequest,
-  shared: Shared,
+  shared: CommonOptions,
 ): Promise<number> {
-  const answer = await agent.call('ExplainPath', request, actionMs)
-  print(shared, answer, () => pathText(answer).join('\n'))
+  const answer = await agent.call('ExplainPath', request, actionTimeoutMs)
+  printResult(shared, answer, () => pathText(answer).join('\n'))
   return answer.verdict === 'ok' ? exitCode.fine : exitCode.failed
 }
 
@@ -239,26 +261,26 @@ function pathText({
   const lines = hops.flatMap((hop, index) => {
     const isTurn = hop.direction !== hops[index - 1]?.direction
     const [start, end] = hop.direction === 'there' ? [from, to] : [to, from]
-    const title = paint('dim', `${hop.direction.padEnd(6)} ${start} -> ${end}`)
+    const title = colourize('dim', `${hop.direction.padEnd(6)} ${start} -> ${end}`)
     return [...(isTurn ? [title] : []), ...hopLines(hop, first)]
   })
-  const mark = paint(['bold', colours.get(verdict) ?? 'yellow'], verdict.toUpperCase())
-  return [...lines, '', ...wrap(`${mark}  `, `${message}${fix && ` -> ${fix}`}`)]
+  const mark = colourize(['bold', colours.get(verdict) ?? 'yellow'], verdict.toUpperCase())
+  return [...lines, '', ...wrapText(`${mark}  `, `${message}${fix && ` -> ${fix}`}`)]
 }
 
 function hopLines(
   { name, steps, unanswered }: api.HopMessage,
   first: api.StepMessage | undefined,
 ): string[] {
-  const title = `  ${paint('bold', printable(name))}`
-  if (unanswered !== '') return [title, ...wrap(`    ${'unknown'.padEnd(9)}`, unanswered)]
+  const title = `  ${colourize('bold', toPrintable(name))}`
+  if (unanswered !== '') return [title, ...wrapText(`    ${'unknown'.padEnd(9)}`, unanswered)]
   return [
     title,
     ...steps.flatMap((step) => {
       const { verdict, message } = step
       // Mark the first failing step with `>`, so that it stands out without colours too.
       const mark = `${step === first ? '  > ' : '    '}${verdict.padEnd(9)}`
-      return wrap(paint(colours.get(verdict), mark), message)
+      return wrapText(colourize(colours.get(verdict), mark), message)
     }),
   ]
 }

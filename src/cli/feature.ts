@@ -4,22 +4,22 @@ import type { Command } from 'commander'
 import type { FeatureTables } from '../adapters/firewall/own-tables.ts'
 import type { ApiClient } from '../api/client.ts'
 import type { ProtoPart } from '../api/service.ts'
-import type { Fields } from '../config/field.ts'
+import type { SettingFields } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
 import type { FeatureTopic } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
 import type { FeatureChecks } from './doctor/check.ts'
-import type { Runtime } from './runtime.ts'
+import type { ContainerRuntime } from './runtime.ts'
 
-export interface CliFeature<Own extends Fields = Record<never, never>>
-  extends FeatureSettings<Own>,
+export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
+  extends FeatureSettings<FeatureFields>,
     FeatureTopic,
     FeatureTables {
   api?(): Promise<{ readonly proto: ProtoPart }>
   commands?(): Promise<FeatureCommands>
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
-  runtime?(): Promise<{ readonly runtime: Runtime<Own> }>
+  runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
   checks?(): Promise<FeatureChecks>
 }
 
@@ -32,17 +32,17 @@ export interface FeatureCommands {
    * Resolves a name to a virtual address that is translated to several containers. Takes precedence over a container
    * with the same name.
    */
-  findTranslated?(search: Search): Promise<Named | undefined>
+  findTranslated?(search: NameSearch): Promise<NameSearchResult | undefined>
   /**
    * Resolves a container name for `starling explain`. Returns undefined if the feature has neither a match nor an error
    * to report.
    */
-  findContainer?(search: Search): Promise<Named | undefined>
+  findContainer?(search: NameSearch): Promise<NameSearchResult | undefined>
 }
 
 export interface CommandRunner {
   readonly program: Command
-  readonly features: Features
+  readonly features: CliFeatures
   /** Creates a command action that loads a module, calls its export `name`, and records the result as the exit code. */
   readonly run: <Name extends string, Module extends Readonly<Record<Name, Perform>>>(
     load: () => Promise<Module>,
@@ -52,31 +52,31 @@ export interface CommandRunner {
 
 type Perform = (...given: never[]) => number | Promise<number>
 
-export interface Search {
+export interface NameSearch {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string
   /** The "not found" result of the previous feature that tried this name, if any. */
-  readonly miss: Named | undefined
+  readonly miss: NameSearchResult | undefined
 }
 
-export type Named =
+export type NameSearchResult =
   /** `node` is absent for a container. */
   | { readonly addresses: readonly string[]; readonly node?: ExplainNodeResponse }
   | { readonly code: FailureCode; readonly message: string }
 
-export type Features = readonly CliFeature[]
+export type CliFeatures = readonly CliFeature[]
 
-export const commandsOf = (features: Features): Promise<FeatureCommands[]> =>
+export const loadFeatureCommands = (features: CliFeatures): Promise<FeatureCommands[]> =>
   Promise.all(features.flatMap((feature) => feature.commands?.() ?? []))
 
-export const protosOf = (features: Features): Promise<ProtoPart[]> =>
+export const loadFeatureProtos = (features: CliFeatures): Promise<ProtoPart[]> =>
   Promise.all(features.flatMap((feature) => feature.api?.().then(({ proto }) => proto) ?? []))
 
-export const runtimesOf = (features: Features): Promise<Runtime[]> =>
+export const loadRuntimes = (features: CliFeatures): Promise<ContainerRuntime[]> =>
   Promise.all(
     features.flatMap((feature) => feature.runtime?.().then(({ runtime }) => runtime) ?? []),
   )
 
-export const checksOf = (features: Features): Promise<FeatureChecks[]> =>
+export const loadFeatureChecks = (features: CliFeatures): Promise<FeatureChecks[]> =>
   Promise.all(features.flatMap((feature) => feature.checks?.() ?? []))

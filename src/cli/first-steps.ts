@@ -1,13 +1,13 @@
 /** Implements `starling` without a command: introduces the program, checks for an agent, and shows the first steps. */
 
-import { isAnswered } from '../api/socket.ts'
-import { usualSocket } from '../config/socket-path.ts'
-import { printable } from '../core/text/printable.ts'
+import { hasListener } from '../api/socket.ts'
+import { socketFromEnvironment } from '../config/socket-path.ts'
+import { toPrintable } from '../core/text/printable.ts'
 import { exitCode } from './session.ts'
 
-export async function firstSteps(): Promise<number> {
-  const socket = usualSocket()
-  const isThere = await isAnswered(socket)
+export async function printFirstSteps(): Promise<number> {
+  const socket = socketFromEnvironment()
+  const isThere = await hasListener(socket)
   const message =
     'starling gives every host a subnet for its containers, and routes to all other hosts.'
   console.log(message)
@@ -30,7 +30,7 @@ const first: readonly Line[] = [
 ]
 
 const afterwards = (socket: string): readonly Line[] => [
-  `An agent runs on this host, on ${printable(socket)}:`,
+  `An agent runs on this host, on ${toPrintable(socket)}:`,
   ['starling status', 'is all well? if not, what to do'],
   ['starling peers', 'the hosts of the cluster'],
   ['starling ip list', 'addresses of the containers of this host'],

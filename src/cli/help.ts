@@ -1,16 +1,22 @@
 /** Implements `starling help`, which explains a command or a code. */
 
 import type { Command } from 'commander'
-import { nearest } from '../config/names.ts'
-import type { Level, Message } from '../core/codes/code.ts'
-import { printable } from '../core/text/printable.ts'
-import { type Catalogue, catalogueOf, factsOf, isProblem, levelsOf } from '../messages/catalogue.ts'
+import { closestName } from '../config/names.ts'
+import type { EventDefinition, SeverityLevel } from '../core/codes/code.ts'
+import { toPrintable } from '../core/text/printable.ts'
+import {
+  catalogueOf,
+  fieldNamesOf,
+  isProblem,
+  levelsOf,
+  type MessageCatalogue,
+} from '../messages/catalogue.ts'
 import type { CommandRunner } from './command-runner.ts'
-import { isShown } from './completion/grammar.ts'
-import { paint, wrap } from './layout.ts'
+import { isVisibleCommand } from './completion/grammar.ts'
+import { colourize, wrapText } from './layout.ts'
 import { exitCode } from './session.ts'
 
-export const codeNames = ({ messages, failures }: Catalogue): string[] =>
+export const codeNames = ({ messages, failures }: MessageCatalogue): string[] =>
   [...new Set([...messages.keys(), ...failures.keys()])].sort()
 
 export function help(
@@ -32,10 +38,10 @@ export function help(
     ...(failure
       ? [
           [
-            `${paint('bold', name)}: the reason why a command, an API call or a start of the agent failed`,
+            `${colourize('bold', name)}: the reason why a command, an API call or a start of the agent failed`,
             '',
-            ...wrap('', failure.meaning),
-            ...wrap('-> ', failure.fix),
+            ...wrapText('', failure.meaning),
+            ...wrapText('-> ', failure.fix),
           ],
         ]
       : []),
@@ -50,47 +56,47 @@ function commandNamed(program: Command, topic: readonly string[]): Command | und
   return found
 }
 
-function unknown(program: Command, topic: readonly string[], catalogue: Catalogue): number {
-  const asked = topic.join(' ')
-  console.error(`starling: there is no command and no code ${printable(asked)}`)
-  const commands = program.commands.filter(isShown).map((each) => each.name())
-  const near = nearest(asked, [...commands, ...codeNames(catalogue)])
+function unknown(program: Command, topic: readonly string[], catalogue: MessageCatalogue): number {
+  const requested = topic.join(' ')
+  console.error(`starling: there is no command and no code ${toPrintable(requested)}`)
+  const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
+  const near = closestName(requested, [...commands, ...codeNames(catalogue)])
   if (near !== undefined) console.error(`(Did you mean ${near}?)`)
   return exitCode.usage
 }
 
-function eventText(name: string, message: Message): string[] {
+function eventText(name: string, message: EventDefinition): string[] {
   const levels = levelsOf(message).map((level) => words[level])
   const standing = isProblem(message) ? '; stays in starling status until it ends' : ''
-  const facts = factsOf(message)
+  const facts = fieldNamesOf(message)
   return [
-    `${paint('bold', name)}: ${levels.join(' or ')}${standing}`,
+    `${colourize('bold', name)}: ${levels.join(' or ')}${standing}`,
     '',
-    ...wrap('', plain(message.meaning)),
+    ...wrapText('', plain(message.meaning)),
     '',
     ...message.examples.flatMap((note) => {
       const { level, message: text, fix } = message.describe(note)
       const mark = level.padEnd(6)
       return [
-        ...wrap(`  ${mark}`, text),
-        ...(fix === '' ? [] : wrap(`  ${' '.repeat(mark.length)}-> `, fix)),
+        ...wrapText(`  ${mark}`, text),
+        ...(fix === '' ? [] : wrapText(`  ${' '.repeat(mark.length)}-> `, fix)),
       ]
     }),
     '',
     ...(isProblem(message)
       ? [
-          ...wrap('Check: ', plain(message.check)),
-          ...(message.fix === undefined ? [] : wrap('Fix:   ', plain(message.fix))),
+          ...wrapText('Check: ', plain(message.check)),
+          ...(message.fix === undefined ? [] : wrapText('Fix:   ', plain(message.fix))),
           '',
         ]
       : []),
-    ...(facts.length > 0 ? wrap('Facts in JSON: ', facts.join(', ')) : []),
+    ...(facts.length > 0 ? wrapText('Facts in JSON: ', facts.join(', ')) : []),
     // Only problem codes have an anchor in codes.md.
     ...(isProblem(message) ? [`Documentation: docs/reference/codes.md#${name}`] : []),
   ]
 }
 
-const words: Readonly<Record<Level, string>> = {
+const words: Readonly<Record<SeverityLevel, string>> = {
   debug: 'a detail',
   info: 'news',
   warn: 'a warning',

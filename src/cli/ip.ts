@@ -1,52 +1,52 @@
 /** Implements `starling ip`, which lists, grants and releases containers' addresses. */
 
 import { parseAddress } from '../core/ip/address.ts'
-import { namesText, secondText } from '../messages/status/facts.ts'
+import { formatLeaseNames, truncateToSeconds } from '../messages/status/facts.ts'
 import type { LeaseMessage } from '../wire/proto/starling.ts'
 import { readCniResults } from './adopt.ts'
-import { type Column, table } from './layout.ts'
-import { useText } from './lease-text.ts'
-import { ask, fail, type Shared, sentence } from './session.ts'
+import { formatTable, type TableColumn } from './layout.ts'
+import { formatSubnetUsage } from './lease-text.ts'
+import { type CommonOptions, callAndPrint, formatMessage, reportFailure } from './session.ts'
 
-export interface AllocateOptions extends Shared {
+export interface AllocateOptions extends CommonOptions {
   readonly address?: readonly string[]
   readonly name?: string
 }
 
-export interface AdoptOptions extends Shared {
+export interface AdoptOptions extends CommonOptions {
   readonly from: string
 }
 
-export const list = (shared: Shared): Promise<number> =>
-  ask(shared, 'Leases', {}, ({ leases, subnets }) => {
+export const list = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Leases', {}, ({ leases, subnets }) => {
     const isPlain = leases.every(({ standing }) => standing === 'current')
     const shown = isPlain ? columns : [...columns, standingColumn]
-    const lines = leases.length === 0 ? ['nobody holds an address'] : table(leases, shown)
-    return [...lines, '', ...subnets.map(useText)].join('\n').trimEnd()
+    const lines = leases.length === 0 ? ['nobody holds an address'] : formatTable(leases, shown)
+    return [...lines, '', ...subnets.map(formatSubnetUsage)].join('\n').trimEnd()
   })
 
 export async function allocate(id: string, options: AllocateOptions): Promise<number> {
   const addresses = options.address ?? []
   const wrong = addresses.find((text) => !parseAddress(text))
   if (wrong !== undefined)
-    return fail(options, 'usage', `${JSON.stringify(wrong)} is not an IP address`)
+    return reportFailure(options, 'usage', `${JSON.stringify(wrong)} is not an IP address`)
   const request = { id, name: options.name ?? '', addresses, families: [] }
-  return ask(options, 'AllocateLease', request, ({ leases }) =>
+  return callAndPrint(options, 'AllocateLease', request, ({ leases }) =>
     leases.map(({ address }) => address).join('\n'),
   )
 }
 
-export function release(what: string, shared: Shared): Promise<number> {
+export function release(what: string, shared: CommonOptions): Promise<number> {
   const request = parseAddress(what) ? { id: '', address: what } : { id: what, address: '' }
-  return ask(shared, 'ReleaseLease', request, sentence)
+  return callAndPrint(shared, 'ReleaseLease', request, formatMessage)
 }
 
 /** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
 export async function adopt(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
-  if (typeof found === 'string') return fail(options, 'unreadable', found)
+  if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unremembered, ...each }))
-  return ask(options, 'AdoptLeases', { leases }, sentence)
+  return callAndPrint(options, 'AdoptLeases', { leases }, formatMessage)
 }
 
 /** Fields that the cache lacks and the agent does not need. */
@@ -60,17 +60,21 @@ const unremembered = {
   lostTo: '',
 }
 
-const columns: readonly Column<LeaseMessage>[] = [
+const columns: readonly TableColumn<LeaseMessage>[] = [
   { title: 'ADDRESS', text: ({ address }) => address },
   { title: 'DOOR', text: ({ door }) => door },
   { title: 'NETWORK', text: ({ network }) => network || '-', shorten: { to: 8, keep: 'start' } },
   { title: 'ID', text: ({ id }) => id, shorten: { to: 14, keep: 'start' } },
   { title: 'IF', text: ({ interface: link }) => link || '-' },
-  { title: 'NAME', text: (lease) => namesText(lease) || '-', shorten: { to: 10, keep: 'end' } },
-  { title: 'SINCE', text: ({ since }) => secondText(since) },
+  {
+    title: 'NAME',
+    text: (lease) => formatLeaseNames(lease) || '-',
+    shorten: { to: 10, keep: 'end' },
+  },
+  { title: 'SINCE', text: ({ since }) => truncateToSeconds(since) },
 ]
 
-const standingColumn: Column<LeaseMessage> = {
+const standingColumn: TableColumn<LeaseMessage> = {
   title: 'STANDING',
   text: ({ standing, lostTo }) => (standing === 'lost' ? `lost to ${lostTo}` : standing),
   format: ({ standing }) => (standing === 'lost' ? 'red' : undefined),

@@ -1,12 +1,12 @@
 /** Formats text for a terminal: aligned columns and wrapped sentences that fit the screen. */
 
 import { stripVTControlCharacters, styleText } from 'node:util'
-import { printable } from '../core/text/printable.ts'
-import type { Verdict } from '../messages/status/verdict.ts'
+import { toPrintable } from '../core/text/printable.ts'
+import type { StatusSummary } from '../messages/status/verdict.ts'
 
 type Format = Parameters<typeof styleText>[0]
 
-export interface Column<Row> {
+export interface TableColumn<Row> {
   readonly title: string
   readonly text: (row: Row) => string
   readonly format?: (row: Row) => Format | undefined
@@ -19,11 +19,14 @@ const screenWidth = (): number =>
   Math.max(60, Math.min(120, process.stdout.isTTY ? process.stdout.columns || 120 : 120))
 
 /** Styles text, but only if stdout is a terminal and NO_COLOR is not set. */
-export const paint = (format: Format | undefined, text: string): string =>
+export const colourize = (format: Format | undefined, text: string): string =>
   format === undefined ? text : styleText(format, text, { stream: process.stdout })
 
-export function table<Row>(rows: readonly Row[], columns: readonly Column<Row>[]): string[] {
-  const cells = rows.map((row) => columns.map((column) => printable(column.text(row))))
+export function formatTable<Row>(
+  rows: readonly Row[],
+  columns: readonly TableColumn<Row>[],
+): string[] {
+  const cells = rows.map((row) => columns.map((column) => toPrintable(column.text(row))))
   const widths = fit(
     columns,
     columns.map(({ title }, index) =>
@@ -36,7 +39,7 @@ export function table<Row>(rows: readonly Row[], columns: readonly Column<Row>[]
         const width = widths[index] ?? 0
         const short = shorten(text, width, columns[index]?.shorten?.keep ?? 'start')
         const gap = index === columns.length - 1 ? '' : ' '.repeat(width - short.length + 2)
-        return `${paint(format(index), short)}${gap}`
+        return `${colourize(format(index), short)}${gap}`
       })
       .join('')
       .trimEnd()
@@ -50,12 +53,12 @@ export function table<Row>(rows: readonly Row[], columns: readonly Column<Row>[]
 }
 
 /** Wraps `text` with a hanging indent. The first line starts with `first`, which may be coloured. */
-export function wrap(first: string, text: string): string[] {
+export function wrapText(first: string, text: string): string[] {
   const indent = ' '.repeat(stripVTControlCharacters(first).length)
   const width = screenWidth() - indent.length
   const lines: string[] = []
   let line = ''
-  for (const word of printable(text).split(' ')) {
+  for (const word of toPrintable(text).split(' ')) {
     if (line !== '' && line.length + 1 + word.length > width) {
       lines.push(line)
       line = word
@@ -69,14 +72,16 @@ export function wrap(first: string, text: string): string[] {
 
 export const toneColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
-export const verdictLines = ({ tone, word, text }: Verdict): string[] =>
-  wrap(`${paint(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
+export const verdictLines = ({ tone, word, text }: StatusSummary): string[] =>
+  wrapText(`${colourize(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
 
 /** Formats rows as a label followed by a value. Rows with an empty value are omitted. */
-export function factLines(rows: readonly (readonly [label: string, text: string])[]): string[] {
+export function formatLabelledRows(
+  rows: readonly (readonly [label: string, text: string])[],
+): string[] {
   return rows
     .filter(([, text]) => text !== '')
-    .flatMap(([label, text]) => wrap(paint('dim', label.padEnd(labelWidth)), text))
+    .flatMap(([label, text]) => wrapText(colourize('dim', label.padEnd(labelWidth)), text))
 }
 
 const labelWidth = 11
@@ -85,7 +90,7 @@ const labelWidth = 11
  * Computes the column widths. Narrows the widest shrinkable column, one character at a time, until the table fits the
  * screen.
  */
-function fit<Row>(columns: readonly Column<Row>[], natural: readonly number[]): number[] {
+function fit<Row>(columns: readonly TableColumn<Row>[], natural: readonly number[]): number[] {
   const widths = [...natural]
   const spare = screenWidth() - 2 * (columns.length - 1)
   for (let over = widths.reduce((sum, width) => sum + width, 0) - spare; over > 0; over -= 1) {

@@ -4,40 +4,40 @@
  */
 
 import { ProgramError } from '../adapters/firewall/program.ts'
-import { markEarlierVersion, TransitRules } from '../adapters/firewall/transit/transit.ts'
+import { ForwardPolicyRules, markEarlierVersion } from '../adapters/firewall/transit/transit.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
-import { readStored } from '../adapters/store/store.ts'
+import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
 import type { Config } from '../config/derived.ts'
 import { schemaOf } from '../config/schema.ts'
 import { clusterPrefixes } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
-import type { Transit } from '../core/kernel/resources.ts'
+import type { TransitPolicy } from '../core/kernel/resources.ts'
 import { recordIn } from '../core/records/record.ts'
 import { firewallName, wireguardDevice } from '../core/text/device-names.ts'
-import type { Features } from './feature.ts'
+import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
-import { readService } from './up/service.ts'
+import { readServiceEnvironment } from './up/service.ts'
 
 type Occasion = 'before-docker' | 'after-docker' | 'after-upgrade'
 
 export async function limitForwarding(
   occasion: Occasion,
-  { features }: { readonly features: Features },
+  { features }: { readonly features: CliFeatures },
 ): Promise<number> {
   if (occasion === 'after-upgrade') markEarlierVersion()
   const schema = schemaOf(features)
   const ofService = loadConfig({
     schema,
     args: [],
-    env: { ...(await readService()), ...process.env },
+    env: { ...(await readServiceEnvironment()), ...process.env },
   })
   // Fall back to the defaults: invalid settings must not leave forwarding unrestricted.
   const loaded = ofService.ok ? ofService : loadConfig({ schema, args: [], env: {} })
   if (!loaded.ok)
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
   const transit = await storedTransit(loaded.config)
-  const rules = new TransitRules({
+  const rules = new ForwardPolicyRules({
     name: firewallName(loaded.config.protocol),
     isGuess: !ofService.ok || !transit.traffic,
     expectsDocker: occasion === 'before-docker',
@@ -53,10 +53,10 @@ export async function limitForwarding(
 }
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
-async function storedTransit(config: Config): Promise<Transit> {
+async function storedTransit(config: Config): Promise<TransitPolicy> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
-    .then((identity) => identity && readStored(stateDir, identity.id))
+    .then((identity) => identity && readStoredState(stateDir, identity.id))
     // Ignore damaged state here. The agent reports it.
     .catch(() => undefined)
   const record = recordIn(stored?.own.entry)

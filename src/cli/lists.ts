@@ -1,29 +1,29 @@
 /** Implements `starling claims`, `routes` and `peers`, which print tables. */
 
-import { pathText } from '../core/text/path.ts'
-import { dialText, secondText } from '../messages/status/facts.ts'
-import { answerText, pathStateText, rttText } from '../messages/status/path.ts'
-import { fullPeerText, isMissed } from '../messages/status/peer.ts'
-import { kernelRouteText, routeStateText, wantedText } from '../messages/status/route.ts'
+import { describePath } from '../core/text/path.ts'
+import { formatMultiaddr, truncateToSeconds } from '../messages/status/facts.ts'
+import { formatLastReply, formatPathState, formatRtt } from '../messages/status/path.ts'
+import { formatPeerStateInDetail, isUnresponsive } from '../messages/status/peer.ts'
+import { formatKernelRoute, formatRouteState, formatWantedRoute } from '../messages/status/route.ts'
 import type {
   ClaimMessage,
   PathMessage,
   PeerMessage,
   RouteMessage,
 } from '../wire/proto/starling.ts'
-import { type Column, table, wrap } from './layout.ts'
-import { ask, type Shared } from './session.ts'
+import { formatTable, type TableColumn, wrapText } from './layout.ts'
+import { type CommonOptions, callAndPrint } from './session.ts'
 
-export const claims = (shared: Shared): Promise<number> =>
-  ask(shared, 'Claims', {}, ({ claims: all }) =>
-    listText(table(all, claimColumns), 'nobody claims a subnet'),
+export const claims = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Claims', {}, ({ claims: all }) =>
+    formatTableOrEmpty(formatTable(all, claimColumns), 'nobody claims a subnet'),
   )
 
-export const routes = (shared: Shared): Promise<number> =>
-  ask(shared, 'Routes', {}, ({ routes: all }) =>
-    listText(
+export const routes = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Routes', {}, ({ routes: all }) =>
+    formatTableOrEmpty(
       [
-        ...table(all, routeColumns),
+        ...formatTable(all, routeColumns),
         ...pathLines(
           all.map(({ name, node, path }) => ({ name, node, paths: path ? [path] : [] })),
         ),
@@ -33,18 +33,18 @@ export const routes = (shared: Shared): Promise<number> =>
     ),
   )
 
-export const peers = (shared: Shared): Promise<number> =>
-  ask(shared, 'Peers', {}, ({ peers: all }) =>
-    listText([...table(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
+export const peers = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Peers', {}, ({ peers: all }) =>
+    formatTableOrEmpty([...formatTable(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
   )
 
 /** Joins the lines of a table, or returns `none` if the table has only its header. */
-export const listText = (lines: readonly string[], none: string): string =>
+export const formatTableOrEmpty = (lines: readonly string[], none: string): string =>
   lines.length > 1 ? lines.join('\n') : none
 
 const name = { to: 12, keep: 'start' } as const
 
-const claimColumns: readonly Column<ClaimMessage>[] = [
+const claimColumns: readonly TableColumn<ClaimMessage>[] = [
   { title: 'SUBNET', text: ({ prefix }) => prefix },
   {
     title: 'NODE',
@@ -59,37 +59,37 @@ const claimColumns: readonly Column<ClaimMessage>[] = [
   },
   { title: 'FENCE', text: ({ fence }) => String(fence) },
   { title: 'USED', text: ({ used }) => (used ? 'yes' : 'no') },
-  { title: 'CONFIRMED', text: ({ confirmedAt }) => secondText(confirmedAt) || '-' },
+  { title: 'CONFIRMED', text: ({ confirmedAt }) => truncateToSeconds(confirmedAt) || '-' },
 ]
 
-const routeColumns: readonly Column<RouteMessage>[] = [
+const routeColumns: readonly TableColumn<RouteMessage>[] = [
   { title: 'PREFIX', text: ({ prefix }) => prefix },
   { title: 'NODE', text: (route) => route.name || '-', shorten: name },
   {
     title: 'WANTED',
-    text: (route) => wantedText(route) || '-',
+    text: (route) => formatWantedRoute(route) || '-',
     shorten: { to: 16, keep: 'start' },
   },
   {
     title: 'KERNEL',
-    text: ({ kernel }) => (kernel ? kernelRouteText(kernel) : '-'),
+    text: ({ kernel }) => (kernel ? formatKernelRoute(kernel) : '-'),
     shorten: { to: 16, keep: 'start' },
   },
   {
     title: 'STATE',
-    text: ({ state }) => routeStateText(state),
+    text: ({ state }) => formatRouteState(state),
     format: ({ state }) =>
       state === 'installed' ? 'green' : state === 'missing' ? 'yellow' : 'red',
   },
 ]
 
-const peerColumns: readonly Column<PeerMessage>[] = [
+const peerColumns: readonly TableColumn<PeerMessage>[] = [
   { title: 'NAME', text: (peer) => peer.name, shorten: name },
   {
     title: 'STATUS',
-    text: (peer) => fullPeerText(peer, Date.now()),
+    text: (peer) => formatPeerStateInDetail(peer, Date.now()),
     format: (peer) =>
-      isMissed(peer)
+      isUnresponsive(peer)
         ? 'red'
         : peer.connected || peer.self
           ? peer.digest === 'different'
@@ -100,7 +100,7 @@ const peerColumns: readonly Column<PeerMessage>[] = [
   { title: 'SUBNET', text: ({ subnets }) => subnets.join(' ') || '-' },
   {
     title: 'ADDRESS',
-    text: ({ address }) => dialText(address) || '-',
+    text: ({ address }) => formatMultiaddr(address) || '-',
     shorten: { to: 12, keep: 'start' },
   },
   { title: 'NODE ID', text: ({ node }) => node, shorten: { to: 10, keep: 'end' } },
@@ -113,19 +113,19 @@ function pathLines(hosts: readonly Pick<PeerMessage, 'name' | 'node' | 'paths'>[
       paths.map((path) => [node + path.family, { name, ...path }]),
     ),
   )
-  return rows.size === 0 ? [] : ['', ...table([...rows.values()], pathColumns)]
+  return rows.size === 0 ? [] : ['', ...formatTable([...rows.values()], pathColumns)]
 }
 
-const pathColumns: readonly Column<PathMessage & { readonly name: string }>[] = [
+const pathColumns: readonly TableColumn<PathMessage & { readonly name: string }>[] = [
   { title: 'TO', text: (path) => path.name, shorten: name },
   { title: 'FAMILY', text: ({ family }) => `IPv${family}` },
-  { title: 'PATH', text: pathText, shorten: { to: 16, keep: 'start' } },
+  { title: 'PATH', text: describePath, shorten: { to: 16, keep: 'start' } },
   { title: 'MTU', text: ({ mtu }) => String(mtu) },
-  { title: 'RTT', text: (path) => rttText(path) || '-' },
-  { title: 'LAST ANSWER', text: (path) => answerText(path, Date.now()) || '-' },
+  { title: 'RTT', text: (path) => formatRtt(path) || '-' },
+  { title: 'LAST ANSWER', text: (path) => formatLastReply(path, Date.now()) || '-' },
   {
     title: 'STATE',
-    text: pathStateText,
+    text: formatPathState,
     format: ({ state }) => (state === 'works' ? 'green' : state === 'silent' ? 'red' : 'dim'),
   },
 ]
@@ -136,7 +136,7 @@ function reasons(all: readonly RouteMessage[]): string[] {
   if (wrong.length === 0) return []
   const lines = wrong
     .slice(0, reasonsMax)
-    .flatMap(({ reason, mend: fix }) => wrap('  ', fix === '' ? reason : `${reason} -> ${fix}`))
+    .flatMap(({ reason, mend: fix }) => wrapText('  ', fix === '' ? reason : `${reason} -> ${fix}`))
   const more = wrong.length - reasonsMax
   if (more > 0) lines.push(`  and ${more} more: starling routes --json shows all`)
   return ['', ...lines]

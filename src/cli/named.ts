@@ -1,25 +1,25 @@
 /** Resolves a name on the command line to a node or a container. */
 
 import type { ApiClient } from '../api/client.ts'
-import { codeOf } from '../ports/thrown.ts'
-import { commandsOf, type Features, type Named } from './feature.ts'
-import { actionMs, statusOf } from './session.ts'
+import { errorCodeOf } from '../ports/thrown.ts'
+import { type CliFeatures, loadFeatureCommands, type NameSearchResult } from './feature.ts'
+import { actionTimeoutMs, fetchStatus } from './session.ts'
 
 /** Node names take precedence. A container with the same name as a node can be selected by its fully qualified name. */
-export async function findNamed(
+export async function resolveNodeOrContainer(
   agent: ApiClient,
   name: string,
-  features: Features,
-): Promise<Named> {
+  features: CliFeatures,
+): Promise<NameSearchResult> {
   try {
-    const node = await agent.call('ExplainNode', { node: name }, actionMs)
+    const node = await agent.call('ExplainNode', { node: name }, actionTimeoutMs)
     return { node, addresses: node.peer.nextHops }
   } catch (thrown) {
-    if (codeOf(thrown) !== 'unknown-node') throw thrown
+    if (errorCodeOf(thrown) !== 'unknown-node') throw thrown
   }
-  const status = await statusOf(agent)
-  let miss: Named | undefined
-  const commands = await commandsOf(features)
+  const status = await fetchStatus(agent)
+  let miss: NameSearchResult | undefined
+  const commands = await loadFeatureCommands(features)
   const finders = [
     ...commands.map(({ findTranslated }) => findTranslated),
     ...commands.map(({ findContainer }) => findContainer),

@@ -1,10 +1,17 @@
 /** Queries the agent for the bridge, subnets and MTU that a Docker or podman network must use. */
 
 import { mtuOf } from '../adapters/host/mtu.ts'
-import { printable } from '../core/text/printable.ts'
-import { CommandError, fail, print, type Shared, statusOf, withAgent } from './session.ts'
+import { toPrintable } from '../core/text/printable.ts'
+import {
+  CommandError,
+  type CommonOptions,
+  fetchStatus,
+  printResult,
+  reportFailure,
+  withAgent,
+} from './session.ts'
 
-export interface Place {
+export interface NetworkParameters {
   readonly name: string
   readonly bridge: string
   readonly subnets: readonly string[]
@@ -16,39 +23,39 @@ export interface Place {
  * Calls `use` with the network's parameters, or prints why the network cannot be created on this host. Returns the exit
  * code.
  */
-export async function withPlace(
+export async function withNetworkParameters(
   name: string,
-  options: Shared,
-  use: (place: Place) => Promise<number>,
+  options: CommonOptions,
+  use: (place: NetworkParameters) => Promise<number>,
 ): Promise<number> {
   if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$/.test(name)) {
     const message = `${JSON.stringify(name)} is not a network name: write letters, digits, dots, dashes, underscores`
-    return fail(options, 'usage', message)
+    return reportFailure(options, 'usage', message)
   }
   return withAgent(options, async (agent) => {
-    const { bridge, uplink, claims } = await statusOf(agent)
+    const { bridge, uplink, claims } = await fetchStatus(agent)
     const subnets = claims.filter(({ state }) => state === 'confirmed').map(({ prefix }) => prefix)
     if (subnets.length === 0) {
       const fix = 'starling status says why'
-      return fail(options, 'no-subnet', `this host has no confirmed subnet yet: ${fix}`)
+      return reportFailure(options, 'no-subnet', `this host has no confirmed subnet yet: ${fix}`)
     }
     if (bridge === '') {
       const message =
         'the agent manages no bridge: start it without --bridge none, so that the runtime does not make a bridge of its own'
-      return fail(options, 'no-bridge', message)
+      return reportFailure(options, 'no-bridge', message)
     }
     return use({ name, bridge, subnets, mtu: await mtuOf(uplink) })
   })
 }
 
 /** A property of an existing network, with its actual and its required value. */
-export type Property = readonly [what: string, has: string | undefined, wanted: string]
+export type NetworkProperty = readonly [what: string, has: string | undefined, wanted: string]
 
 /** Validates an existing network. Throws a CommandError that names the first property with a wrong value. */
 export function checkNetwork(
   runtime: string,
-  { name }: Place,
-  properties: readonly Property[],
+  { name }: NetworkParameters,
+  properties: readonly NetworkProperty[],
 ): void {
   const [what, has, wanted] = properties.find(([, has = '', wanted]) => has !== wanted) ?? []
   if (what === undefined) return
@@ -59,8 +66,8 @@ export function checkNetwork(
 
 /** Prints the outcome. `command` is the equivalent Docker or podman command. */
 export function printNetwork(
-  options: Shared,
-  { name, subnets }: Place,
+  options: CommonOptions,
+  { name, subnets }: NetworkParameters,
   command: string,
   outcome: 'printed' | 'existed' | 'created',
 ): number {
@@ -78,5 +85,5 @@ export function printNetwork(
     /** The runtime's own command that creates the same network. */
     command,
   }
-  return print(options, json, printable(texts[outcome]))
+  return printResult(options, json, toPrintable(texts[outcome]))
 }

@@ -3,11 +3,11 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { replaceFile } from '../adapters/host/whole-file.ts'
-import { operatorText } from '../wire/credential.ts'
-import { writtenLines } from '../wire/files/text.ts'
+import { formatOperatorKey } from '../wire/credential.ts'
+import { decodeLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'
 
-export interface Operator {
+export interface OperatorSigner {
   readonly cluster: string
   readonly keys: KeyPair
   /** Allocates the next serial number, and persists it before returning. */
@@ -15,11 +15,11 @@ export interface Operator {
 }
 
 /** Loads the operator key. If it is missing or damaged, returns an error message with advice. */
-export async function openOperator(directory: string): Promise<Operator | string> {
+export async function loadOperatorKey(directory: string): Promise<OperatorSigner | string> {
   const file = join(directory, 'key')
   let written: string
   try {
-    written = writtenLines(await readFile(file)).join('\n')
+    written = decodeLines(await readFile(file)).join('\n')
   } catch {
     return `there is no operator key in ${directory}: make one with starling admin init, or name its directory with --dir`
   }
@@ -30,7 +30,8 @@ export async function openOperator(directory: string): Promise<Operator | string
     return `${file} is not an operator key: restore it from a backup`
   }
   const keys = keyPairFromSeed(Buffer.from(seed, 'hex'))
-  if (operatorText(keys.publicKey) !== key) return `${file} is damaged: restore it from a backup`
+  if (formatOperatorKey(keys.publicKey) !== key)
+    return `${file} is damaged: restore it from a backup`
   return { cluster, keys, nextSerial: () => nextSerial(directory) }
 }
 
@@ -48,7 +49,7 @@ async function nextSerial(directory: string): Promise<number> {
 const unitsMs = { m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 
 /** Parses a date or a duration from now, and returns ms since 1970. */
-export function parseTime(written: string): number | undefined {
+export function parseFutureTime(written: string): number | undefined {
   const now = Date.now()
   const [, amount, unit] = /^([0-9]{1,6})([mhd])$/.exec(written) ?? []
   const isDate = /^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]+Z?)?$/.test(written)

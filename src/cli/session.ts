@@ -3,10 +3,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
-import { printable } from '../core/text/printable.ts'
+import { toPrintable } from '../core/text/printable.ts'
 import { CodedError } from '../ports/thrown.ts'
 import type { Calls } from '../wire/proto/starling.ts'
-import { type Features, protosOf } from './feature.ts'
+import { type CliFeatures, loadFeatureProtos } from './feature.ts'
 
 /** The exit codes of all commands, as documented in docs/reference/cli.md. */
 export const exitCode = {
@@ -22,14 +22,14 @@ export const exitCode = {
 /** An expected failure of a command. Like any CodedError, it is printed as one line without a stack trace. */
 export class CommandError extends CodedError<FailureCode> {}
 
-export interface Shared {
+export interface CommonOptions {
   readonly socket: string
   readonly json?: true
-  readonly features: Features
+  readonly features: CliFeatures
 }
 
 /** Detects `--json`, for commands that parse their own flags. */
-export const outputOf = (args: readonly string[]): Pick<Shared, 'json'> =>
+export const parseOutputFlags = (args: readonly string[]): Pick<CommonOptions, 'json'> =>
   args.includes('--json') ? { json: true } : {}
 
 /**
@@ -37,13 +37,13 @@ export const outputOf = (args: readonly string[]): Pick<Shared, 'json'> =>
  * for up to `waitMs`. `talk` receives the remaining time.
  */
 export async function withAgent(
-  shared: Shared,
+  shared: CommonOptions,
   talk: (agent: ApiClient, leftMs: number) => Promise<number>,
   waitMs = 0,
 ): Promise<number> {
   // Loaded here, because only some commands need grpc.
-  const { ApiError, talkTo } = await import('../api/client.ts')
-  const protos = await protosOf(shared.features)
+  const { ApiError, withApiClient: talkTo } = await import('../api/client.ts')
+  const protos = await loadFeatureProtos(shared.features)
   const until = performance.now() + waitMs
   for (;;) {
     const outcome = await talkTo(
@@ -54,36 +54,44 @@ export async function withAgent(
     if (!(outcome instanceof ApiError)) return outcome
     const waits = waitMs > 0 && outcome.isAbsence
     const leftMs = until - performance.now()
-    if (waits && leftMs > 0) await sleep(Math.min(knockMs, leftMs))
+    if (waits && leftMs > 0) await sleep(Math.min(retryIntervalMs, leftMs))
     else {
       const waited = waits ? `waited ${waitMs / 1_000} s: ` : ''
-      return fail(shared, outcome.code, `${waited}${outcome.message}`)
+      return reportFailure(shared, outcome.code, `${waited}${outcome.message}`)
     }
   }
 }
 
 /** Makes one API call and prints the response, either as JSON or formatted by `text`. */
-export const ask = <Name extends keyof Calls>(
-  shared: Shared,
+export const callAndPrint = <Name extends keyof Calls>(
+  shared: CommonOptions,
   name: Name,
   request: Calls[Name][0],
   text: (answer: Calls[Name][1]) => string,
 ): Promise<number> =>
   withAgent(shared, async (agent) =>
-    print(shared, await agent.call(name, request, known.has(name) ? answerMs : actionMs), text),
+    printResult(
+      shared,
+      await agent.call(name, request, quickCalls.has(name) ? queryTimeoutMs : actionTimeoutMs),
+      text,
+    ),
   )
 
 /**
  * Calls that the agent answers from memory, which get the shorter timeout. Other calls change state, or query the
  * kernel or other hosts.
  */
-const known: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
+const quickCalls: ReadonlySet<keyof Calls> = new Set(['Claims', 'Routes', 'Peers', 'Leases'])
 
 /** Fetches the agent's status without waiting for convergence. */
-export const statusOf = (agent: ApiClient): Promise<Calls['Status'][1]> =>
-  agent.call('Status', { wait: false, timeoutMs: 0 }, answerMs)
+export const fetchStatus = (agent: ApiClient): Promise<Calls['Status'][1]> =>
+  agent.call('Status', { wait: false, timeoutMs: 0 }, queryTimeoutMs)
 
-export function fail(shared: Pick<Shared, 'json'>, code: FailureCode, message: string): number {
+export function reportFailure(
+  shared: Pick<CommonOptions, 'json'>,
+  code: FailureCode,
+  message: string,
+): number {
   if (shared.json)
     printJson({
       error: {
@@ -93,14 +101,14 @@ export function fail(shared: Pick<Shared, 'json'>, code: FailureCode, message: s
         message,
       },
     })
-  console.error(`starling: ${printable(message)}`)
+  console.error(`starling: ${toPrintable(message)}`)
   if (code === 'unreachable') return exitCode.unreachable
   return code === 'usage' ? exitCode.usage : exitCode.failed
 }
 
 /** Prints a response, either as JSON or formatted by `text`. */
-export function print<Answer>(
-  { json }: Pick<Shared, 'json'>,
+export function printResult<Answer>(
+  { json }: Pick<CommonOptions, 'json'>,
   answer: Answer,
   text: string | ((answer: Answer) => string),
 ): number {
@@ -110,12 +118,13 @@ export function print<Answer>(
 }
 
 /** Formats a response that consists of a single message. */
-export const sentence = ({ message }: { readonly message: string }): string => printable(message)
+export const formatMessage = ({ message }: { readonly message: string }): string =>
+  toPrintable(message)
 
 export const printJson = (value: unknown): void => console.log(JSON.stringify(value, null, 2))
 
 /** Timeouts for queries and for calls that change state. */
-export const answerMs = 5_000
-export const actionMs = 20_000
+export const queryTimeoutMs = 5_000
+export const actionTimeoutMs = 20_000
 /** Interval between attempts to reach an agent. */
-const knockMs = 100
+const retryIntervalMs = 100

@@ -5,22 +5,26 @@ import { realpath, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { basename, dirname, join, resolve } from 'node:path'
 import { replaceFile } from '../adapters/host/whole-file.ts'
-import { storedPools } from '../adapters/store/store.ts'
-import { ApiError, talkTo } from '../api/client.ts'
+import { readStoredPools } from '../adapters/store/store.ts'
+import { ApiError, withApiClient } from '../api/client.ts'
 import { listenOnSocket, SocketError } from '../api/socket.ts'
-import { installationFile, loadConfig } from '../config/config.ts'
+import { kubernetesSettingsFile, loadConfig } from '../config/config.ts'
 import { type Environment, readEnvironment } from '../config/environment.ts'
-import { fileVariable, flagOf, variableOf } from '../config/names.ts'
-import { type Schema, schemaOf } from '../config/schema.ts'
-import { type LoadedConfig, problemText } from '../config/source.ts'
-import { codeOf } from '../ports/thrown.ts'
-import { writtenEnvironment } from '../wire/files/text.ts'
+import { configFileVariable, flagOf, variableOf } from '../config/names.ts'
+import { type SettingsSchema, schemaOf } from '../config/schema.ts'
+import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
+import { errorCodeOf } from '../ports/thrown.ts'
+import { normalizeEnvironment } from '../wire/files/text.ts'
 import type { SettingMessage } from '../wire/proto/starling.ts'
-import { answerMs, CommandError, type Shared } from './session.ts'
-import { readService, usualSettings, variablesFile } from './up/service.ts'
+import { CommandError, type CommonOptions, queryTimeoutMs } from './session.ts'
+import {
+  defaultSettingsPath,
+  readServiceEnvironment,
+  serviceEnvironmentFile,
+} from './up/service.ts'
 
 export interface SettingsFile {
-  readonly schema: Schema
+  readonly schema: SettingsSchema
   readonly path: string
   /** The running agent's settings. Undefined if no agent runs. */
   readonly running: readonly SettingMessage[] | undefined
@@ -40,27 +44,28 @@ export interface SettingsFile {
  * mentions, and `more` is appended to the advice.
  */
 export async function findSettingsFile(
-  { socket, features }: Shared,
+  { socket, features }: CommonOptions,
   subject: string,
   more = '',
 ): Promise<SettingsFile> {
   const schema = schemaOf(features)
-  const refusal = (cause: string, fix: string) => notInFile(cause, more ? `${fix}; ${more}` : fix)
-  const [running, service] = await Promise.all([runningSettings(socket), readService()])
-  const served = service?.[fileVariable] && resolve(service[fileVariable])
-  const named = writtenEnvironment(process.env)[fileVariable]
-  const path = running ? fileIn(running) : named ? resolve(named) : served || usualSettings
+  const refusal = (cause: string, fix: string) =>
+    notInFileError(cause, more ? `${fix}; ${more}` : fix)
+  const [running, service] = await Promise.all([runningSettings(socket), readServiceEnvironment()])
+  const served = service?.[configFileVariable] && resolve(service[configFileVariable])
+  const named = normalizeEnvironment(process.env)[configFileVariable]
+  const path = running ? fileIn(running) : named ? resolve(named) : served || defaultSettingsPath
   const isServed = path !== undefined && path === served
   const env: Environment = isServed ? (service ?? {}) : running ? {} : process.env
   const given = (running ?? []).filter(({ from }) => from === 'flag' || from === 'environment')
-  const variables = readEnvironment(schema, writtenEnvironment(env)).readings
+  const variables = readEnvironment(schema, normalizeEnvironment(env)).readings
 
   const refuseOverridden = (keys: readonly string[]): void => {
     for (const key of keys) {
       if (variables.has(key))
         throw refusal(
           `${variableOf(key)} overrides the settings file`,
-          `change that variable${isServed ? ` in ${variablesFile}` : ''}, and restart the agent`,
+          `change that variable${isServed ? ` in ${serviceEnvironmentFile}` : ''}, and restart the agent`,
         )
       const { where } = given.find((each) => each.key === key) ?? {}
       if (where)
@@ -79,7 +84,9 @@ export async function findSettingsFile(
   if (path === undefined || !existsSync(path)) {
     refuseOverridden([subject])
     if (!running && !service) throw refusal(`there is no ${path}`, 'run starling up first')
-    const place = service ? `in ${variablesFile}` : `or ${flagOf(subject)} where it is started`
+    const place = service
+      ? `in ${serviceEnvironmentFile}`
+      : `or ${flagOf(subject)} where it is started`
     throw refusal('the agent reads no settings file', `set ${variableOf(subject)} ${place}`)
   }
   // Skip secrets, because the agent only reports them masked.
@@ -87,19 +94,24 @@ export async function findSettingsFile(
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
     .map(({ key, values }) => `${flagOf(key)}=${values.join()}`)
   const load = (fileText?: string): LoadedConfig => {
-    const input = { schema, args, env: { ...env, [fileVariable]: path }, storedPools }
+    const input = {
+      schema,
+      args,
+      env: { ...env, [configFileVariable]: path },
+      storedPools: readStoredPools,
+    }
     const result = loadConfig(fileText === undefined ? input : { ...input, fileText })
     if (result.ok) return result
-    throw new CommandError('usage', result.problems.map(problemText).join('. '))
+    throw new CommandError('usage', result.problems.map(formatConfigProblem).join('. '))
   }
   return { schema, path, running, isServed, load, refuseOverridden }
 }
 
-export const notInFile = (cause: string, fix: string): CommandError =>
+export const notInFileError = (cause: string, fix: string): CommandError =>
   new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
 
 async function runningSettings(socket: string): Promise<readonly SettingMessage[] | undefined> {
-  const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, answerMs))
+  const answer = await withApiClient(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
   if (!(answer instanceof ApiError)) return answer.settings
   if (answer.isAbsence) return undefined
   throw new CommandError(answer.code, answer.message)
@@ -108,13 +120,13 @@ async function runningSettings(socket: string): Promise<readonly SettingMessage[
 const fileIn = (settings: readonly SettingMessage[]): string | undefined =>
   settings
     .flatMap(({ from, where }) => (from === 'file' ? where.replace(/:[0-9]+$/, '') : []))
-    .find((path) => basename(path) !== installationFile)
+    .find((path) => basename(path) !== kubernetesSettingsFile)
 
 /**
  * Runs `change` under a lock on this host's settings. The lock is a listening socket, so it is released if the process
  * dies.
  */
-export async function whileLocked<T>(socket: string, change: () => Promise<T>): Promise<T> {
+export async function withSettingsLock<T>(socket: string, change: () => Promise<T>): Promise<T> {
   const lock = createServer((connection) => connection.destroy())
   await listenOnSocket(lock, join(dirname(socket), 'edit'), '--socket', 0o600).catch((thrown) => {
     throw thrown instanceof SocketError && thrown.code === 'already-running'
@@ -129,12 +141,12 @@ export async function whileLocked<T>(socket: string, change: () => Promise<T>): 
 }
 
 /** The temporary file for an atomic write. Its name is fixed, so that crashes cannot accumulate copies of a key. */
-export const draftOf = (path: string): string => `${path}.draft`
+export const draftPathOf = (path: string): string => `${path}.draft`
 
 /**
  * Replaces a file atomically, with the mode and owner of `model`. If `path` is a symbolic link, replaces its target.
  */
-export async function rewrite(
+export async function rewriteFile(
   path: string,
   contents: string | Buffer,
   model = path,
@@ -142,9 +154,9 @@ export async function rewrite(
   try {
     const target = existsSync(path) ? await realpath(path) : path
     const { mode, uid, gid } = await stat(model)
-    await replaceFile(target, contents, mode & 0o777, draftOf(target), { uid, gid })
+    await replaceFile(target, contents, mode & 0o777, draftPathOf(target), { uid, gid })
   } catch (thrown) {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
-    throw new CommandError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${fix}`)
+    throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
   }
 }

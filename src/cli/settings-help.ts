@@ -1,9 +1,9 @@
 /** Adds the settings to the help of commands that accept them. */
 
 import { type Command, Option } from 'commander'
-import { defaultOf } from '../config/field.ts'
-import { fileFlag, fileVariable, flagOf } from '../config/names.ts'
-import type { Schema } from '../config/schema.ts'
+import { defaultValuesOf } from '../config/field.ts'
+import { configFileFlag, configFileVariable, flagOf } from '../config/names.ts'
+import type { SettingsSchema } from '../config/schema.ts'
 import { settingsCommands } from './command-runner.ts'
 import { helpParagraph } from './help-layout.ts'
 
@@ -15,22 +15,24 @@ const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
   ['doctor', ['seed', 'pool', 'interface', 'socket']],
 ])
 
-export function describeSettings(program: Command, schema: Schema): void {
+export function addSettingsHelp(program: Command, schema: SettingsSchema): void {
   for (const command of program.commands) {
     if (settingsCommands.includes(command.name())) describe(command, schema)
   }
 }
 
-function describe(command: Command, { keys, fieldOf }: Schema): void {
+function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
   const shown = usualSettings.get(command.name())
   command.addOption(
-    new Option(`${fileFlag} <path>`, `YAML file with settings (${fileVariable})`).helpGroup(
-      shown ? 'Settings:' : 'Settings file:',
-    ),
+    new Option(
+      `${configFileFlag} <path>`,
+      `YAML file with settings (${configFileVariable})`,
+    ).helpGroup(shown ? 'Settings:' : 'Settings file:'),
   )
   for (const key of keys) {
     const { value, about, list, group, isSwitch, bare } = fieldOf(key)
-    const ofAgent = fieldOf(key).defaultText || defaultOf(fieldOf(key), { hostname: '' }).join(', ')
+    const ofAgent =
+      fieldOf(key).defaultText || defaultValuesOf(fieldOf(key), { hostname: '' }).join(', ')
     const choosesPool = key === 'pool' && command.name() === 'up'
     const usual = choosesPool ? "a /12 that is clear of this host's networks" : ofAgent
     const parts = [about, list ? 'Repeatable.' : '', usual === '' ? '' : `Default: ${usual}.`]

@@ -1,23 +1,31 @@
 /** Implements `starling status`: one screen with the verdict, what to do, and the facts. */
 
-import { counted } from '../core/text/listed.ts'
-import { encryptionFacts } from '../messages/status/encryption.ts'
-import { durationText } from '../messages/status/facts.ts'
-import { missedCounts } from '../messages/status/peer.ts'
+import { formatCountedNoun } from '../core/text/listed.ts'
+import { encryptionStatusRows } from '../messages/status/encryption.ts'
+import { formatDuration } from '../messages/status/facts.ts'
+import { unresponsiveNodeCounts } from '../messages/status/peer.ts'
 import { type NestedProblem, nestedProblems } from '../messages/status/problems.ts'
-import { targetText } from '../messages/status/route.ts'
-import { verdictOf } from '../messages/status/verdict.ts'
+import { formatRouteTarget } from '../messages/status/route.ts'
+import { summarizeStatus } from '../messages/status/verdict.ts'
 import type { ProblemMessage, StatusResponse } from '../wire/proto/starling.ts'
 import { clusterStatus } from './cluster-status.ts'
-import { commandsOf, type FeatureCommands, type Features, runtimesOf } from './feature.ts'
-import { factLines, paint, verdictLines, wrap } from './layout.ts'
-import { keptText, useText } from './lease-text.ts'
-import { answerMs, exitCode, print, type Shared, withAgent } from './session.ts'
+import {
+  type CliFeatures,
+  type FeatureCommands,
+  loadFeatureCommands,
+  loadRuntimes,
+} from './feature.ts'
+import { colourize, formatLabelledRows, verdictLines, wrapText } from './layout.ts'
+import { formatLostSubnetUsage, formatSubnetUsage } from './lease-text.ts'
+import { type CommonOptions, exitCode, printResult, queryTimeoutMs, withAgent } from './session.ts'
 
-export function statusText(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
+export function formatStatus(
+  state: StatusResponse,
+  features: readonly FeatureCommands[],
+): string[] {
   const reports = [...problemLines(state.problems), ...openRoutes(state)]
   return [
-    ...verdictLines(verdictOf(state)),
+    ...verdictLines(summarizeStatus(state)),
     ...(reports.length > 0 ? ['', ...reports] : []),
     '',
     ...facts(state, features),
@@ -28,10 +36,10 @@ function openRoutes({ openRoutes: open, routes }: StatusResponse): string[] {
   const lines = open.flatMap(({ prefix, wanted, kernel, path }) => {
     if (path?.state === 'silent') return []
     const [want, have] = [wanted, kernel?.target].map((target) =>
-      target ? targetText(target) : 'nothing',
+      target ? formatRouteTarget(target) : 'nothing',
     )
     const alien = kernel && !kernel.owned ? ' (not ours)' : ''
-    return wrap('  route    ', `${prefix}: wanted ${want}, the kernel has ${have}${alien}`)
+    return wrapText('  route    ', `${prefix}: wanted ${want}, the kernel has ${have}${alien}`)
   })
   const more = routes.wanted - routes.installed + routes.leftover - open.length
   if (lines.length > 0 && more > 0) lines.push(`  and ${more} more: starling routes shows all`)
@@ -51,8 +59,8 @@ function problemText({ level, message, code, mend: fix, depth }: NestedProblem):
   const under = depth === 0 ? '' : `${'   '.repeat(depth - 1)}└─ `
   const colour = level === 'error' ? 'red' : 'yellow'
   // The code is shown for `starling help CODE`, which explains how to find the cause.
-  const lines = wrap(`  ${paint(colour, mark.padEnd(8))} ${under}`, `${message} [${code}]`)
-  if (fix !== '' && depth === 0) lines.push(...wrap(`${' '.repeat(11)}-> `, fix))
+  const lines = wrapText(`  ${colourize(colour, mark.padEnd(8))} ${under}`, `${message} [${code}]`)
+  if (fix !== '' && depth === 0) lines.push(...wrapText(`${' '.repeat(11)}-> `, fix))
   return lines
 }
 
@@ -61,7 +69,7 @@ const shownMax = 8
 function facts(state: StatusResponse, features: readonly FeatureCommands[]): string[] {
   const others = state.nodes - 1
   const { routes } = state
-  const missed = missedCounts(state.missed).map(([count, words]) => `, ${count} ${words}`)
+  const missed = unresponsiveNodeCounts(state.missed).map(([count, words]) => `, ${count} ${words}`)
   const counts: readonly (readonly [number, string])[] = [
     [routes.wanted, 'wanted'],
     [routes.installed, 'in kernel'],
@@ -83,16 +91,16 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
     ['node', `${state.name}  ${state.node}`],
     [
       'cluster',
-      `${state.cluster}, ${counted(others, 'other node')}, ${state.peersConnected} connected${missed.join('')}${pathsText(state)}`,
+      `${state.cluster}, ${formatCountedNoun(others, 'other node')}, ${state.peersConnected} connected${missed.join('')}${pathsText(state)}`,
     ],
     [
       'admission',
       `${admissionWords.get(state.admission) ?? state.admission}${discoveryText(state)}`,
     ],
-    ...encryptionFacts(state),
+    ...encryptionStatusRows(state),
     ...(subnets.length > 0 ? subnets : ['none']).map((text) => ['subnet', text] as const),
-    ...state.subnets.map((subnet) => ['addresses', useText(subnet)] as const),
-    ...state.kept.map((kept) => ['kept', keptText(kept)] as const),
+    ...state.subnets.map((subnet) => ['addresses', formatSubnetUsage(subnet)] as const),
+    ...state.kept.map((kept) => ['kept', formatLostSubnetUsage(kept)] as const),
     ...features.flatMap(({ statusRows }) => statusRows?.(state) ?? []),
     ['announced', state.announced.join(', ')],
     [
@@ -113,10 +121,10 @@ function facts(state: StatusResponse, features: readonly FeatureCommands[]): str
     ),
     [
       'agent',
-      `${state.software}, ${state.phase}, up ${durationText(state.uptimeMs)}, incarnation ${state.incarnation}`,
+      `${state.software}, ${state.phase}, up ${formatDuration(state.uptimeMs)}, incarnation ${state.incarnation}`,
     ],
   ]
-  return factLines(rows)
+  return formatLabelledRows(rows)
 }
 
 /** Formats the path counts. Empty if there are no paths, or if the agent is too old to report them. */
@@ -135,7 +143,7 @@ function discoveryText({ discovery }: StatusResponse): string {
   const { link, heard } = discovery
   return link === ''
     ? '; discovery waits for an interface'
-    : `; discovery on ${link} hears ${counted(heard, 'agent')}`
+    : `; discovery on ${link} hears ${formatCountedNoun(heard, 'agent')}`
 }
 
 const admissionWords: ReadonlyMap<string, string> = new Map([
@@ -150,7 +158,7 @@ const versionsText = ({ versions }: StatusResponse): string =>
     ? ''
     : versions.map(({ software, nodes }) => `${software} on ${nodes}`).join(', ')
 
-export interface StatusOptions extends Shared {
+export interface StatusOptions extends CommonOptions {
   readonly wait?: true
   readonly cluster?: true
   /** In seconds. */
@@ -165,10 +173,10 @@ export function status(options: StatusOptions): Promise<number> {
     options,
     async (agent, leftMs) => {
       const timeoutMs = Math.max(1, Math.round(leftMs))
-      const state = await agent.call('Status', { wait, timeoutMs }, timeoutMs + answerMs)
+      const state = await agent.call('Status', { wait, timeoutMs }, timeoutMs + queryTimeoutMs)
       const problems = options.json ? [] : await reworded(state.problems, options.features)
-      const commands = await commandsOf(options.features)
-      print(options, state, () => statusText({ ...state, problems }, commands).join('\n'))
+      const commands = await loadFeatureCommands(options.features)
+      printResult(options, state, () => formatStatus({ ...state, problems }, commands).join('\n'))
       // With `wait`, only convergence matters. Otherwise every problem counts.
       const well = state.convergence.converged && (wait || state.problems.length === 0)
       return well ? exitCode.fine : exitCode.failed
@@ -179,11 +187,11 @@ export function status(options: StatusOptions): Promise<number> {
 
 async function reworded(
   problems: readonly ProblemMessage[],
-  features: Features,
+  features: CliFeatures,
 ): Promise<readonly ProblemMessage[]> {
   if (problems.length === 0) return problems
   let all = problems
-  for (const { reword } of await runtimesOf(features))
+  for (const { reword } of await loadRuntimes(features))
     if (reword) all = await Promise.all(all.map(reword))
   return all
 }

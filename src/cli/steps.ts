@@ -1,6 +1,6 @@
 /** Performs and reports the steps of the commands that set a host up or change it. */
 
-import { factLines } from './layout.ts'
+import { formatLabelledRows } from './layout.ts'
 
 interface Step {
   /** `settings`, `cluster`, `service`, `firewall`, `network`, `routes`, `links`, `key`, `warning`, `runtimes`, or a runtime. */
@@ -19,7 +19,7 @@ const past = {
   write: 'wrote',
 } as const
 
-export class Steps {
+export class StepReporter {
   readonly all: Step[] = []
   readonly isDry: boolean
   readonly #isJson: boolean
@@ -29,17 +29,17 @@ export class Steps {
     this.#isJson = flags.includes('--json')
   }
 
-  static of({ dryRun, json }: { readonly dryRun?: true; readonly json?: true }): Steps {
-    return new Steps([...(dryRun ? ['--dry-run'] : []), ...(json ? ['--json'] : [])])
+  static of({ dryRun, json }: { readonly dryRun?: true; readonly json?: true }): StepReporter {
+    return new StepReporter([...(dryRun ? ['--dry-run'] : []), ...(json ? ['--json'] : [])])
   }
 
   print(subject: string, text: string): void {
     this.all.push({ subject, text })
-    if (!this.#isJson) console.log(factLines([[subject, text]]).join('\n'))
+    if (!this.#isJson) console.log(formatLabelledRows([[subject, text]]).join('\n'))
   }
 
   /** Performs a step and prints it. In a dry run, only prints what would be done. */
-  async take(
+  async perform(
     subject: string,
     [verb, object]: readonly [keyof typeof past, string],
     act: () => Promise<unknown>,

@@ -2,13 +2,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
-import { commandsOf } from './feature.ts'
-import { paint } from './layout.ts'
-import { exitCode, type Shared, statusOf, withAgent } from './session.ts'
-import { statusText } from './status-text.ts'
+import { loadFeatureCommands } from './feature.ts'
+import { colourize } from './layout.ts'
+import { type CommonOptions, exitCode, fetchStatus, withAgent } from './session.ts'
+import { formatStatus } from './status-text.ts'
 import { eventLines } from './watch.ts'
 
-export interface TopOptions extends Omit<Shared, 'json'> {
+export interface TopOptions extends Omit<CommonOptions, 'json'> {
   readonly once?: true
 }
 
@@ -20,8 +20,8 @@ const eventsMax = 200
 
 export const top = (options: TopOptions): Promise<number> =>
   withAgent(options, async (agent) => {
-    const commands = await commandsOf(options.features)
-    const read = async () => statusText(await statusOf(agent), commands)
+    const commands = await loadFeatureCommands(options.features)
+    const read = async () => formatStatus(await fetchStatus(agent), commands)
     if (options.once || !process.stdout.isTTY) {
       console.log((await read()).join('\n'))
     } else await follow(agent, read)
@@ -66,7 +66,7 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
 /** Shows as many events as fit, with the latest at the bottom. */
 function frame(status: readonly string[], events: readonly string[]): string[] {
   const rows = process.stdout.rows || 24
-  const lines = [...status, '', paint('dim', 'events since top started; q quits')]
+  const lines = [...status, '', colourize('dim', 'events since top started; q quits')]
   const room = rows - lines.length
   return room > 0 ? [...lines, ...events.slice(-room)] : lines.slice(0, rows)
 }

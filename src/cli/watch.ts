@@ -1,11 +1,11 @@
 /** Implements `starling watch`, which prints events as they happen. */
 
-import { printable } from '../core/text/printable.ts'
+import { toPrintable } from '../core/text/printable.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
-import { paint, wrap } from './layout.ts'
-import { exitCode, type Shared, withAgent } from './session.ts'
+import { colourize, wrapText } from './layout.ts'
+import { type CommonOptions, exitCode, withAgent } from './session.ts'
 
-export interface WatchOptions extends Shared {
+export interface WatchOptions extends CommonOptions {
   readonly last: number
 }
 
@@ -32,19 +32,24 @@ export function eventText({ time, level, message, mend: fix, dropped }: EventMes
   const clock = localTime(time)
   const word = level.toUpperCase().padEnd(5)
   const margin = ' '.repeat(clock.length + word.length + 2)
-  const lines = wrap(`${paint('dim', clock)} ${paint(colours.get(level), word)} `, message)
-  if (fix !== '') lines.push(...wrap(`${margin}-> `, fix))
+  const lines = wrapText(
+    `${colourize('dim', clock)} ${colourize(colours.get(level), word)} `,
+    message,
+  )
+  if (fix !== '') lines.push(...wrapText(`${margin}-> `, fix))
   return [...droppedLines(time, dropped), ...lines].join('\n')
 }
 
 export function eventLines({ time, level, message, dropped }: EventMessage): string[] {
-  const word = paint(colours.get(level), level.toUpperCase().padEnd(5))
-  const line = `${paint('dim', localTime(time))} ${word} ${printable(message)}`
+  const word = colourize(colours.get(level), level.toUpperCase().padEnd(5))
+  const line = `${colourize('dim', localTime(time))} ${word} ${toPrintable(message)}`
   return [...droppedLines(time, dropped), ...(level === 'debug' ? [] : [line])]
 }
 
 const droppedLines = (time: string, dropped: number): string[] =>
-  dropped === 0 ? [] : [`${localTime(time)} ${paint('red', `${dropped} events were dropped here`)}`]
+  dropped === 0
+    ? []
+    : [`${localTime(time)} ${colourize('red', `${dropped} events were dropped here`)}`]
 
 const colours: ReadonlyMap<string, 'red' | 'yellow' | 'green'> = new Map([
   ['error', 'red'],
@@ -54,7 +59,7 @@ const colours: ReadonlyMap<string, 'red' | 'yellow' | 'green'> = new Map([
 
 function localTime(time: string): string {
   const at = new Date(time)
-  if (Number.isNaN(at.getTime())) return printable(time)
+  if (Number.isNaN(at.getTime())) return toPrintable(time)
   const parts = [at.getHours(), at.getMinutes(), at.getSeconds()]
   const hoursToSeconds = parts.map((part) => `${part}`.padStart(2, '0')).join(':')
   return `${hoursToSeconds}.${`${at.getMilliseconds()}`.padStart(3, '0')}`

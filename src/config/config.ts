@@ -4,55 +4,55 @@ import { existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Pool } from '../core/ip/pool.ts'
-import { writtenEnvironment } from '../wire/files/text.ts'
-import { derive, zipPools } from './derived.ts'
-import { effectiveSettings, writtenSetting } from './effective.ts'
+import { normalizeEnvironment } from '../wire/files/text.ts'
+import { deriveConfig, zipPools } from './derived.ts'
+import { effectiveSettings, stringifySetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
-import { defaultOf, type HostFacts } from './field.ts'
-import type { Settings } from './fields.ts'
-import { exposureOf, readFile, readKeysFile, readYaml } from './file.ts'
+import { defaultValuesOf, type SettingDefaultsContext } from './field.ts'
+import type { BaseSettings } from './fields.ts'
+import { readKeysFile, readSettingsFile, readYaml, worldReadableWarnings } from './file.ts'
 import { readFlags } from './flags.ts'
 import { readKeyHistory } from './key-changes.ts'
-import { fileFlag, fileVariable } from './names.ts'
-import { checkRules, type Parsed } from './rules.ts'
-import type { Schema } from './schema.ts'
+import { configFileFlag, configFileVariable } from './names.ts'
+import { type ParsedSettings, validateSettings } from './rules.ts'
+import type { SettingsSchema } from './schema.ts'
 import {
+  type ConfigProblem,
+  formatConfigProblems,
   type LoadedConfig,
-  type Problem,
-  printProblems,
-  type Reading,
-  type Source,
+  type RawSetting,
+  type SettingsSource,
 } from './source.ts'
 
-export { printProblems, writtenSetting }
+export { formatConfigProblems as printProblems, stringifySetting as writtenSetting }
 
-export const isGiven = ({ settings }: LoadedConfig, key: string): boolean =>
+export const isExplicitlySet = ({ settings }: LoadedConfig, key: string): boolean =>
   settings.some((each) => each.key === key && each.from !== 'default')
 
 export type ConfigResult =
   | ({ readonly ok: true } & LoadedConfig)
-  | { readonly ok: false; readonly problems: readonly Problem[] }
+  | { readonly ok: false; readonly problems: readonly ConfigProblem[] }
 
 /** Loads and validates the configuration. `others` lists the caller's own boolean flags, which are ignored here. */
 export function loadConfig(input: {
-  readonly schema: Schema
+  readonly schema: SettingsSchema
   readonly args: readonly string[]
   readonly env: Environment
   readonly others?: readonly string[]
-  readonly host?: HostFacts
+  readonly host?: SettingDefaultsContext
   /** If set, this string is used as the contents of the settings file. */
   readonly fileText?: string
   /** Reads the pools of this host's last run. */
   readonly storedPools?: (stateDir: string) => readonly Pool[]
 }): ConfigResult {
   const { schema, args, others = [], host = { hostname: hostname() } } = input
-  const env = writtenEnvironment(input.env)
+  const env = normalizeEnvironment(input.env)
   const flags = readFlags(schema, args, others)
-  const path = flags.file ?? env[fileVariable]
-  const namedBy = flags.file === undefined ? fileVariable : fileFlag
-  const sources: Source[] = [flags, readEnvironment(schema, env)]
+  const path = flags.file ?? env[configFileVariable]
+  const namedBy = flags.file === undefined ? configFileVariable : configFileFlag
+  const sources: SettingsSource[] = [flags, readEnvironment(schema, env)]
   if (path && input.fileText !== undefined) sources.push(readYaml(schema, input.fileText, path))
-  else if (path) sources.push(readFile(schema, path, namedBy))
+  else if (path) sources.push(readSettingsFile(schema, path, namedBy))
   const installation = readInstallation(schema, sources, host)
   if (installation) sources.push(installation.source)
   const problems = sources.flatMap((source) => source.problems)
@@ -65,8 +65,8 @@ export function loadConfig(input: {
     if (result.ok) parsed.set(key, result.value)
     else problems.push(...result.problems)
   }
-  const settings = Object.fromEntries(parsed) as Parsed
-  problems.push(...checkRules(schema, settings, whereOf))
+  const settings = Object.fromEntries(parsed) as ParsedSettings
+  problems.push(...validateSettings(schema, settings, whereOf))
   const history = settings.clusterKeyFile
     ? readKeyHistory(settings.clusterKeyFile, whereOf('clusterKeyFile'))
     : { key: settings.clusterKey, changes: [] }
@@ -80,14 +80,14 @@ export function loadConfig(input: {
   }
 
   // The cast is safe: any setting that failed to parse caused the early return above.
-  const complete = settings as Settings
+  const complete = settings as BaseSettings
   const isDefault = (key: string) => readings.get(key)?.from === 'default'
   const lacksLength = complete.prefixLength.length < complete.pool.length
   const stored = (lacksLength && input.storedPools?.(complete.stateDir)) || []
   const former = [...stored, ...(installation?.pools ?? [])]
   const config = freeze({
     ...complete,
-    ...derive(complete, { ...history, accepted }, isDefault, former),
+    ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
     // Staging applies only to values from the same source as `staged`, so a flag or variable that overrides the file
     // takes effect immediately.
     staged: complete.staged.filter(
@@ -109,37 +109,37 @@ export function loadConfig(input: {
     config,
     settings: effectiveSettings(schema, parsed, readings),
     warnings: [...keyFiles, hasSecret && path].flatMap((file) =>
-      file ? exposureOf(String(file)) : [],
+      file ? worldReadableWarnings(String(file)) : [],
     ),
   }
 }
 
 /** The file in the state directory that caches the cluster-wide settings of a Kubernetes installation. */
-export const installationFile = 'kubernetes.yaml'
+export const kubernetesSettingsFile = 'kubernetes.yaml'
 
 /**
  * Reads the Kubernetes installation's settings, which have the lowest precedence. Its key and prefix length are dropped
  * if the operator has set a key file or a different pool.
  */
 function readInstallation(
-  schema: Schema,
-  sources: readonly Source[],
-  host: HostFacts,
-): { source: Source; pools: Pool[] } | undefined {
+  schema: SettingsSchema,
+  sources: readonly SettingsSource[],
+  host: SettingDefaultsContext,
+): { source: SettingsSource; pools: Pool[] } | undefined {
   const textOf = (key: string, among = sources): string =>
     pick(schema, key, among, host)
       .values.map(({ text }) => text)
       .join()
-  const path = join(textOf('stateDir'), installationFile)
+  const path = join(textOf('stateDir'), kubernetesSettingsFile)
   if (textOf('kubernetes').toLowerCase() !== 'true' || !existsSync(path)) return undefined
-  const source = readFile(schema, path, 'kubernetes')
+  const source = readSettingsFile(schema, path, 'kubernetes')
   const readings = new Map(source.readings)
   if (textOf('clusterKeyFile') !== '') readings.delete('clusterKey')
   if (textOf('pool', [...sources, source]) !== textOf('pool', [source]))
     readings.delete('prefixLength')
   const listOf = <K extends 'pool' | 'prefixLength'>(key: K) => {
     const result = parse(schema, key, pick(schema, key, [source], host))
-    return (result.ok ? result.value : []) as Settings[K]
+    return (result.ok ? result.value : []) as BaseSettings[K]
   }
   return {
     source: { ...source, readings },
@@ -147,27 +147,30 @@ function readInstallation(
   }
 }
 
-const isProblem = (value: object): value is Problem => 'mend' in value
+const isProblem = (value: object): value is ConfigProblem => 'mend' in value
 
 function pick(
-  { fieldOf }: Schema,
+  { fieldOf }: SettingsSchema,
   key: string,
-  sources: readonly Source[],
-  host: HostFacts,
-): Reading {
+  sources: readonly SettingsSource[],
+  host: SettingDefaultsContext,
+): RawSetting {
   for (const source of sources) {
     const reading = source.readings.get(key)
     if (reading) return reading
   }
-  const values = defaultOf(fieldOf(key), host).map((text) => ({ text, where: `default of ${key}` }))
+  const values = defaultValuesOf(fieldOf(key), host).map((text) => ({
+    text,
+    where: `default of ${key}`,
+  }))
   return { from: 'default', where: '', values }
 }
 
 function parse(
-  { fieldOf }: Schema,
+  { fieldOf }: SettingsSchema,
   key: string,
-  reading: Reading,
-): { ok: true; value: unknown } | { ok: false; problems: readonly Problem[] } {
+  reading: RawSetting,
+): { ok: true; value: unknown } | { ok: false; problems: readonly ConfigProblem[] } {
   const { parse, secret } = fieldOf(key)
   const result = parse(reading.values.map(({ text }) => text))
   if ('value' in result) return { ok: true, value: result.value }

@@ -6,31 +6,31 @@ import {
   type FirewallConfig,
   type TunnelConfig,
 } from '../core/config.ts'
-import { bitsOf, type Family } from '../core/ip/address.ts'
+import { addressBits, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { WireguardOffer } from '../core/records/record.ts'
 import { tunnelDevice } from '../core/text/device-names.ts'
-import type { AppliedChange } from '../wire/cluster-key.ts'
-import type { Settings } from './fields.ts'
+import type { AppliedKeyChange } from '../wire/cluster-key.ts'
+import type { BaseSettings } from './fields.ts'
 
 /** The agent's settings, plus the values derived from them. Deeply frozen. */
-export type Config = Readonly<Omit<Settings, keyof Derived> & Derived>
+export type Config = Readonly<Omit<BaseSettings, keyof Derived> & Derived>
 
-type Derived = ReturnType<typeof derive>
+type Derived = ReturnType<typeof deriveConfig>
 
 /**
  * Computes the derived values. `keys` holds the cluster keys in lower-case hex, and `former` holds the previous run's
  * pools (see `zipPools`).
  */
-export function derive(
-  settings: Settings,
+export function deriveConfig(
+  settings: BaseSettings,
   keys: {
     readonly key: string | undefined
-    readonly changes: readonly AppliedChange[]
+    readonly changes: readonly AppliedKeyChange[]
     readonly accepted: readonly string[]
   },
-  isDefault: (key: keyof Settings) => boolean,
+  isDefault: (key: keyof BaseSettings) => boolean,
   former: readonly Pool[],
 ) {
   const { webCertFile: certificate, webKeyFile: key, webClientCaFile: clientCa } = settings
@@ -98,13 +98,13 @@ export const zipPools = (
 
 /** True if the pool's subnets have at most 16 addresses, which is more likely a typo than intended. */
 export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
-  bitsOf(prefix.family) - subnetLength <= 4
+  addressBits(prefix.family) - subnetLength <= 4
 
 /**
  * The pools that inherited very small subnets rather than having them configured, where the default subnets would be at
  * least eight times as large.
  */
-export const crampedPools = ({ pools, prefixLength }: Config): Pool[] =>
+export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Pool[] =>
   pools
     .slice(prefixLength.length)
     .filter(
@@ -123,13 +123,16 @@ export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126
  * `accepted` holds only explicitly configured prefixes. The default list covers everything that nodes could announce,
  * which says nothing about what they do announce.
  */
-function firewallOf(settings: Settings, accepted: readonly Prefix[]): FirewallConfig | undefined {
+function firewallOf(
+  settings: BaseSettings,
+  accepted: readonly Prefix[],
+): FirewallConfig | undefined {
   const { masquerade, openForward, noMasquerade } = settings
   if (!masquerade && !openForward) return undefined
   return { masquerades: masquerade, inside: noMasquerade, accepted, opens: openForward }
 }
 
-function tunnelOf({ tunnel, tunnelPort: port, protocol }: Settings): TunnelConfig | undefined {
+function tunnelOf({ tunnel, tunnelPort: port, protocol }: BaseSettings): TunnelConfig | undefined {
   if (tunnel === 'never') return undefined
   return { device: tunnelDevice(protocol), id: protocol, port, isAlways: tunnel === 'always' }
 }
@@ -138,7 +141,7 @@ const encryptionOf = ({
   encrypt,
   wireguardPort: port,
   refuseRelay,
-}: Settings): Pick<WireguardOffer, 'port' | 'isRequired' | 'isRelay'> | undefined =>
+}: BaseSettings): Pick<WireguardOffer, 'port' | 'isRequired' | 'isRelay'> | undefined =>
   encrypt === 'off'
     ? undefined
     : { port, isRequired: encrypt === 'required', isRelay: !refuseRelay }

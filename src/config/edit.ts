@@ -1,13 +1,17 @@
 /** Changes values in the text of a settings file, and keeps its comments. */
 
 import { type Document, isMap, isScalar, isSeq, parseDocument, type YAMLMap } from 'yaml'
-import type { Schema } from './schema.ts'
+import type { SettingsSchema } from './schema.ts'
 
 /** The new values by setting. Undefined removes the setting. */
-export type Edits = ReadonlyMap<string, readonly string[] | undefined>
+export type SettingEdits = ReadonlyMap<string, readonly string[] | undefined>
 
 /** Applies the edits. Text that is not a YAML map is returned unchanged, so that loading it reports the error. */
-export function editSettings({ keys, fieldOf }: Schema, text: string, edits: Edits): string {
+export function editSettings(
+  { keys, fieldOf }: SettingsSchema,
+  text: string,
+  edits: SettingEdits,
+): string {
   const document: Document = parseDocument(text, { schema: 'failsafe' })
   document.contents ??= document.createNode({})
   const root = document.contents

@@ -1,26 +1,26 @@
 /** Lists the effective settings with their sources. Secrets are masked. */
 
-import type { Schema } from './schema.ts'
-import type { EffectiveSetting, Reading, Scalar } from './source.ts'
+import type { SettingsSchema } from './schema.ts'
+import type { EffectiveSetting, RawSetting, Scalar } from './source.ts'
 
 /** An effective setting with its value as a list of strings. The list is empty if the setting is unset. */
-export interface WrittenSetting extends Omit<EffectiveSetting, 'value'> {
+export interface StringifiedSetting extends Omit<EffectiveSetting, 'value'> {
   readonly values: readonly string[]
 }
 
-export const writtenSetting = ({ value, ...setting }: EffectiveSetting): WrittenSetting => ({
+export const stringifySetting = ({ value, ...setting }: EffectiveSetting): StringifiedSetting => ({
   ...setting,
   values: [value ?? []].flat().map(String),
 })
 
 export function effectiveSettings(
-  { keys, fieldOf }: Schema,
+  { keys, fieldOf }: SettingsSchema,
   values: ReadonlyMap<string, unknown>,
-  readings: ReadonlyMap<string, Reading>,
+  readings: ReadonlyMap<string, RawSetting>,
 ): EffectiveSetting[] {
   return keys.map((key) => {
     const { from = 'default', where = '' } = readings.get(key) ?? {}
-    const value = shownValue(values.get(key))
+    const value = toDisplayValue(values.get(key))
     const isSet = value !== null && String(value) !== ''
     return { key, value: fieldOf(key).secret && isSet ? mask : value, from, where }
   })
@@ -29,7 +29,7 @@ export function effectiveSettings(
 const mask = '********'
 
 /** Converts a parsed value for display. Parsers return only scalars, or objects with a `text` property. */
-export function shownValue(parsed: unknown): EffectiveSetting['value'] {
+export function toDisplayValue(parsed: unknown): EffectiveSetting['value'] {
   const value = parsed as Printable | readonly Printable[] | undefined
   if (value === undefined) return null
   return isList(value) ? value.map(print) : print(value)

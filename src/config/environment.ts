@@ -1,40 +1,52 @@
 /** Reads settings from environment variables. */
 
 import {
+  configFileVariable,
   didYouMean,
-  fileVariable,
   invitationVariable,
   variableOf,
   variablePrefix,
 } from './names.ts'
-import type { Schema } from './schema.ts'
-import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
+import type { SettingsSchema } from './schema.ts'
+import {
+  type ConfigProblem,
+  type RawSetting,
+  type SettingsSource,
+  splitRawValues,
+} from './source.ts'
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /**
  * Reads the `STARLING_*` variables. Empty variables count as unset, because they are common in Compose and unit files.
  */
-export function readEnvironment({ keys, fieldOf }: Schema, env: Environment): Source {
+export function readEnvironment(
+  { keys, fieldOf }: SettingsSchema,
+  env: Environment,
+): SettingsSource {
   const keyByVariable = new Map(keys.map((key) => [variableOf(key), key]))
-  const readings = new Map<string, Reading>()
-  const problems: Problem[] = []
+  const readings = new Map<string, RawSetting>()
+  const problems: ConfigProblem[] = []
   for (const variable of Object.keys(env).sort()) {
     const value = env[variable]
     if (!variable.startsWith(variablePrefix) || !value) continue
-    if (variable === fileVariable || variable === invitationVariable) continue
+    if (variable === configFileVariable || variable === invitationVariable) continue
     const key = keyByVariable.get(variable)
     if (key === undefined || value.startsWith('tcp://')) {
       problems.push(unknownVariable(variable, value, [...keyByVariable.keys()]))
       continue
     }
-    const values = writtenValues(value, fieldOf(key).list, variable)
+    const values = splitRawValues(value, fieldOf(key).list, variable)
     readings.set(key, { from: 'environment', where: variable, values })
   }
   return { readings, problems }
 }
 
-function unknownVariable(variable: string, value: string, variables: readonly string[]): Problem {
+function unknownVariable(
+  variable: string,
+  value: string,
+  variables: readonly string[],
+): ConfigProblem {
   // For a Service named `starling`, Kubernetes gives every pod variables that look like settings.
   if (value.startsWith('tcp://') || /^STARLING_(SERVICE_|PORT_[0-9])/.test(variable)) {
     return {
@@ -44,7 +56,7 @@ function unknownVariable(variable: string, value: string, variables: readonly st
     }
   }
   const mend =
-    didYouMean(variable, [...variables, fileVariable]) ??
+    didYouMean(variable, [...variables, configFileVariable]) ??
     'unset it; docs/reference/configuration.md lists them all'
   return { where: variable, message: 'is an unknown variable', mend }
 }

@@ -4,45 +4,52 @@
  */
 
 import {
-  type Accepted,
-  absolutePath,
-  duration,
-  type Endpoint,
-  endpoint,
-  type Mistake,
-  type Parser,
-  trueOrFalse,
-  wrong,
+  absolutePathParser,
+  booleanParser,
+  durationParser,
+  endpointParser,
+  type ListenEndpoint,
+  type ParseError,
+  type ParserHelp,
+  parseError,
+  type SettingParser,
 } from './parsers.ts'
 
-export type Fields = Readonly<Record<string, Field>>
+export type SettingFields = Readonly<Record<string, SettingField>>
 
-export type ValuesOf<Declared extends Fields> = {
-  readonly [Key in keyof Declared]: Declared[Key] extends Field<infer Value> ? Value : never
+export type SettingValuesOf<Declared extends SettingFields> = {
+  readonly [Key in keyof Declared]: Declared[Key] extends SettingField<infer Value> ? Value : never
 }
 
-export interface Field<Value = unknown> extends Ungrouped<Value> {
+export interface SettingField<Value = unknown> extends Ungrouped<Value> {
   readonly group: Group
 }
 
-export const groups = ['Cluster', 'Subnets', 'Host network', 'Process', 'Limits', 'Timing'] as const
-type Group = (typeof groups)[number]
+export const settingGroups = [
+  'Cluster',
+  'Subnets',
+  'Host network',
+  'Process',
+  'Limits',
+  'Timing',
+] as const
+type Group = (typeof settingGroups)[number]
 
-interface Ungrouped<Value> extends Omit<Spec, keyof Accepted>, Required<Accepted> {
+interface Ungrouped<Value> extends Omit<Spec, keyof ParserHelp>, Required<ParserHelp> {
   readonly list: boolean
   parse(written: readonly string[]): { readonly value: Value } | readonly PlacedMistake[]
 }
 
-interface PlacedMistake extends Mistake {
+interface PlacedMistake extends ParseError {
   /** The index of the invalid value. Undefined if the error concerns the list as a whole. */
   readonly at?: number
 }
 
-interface Spec extends Accepted {
+interface Spec extends ParserHelp {
   /** The unit of a number that is given without a suffix. */
   readonly unit?: string
   /** The default, as a user would write it. */
-  readonly default?: readonly string[] | ((host: HostFacts) => readonly string[])
+  readonly default?: readonly string[] | ((host: SettingDefaultsContext) => readonly string[])
   /** A description of the default, for when `default` cannot express it. */
   readonly defaultText?: string
   readonly about: string
@@ -79,23 +86,29 @@ interface Spec extends Accepted {
   readonly isWeb?: true
 }
 
-export interface HostFacts {
+export interface SettingDefaultsContext {
   readonly hostname: string
 }
 
-export const defaultOf = ({ default: written = [] }: Field, host: HostFacts): readonly string[] =>
-  typeof written === 'function' ? written(host) : written
+export const defaultValuesOf = (
+  { default: written = [] }: SettingField,
+  host: SettingDefaultsContext,
+): readonly string[] => (typeof written === 'function' ? written(host) : written)
 
 /** Puts settings under a common heading. */
-export function grouped<Declared extends Record<string, Ungrouped<unknown>>>(
+export function groupSettings<Declared extends Record<string, Ungrouped<unknown>>>(
   group: Group,
   ungrouped: Declared,
 ): { readonly [Key in keyof Declared]: Declared[Key] & { readonly group: Group } } {
   const all = Object.entries(ungrouped).map(([key, field]) => [key, { ...field, group }])
-  return Object.fromEntries(all) as ReturnType<typeof grouped<Declared>>
+  return Object.fromEntries(all) as ReturnType<typeof groupSettings<Declared>>
 }
 
-export const many = <T>(parser: Parser<T>, most: number, spec: Spec): Ungrouped<readonly T[]> => ({
+export const listSetting = <T>(
+  parser: SettingParser<T>,
+  most: number,
+  spec: Spec,
+): Ungrouped<readonly T[]> => ({
   value: parser.value ?? 'value',
   bounds: `up to ${most}`,
   ...spec,
@@ -105,17 +118,17 @@ export const many = <T>(parser: Parser<T>, most: number, spec: Spec): Ungrouped<
     const mistakes: PlacedMistake[] = results.flatMap((each, at) =>
       'value' in each ? [] : { ...each, at },
     )
-    if (written.length > most) mistakes.push(wrong(`has more than ${most} values`, ''))
+    if (written.length > most) mistakes.push(parseError(`has more than ${most} values`, ''))
     if (mistakes.length > 0) return mistakes
     return { value: results.flatMap((each) => ('value' in each ? [each.value] : [])) }
   },
 })
 
-const otherEncoding = wrong('is not valid UTF-8', 'save it as UTF-8')
+const otherEncoding = parseError('is not valid UTF-8', 'save it as UTF-8')
 
-export function maybe<T>(parser: Parser<T>, spec: Spec): Ungrouped<T | undefined> {
+export function optionalSetting<T>(parser: SettingParser<T>, spec: Spec): Ungrouped<T | undefined> {
   // No limit is needed here, because the readers already reject a second value for a scalar setting.
-  const list = many(parser, Number.POSITIVE_INFINITY, spec)
+  const list = listSetting(parser, Number.POSITIVE_INFINITY, spec)
   return {
     ...list,
     bounds: spec.bounds ?? parser.bounds ?? '',
@@ -127,23 +140,25 @@ export function maybe<T>(parser: Parser<T>, spec: Spec): Ungrouped<T | undefined
   }
 }
 
-export const one = <T>(
-  parser: Parser<T>,
+export const scalarSetting = <T>(
+  parser: SettingParser<T>,
   spec: Spec & Required<Pick<Spec, 'default'>>,
-): Ungrouped<T> => maybe(parser, spec) as Ungrouped<T>
+): Ungrouped<T> => optionalSetting(parser, spec) as Ungrouped<T>
 
 /** A setting with the path of a file. */
-export const path = (spec: Spec): Ungrouped<string | undefined> => maybe(absolutePath(4_095), spec)
+export const pathSetting = (spec: Spec): Ungrouped<string | undefined> =>
+  optionalSetting(absolutePathParser(4_095), spec)
 
 /** Declares a duration setting. `usual` is the default, and numbers are milliseconds. */
-export const time = (
+export const durationSetting = (
   [min, max]: readonly [number, number],
   usual: number | string,
   spec: Spec,
-): Ungrouped<number> => one(duration(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
+): Ungrouped<number> =>
+  scalarSetting(durationParser(min, max), { unit: 'ms', default: [`${usual}`], ...spec })
 
-export const onOff = (spec: Spec): Ungrouped<boolean> =>
-  one(trueOrFalse, {
+export const booleanSetting = (spec: Spec): Ungrouped<boolean> =>
+  scalarSetting(booleanParser, {
     value: 'true|false',
     default: ['false'],
     bounds: 'true or false',
@@ -151,8 +166,10 @@ export const onOff = (spec: Spec): Ungrouped<boolean> =>
     ...spec,
   })
 
-export const webListener = (spec: Pick<Spec, 'about' | 'trade'>): Ungrouped<Endpoint | undefined> =>
-  maybe(endpoint, {
+export const webListenerSetting = (
+  spec: Pick<Spec, 'about' | 'trade'>,
+): Ungrouped<ListenEndpoint | undefined> =>
+  optionalSetting(endpointParser, {
     value: 'address:port',
     isWeb: true,
     ...spec,

@@ -2,35 +2,45 @@
 
 import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
-import { reasonOf } from '../ports/thrown.ts'
-import { writtenLines, writtenText } from '../wire/files/text.ts'
+import { errorMessageOf } from '../ports/thrown.ts'
+import { decodeLines, decodeText } from '../wire/files/text.ts'
 import { didYouMean } from './names.ts'
-import { key as clusterKey } from './parsers.ts'
-import type { Schema } from './schema.ts'
-import type { Problem, Reading, Source, Values, WrittenValue } from './source.ts'
+import { hexKeyParser as clusterKey } from './parsers.ts'
+import type { SettingsSchema } from './schema.ts'
+import type {
+  ConfigProblem,
+  RawSetting,
+  RawSettingValues,
+  RawValue,
+  SettingsSource,
+} from './source.ts'
 
-export function readFile(schema: Schema, path: string, namedBy: string): Source {
-  const bytes = bytesOf(path, namedBy)
-  return 'mend' in bytes ? empty([bytes]) : readYaml(schema, settingsText(bytes), path)
+export function readSettingsFile(
+  schema: SettingsSchema,
+  path: string,
+  namedBy: string,
+): SettingsSource {
+  const bytes = readBytesOrProblem(path, namedBy)
+  return 'mend' in bytes ? empty([bytes]) : readYaml(schema, decodeSettingsFile(bytes), path)
 }
 
 /**
  * Decodes a settings file. Replaces non-breaking spaces, which are common in text copied from web pages and which YAML
  * does not treat as whitespace.
  */
-export const settingsText = (bytes: Uint8Array): string =>
-  writtenText(bytes).replaceAll('\u00A0', ' ')
+export const decodeSettingsFile = (bytes: Uint8Array): string =>
+  decodeText(bytes).replaceAll('\u00A0', ' ')
 
 /** Returns the text of a settings file. */
-export function printFile({ fieldOf }: Schema, values: Values): string {
+export function formatSettingsFile({ fieldOf }: SettingsSchema, values: RawSettingValues): string {
   const entries = [...values].map(([key, all]) => [key, fieldOf(key).list ? all : all[0]])
   return stringify(Object.fromEntries(entries), { schema: 'failsafe' })
 }
 
-export function readKeyFile(path: string, where: string): string | Problem {
-  const bytes = bytesOf(path, where)
+export function readKeyFile(path: string, where: string): string | ConfigProblem {
+  const bytes = readBytesOrProblem(path, where)
   if ('mend' in bytes) return bytes
-  const lines = writtenLines(bytes)
+  const lines = decodeLines(bytes)
   const result = clusterKey(lines.join('\n'))
   if ('value' in result) return result.value
   return {
@@ -44,10 +54,10 @@ export function readKeyFile(path: string, where: string): string | Problem {
  * Reads a file with one key per line, or returns the problem with it. An empty file is valid, and is normal after a key
  * change.
  */
-export function readKeysFile(path: string, where: string): readonly string[] | Problem {
-  const bytes = bytesOf(path, where)
+export function readKeysFile(path: string, where: string): readonly string[] | ConfigProblem {
+  const bytes = readBytesOrProblem(path, where)
   if ('mend' in bytes) return bytes
-  const results = writtenLines(bytes).map(clusterKey)
+  const results = decodeLines(bytes).map(clusterKey)
   const keys = results.flatMap((result) => ('value' in result ? [result.value] : []))
   if (keys.length === results.length && keys.length <= acceptedMax) return keys
   return {
@@ -60,7 +70,7 @@ export function readKeysFile(path: string, where: string): readonly string[] | P
 const acceptedMax = 4
 
 /** Returns a warning if a file that holds a secret is world-readable. */
-export function exposureOf(path: string): string[] {
+export function worldReadableWarnings(path: string): string[] {
   try {
     const { mode, size } = statSync(path)
     return mode & 0o004 && size > 0
@@ -72,7 +82,7 @@ export function exposureOf(path: string): string[] {
   }
 }
 
-export function bytesOf(path: string, where: string): Buffer | Problem {
+export function readBytesOrProblem(path: string, where: string): Buffer | ConfigProblem {
   try {
     return readFileSync(path)
   } catch (thrown) {
@@ -87,10 +97,14 @@ function errorText(thrown: unknown): string {
   if (code === 'ENOENT') return 'it does not exist'
   if (code === 'EACCES') return 'permission denied'
   if (code === 'EISDIR') return 'it is a directory'
-  return reasonOf(thrown)
+  return errorMessageOf(thrown)
 }
 
-export function readYaml({ keys, fieldOf }: Schema, text: string, path: string): Source {
+export function readYaml(
+  { keys, fieldOf }: SettingsSchema,
+  text: string,
+  path: string,
+): SettingsSource {
   // Reject an empty file, which may have been truncated: with default settings, the agent would start in the wrong
   // cluster. /dev/null is deliberately empty.
   if (text.trim() === '' && path !== '/dev/null') {
@@ -119,8 +133,8 @@ export function readYaml({ keys, fieldOf }: Schema, text: string, path: string):
   if (!isMap(root)) {
     return empty([{ where: path, message: 'is not a map', mend: 'write lines of key: value' }])
   }
-  const readings = new Map<string, Reading>()
-  const problems: Problem[] = []
+  const readings = new Map<string, RawSetting>()
+  const problems: ConfigProblem[] = []
   for (const pair of root.items) {
     const keyNode = pair.key as Node | null
     const where = at(keyNode?.range?.[0] ?? 0)
@@ -137,18 +151,21 @@ export function readYaml({ keys, fieldOf }: Schema, text: string, path: string):
   return { readings, problems }
 }
 
-const empty = (problems: readonly Problem[]): Source => ({ readings: new Map(), problems })
+const empty = (problems: readonly ConfigProblem[]): SettingsSource => ({
+  readings: new Map(),
+  problems,
+})
 
 function valuesOf(
   { key, list }: { readonly key: string; readonly list: boolean },
   node: Node | null,
   at: (offset: number) => string,
-): WrittenValue[] | { message: string; mend: string } {
+): RawValue[] | { message: string; mend: string } {
   if (node === null || (isScalar(node) && node.value === '')) {
     return { message: 'has no value', mend: 'write one or remove the line' }
   }
   const nodes = list && isSeq(node) ? node.items : [node]
-  const values: WrittenValue[] = []
+  const values: RawValue[] = []
   for (const item of nodes) {
     if (!isScalar(item)) {
       return list

@@ -1,28 +1,33 @@
 /** Reads settings from command-line flags. */
 
 import { parseArgs } from 'node:util'
-import { unquoted } from '../wire/files/text.ts'
-import type { Field } from './field.ts'
-import { didYouMean, fileFlag, flagOf } from './names.ts'
-import type { Schema } from './schema.ts'
-import { type Problem, type Reading, type Source, writtenValues } from './source.ts'
+import { unquote } from '../wire/files/text.ts'
+import type { SettingField } from './field.ts'
+import { configFileFlag, didYouMean, flagOf } from './names.ts'
+import type { SettingsSchema } from './schema.ts'
+import {
+  type ConfigProblem,
+  type RawSetting,
+  type SettingsSource,
+  splitRawValues,
+} from './source.ts'
 
-export interface FlagSource extends Source {
+export interface FlagSource extends SettingsSource {
   readonly file: string | undefined
 }
 
 /** Parses the settings in `args`. `others` lists the caller's own boolean flags, which are skipped. */
 export function readFlags(
-  schema: Schema,
+  schema: SettingsSchema,
   args: readonly string[],
   others: readonly string[],
 ): FlagSource {
   const flags: Flags = new Map(
     schema.keys.map((key) => [flagOf(key), { key, ...schema.fieldOf(key) }]),
   )
-  const known = [...flags.keys(), fileFlag, ...others]
-  const readings = new Map<string, Reading>()
-  const problems: Problem[] = []
+  const known = [...flags.keys(), configFileFlag, ...others]
+  const readings = new Map<string, RawSetting>()
+  const problems: ConfigProblem[] = []
   let file: string | undefined
   let previous: Token | undefined
   for (const token of joined(tokenize(args, flags, others), flags)) {
@@ -48,15 +53,15 @@ export function readFlags(
     }
     const { key, isSwitch, list = false } = flags.get(flag) ?? {}
     const value = token.value ?? (isSwitch ? 'true' : undefined)
-    if (key === undefined && flag !== fileFlag) {
+    if (key === undefined && flag !== configFileFlag) {
       const mend = didYouMean(flag, known) ?? 'starling agent --help lists them all'
       problems.push({ where: flag, message: 'is an unknown flag', mend })
     } else if (value === undefined || known.includes(value)) {
       problems.push({ where: flag, message: 'has no value', mend: `write ${flag} VALUE` })
     } else if (key === undefined) {
-      file = unquoted(value)
+      file = unquote(value)
     } else {
-      const written = writtenValues(value, list, flag)
+      const written = splitRawValues(value, list, flag)
       const earlier = readings.get(key)
       if (earlier && !list) {
         problems.push({ where: flag, message: 'is given twice', mend: 'give it once' })
@@ -89,7 +94,7 @@ type Token =
   | { readonly kind: 'positional'; readonly value: string }
   | { readonly kind: 'option-terminator' }
 
-type Flags = ReadonlyMap<string, Field & { readonly key: string }>
+type Flags = ReadonlyMap<string, SettingField & { readonly key: string }>
 
 function tokenize(
   args: readonly string[],
@@ -97,7 +102,7 @@ function tokenize(
   others: readonly string[],
 ): readonly Token[] {
   const options = new Map<string, { type: 'string' | 'boolean' }>()
-  for (const flag of [...flags.keys(), fileFlag]) {
+  for (const flag of [...flags.keys(), configFileFlag]) {
     options.set(flag.slice(2), { type: flags.get(flag)?.isSwitch ? 'boolean' : 'string' })
   }
   for (const flag of others) options.set(flag.slice(2), { type: 'boolean' })

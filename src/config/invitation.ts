@@ -5,14 +5,15 @@
 
 import { crc32 } from 'node:zlib'
 import { parseJson } from '../wire/files/json.ts'
-import { unquoted } from '../wire/files/text.ts'
-import type { Schema } from './schema.ts'
-import type { Values } from './source.ts'
+import { unquote } from '../wire/files/text.ts'
+import type { SettingsSchema } from './schema.ts'
+import type { RawSettingValues } from './source.ts'
 
-export const essentialKeys = ({ keysWhere }: Schema): string[] =>
+export const essentialSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ shared }) => shared === 'essential')
 
-export const sharedKeys = ({ keysWhere }: Schema): string[] => keysWhere(({ shared }) => shared)
+export const sharedSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
+  keysWhere(({ shared }) => shared)
 
 /**
  * The invitation's entry for unfinished key rotations. A new host needs them to reach the hosts that still use the old
@@ -23,7 +24,7 @@ export const keyChangesKey = 'keyChanges'
 const start = 'starling-invitation:'
 
 /** Encodes an invitation as base64url JSON, followed by a CRC-32 of the encoded string. */
-export function printInvitation(values: Values): string {
+export function encodeInvitation(values: RawSettingValues): string {
   const body = Buffer.from(JSON.stringify(Object.fromEntries(values))).toString('base64url')
   return `${start}${body}${checksumOf(body)}`
 }
@@ -32,8 +33,11 @@ export function printInvitation(values: Values): string {
  * Parses an invitation, or returns an error message. Also accepts the whole `starling up --join` line, and ignores line
  * breaks added by email.
  */
-export function parseInvitation(schema: Schema, written: string): Values | string {
-  const text = unquoted(written).replace(/\s/g, '')
+export function parseInvitation(
+  schema: SettingsSchema,
+  written: string,
+): RawSettingValues | string {
+  const text = unquote(written).replace(/\s/g, '')
   const refuse = (fault: string, fix = 'copy it whole from starling up on a host of the cluster') =>
     `${fault}: ${fix}`
   if (text.startsWith('starling-token:'))
@@ -47,7 +51,7 @@ export function parseInvitation(schema: Schema, written: string): Values | strin
   if (word.slice(-8) !== checksumOf(body)) return refuse('the invitation is damaged or cut off')
   const json = parseJson(Buffer.from(body, 'base64url').toString())
   const data = 'value' in json && json.value
-  if (!isShared(data, sharedKeys(schema)))
+  if (!isShared(data, sharedSettingKeys(schema)))
     return refuse(
       'the invitation has settings that this version does not share',
       'upgrade starling on this host',

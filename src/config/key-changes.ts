@@ -6,25 +6,25 @@
  */
 
 import { existsSync } from 'node:fs'
-import { type AppliedChange, parseKeyChange, printKeyChange } from '../wire/cluster-key.ts'
-import { writtenLines } from '../wire/files/text.ts'
+import { type AppliedKeyChange, encodeKeyChange, parseKeyChange } from '../wire/cluster-key.ts'
+import { decodeLines } from '../wire/files/text.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
-import { bytesOf, readKeyFile } from './file.ts'
-import type { Problem } from './source.ts'
+import { readBytesOrProblem, readKeyFile } from './file.ts'
+import type { ConfigProblem } from './source.ts'
 
-export const changesFileOf = (keyFile: string): string => `${keyFile}.changes`
+export const keyChangesFileOf = (keyFile: string): string => `${keyFile}.changes`
 
 /**
  * Reads the cluster key and its rotation history. `where` says where the key file was configured, for error messages.
  */
-export function readKeyHistory(keyFile: string, where: string): KeyHistory | Problem {
+export function readKeyHistory(keyFile: string, where: string): KeyHistory | ConfigProblem {
   const key = readKeyFile(keyFile, where)
   if (typeof key !== 'string') return key
-  const path = changesFileOf(keyFile)
+  const path = keyChangesFileOf(keyFile)
   if (!existsSync(path)) return { key, changes: [] }
-  const bytes = bytesOf(path, where)
+  const bytes = readBytesOrProblem(path, where)
   if ('mend' in bytes) return bytes
-  const all = parseChanges(writtenLines(bytes))
+  const all = parseKeyChanges(decodeLines(bytes))
   if (all) return { key, changes: all.slice(0, all.findIndex((each) => each.key === key) + 1) }
   return {
     where: path,
@@ -34,11 +34,11 @@ export function readKeyHistory(keyFile: string, where: string): KeyHistory | Pro
 }
 
 /** Formats one line per change: the previous key, a space, and the encoded key change. */
-export const changeLines = (changes: readonly AppliedChange[]): string[] =>
-  changes.map((change) => `${change.former} ${printKeyChange(change)}`)
+export const formatKeyChanges = (changes: readonly AppliedKeyChange[]): string[] =>
+  changes.map((change) => `${change.former} ${encodeKeyChange(change)}`)
 
-/** Parses the output of `changeLines`. Returns undefined if any line is malformed. */
-export function parseChanges(lines: readonly string[]): AppliedChange[] | undefined {
+/** Parses the output of `formatKeyChanges`. Returns undefined if any line is malformed. */
+export function parseKeyChanges(lines: readonly string[]): AppliedKeyChange[] | undefined {
   const changes = lines.flatMap((line) => {
     const former = /^[0-9a-f]{64}(?= )/.exec(line)?.[0]
     const change = parseKeyChange(line)

@@ -10,13 +10,13 @@ export const variableOf = (key: string): string =>
 export const variablePrefix = 'STARLING_'
 
 /** The flag and the variable that select the settings file. They have no equivalent key in the file. */
-export const fileFlag = '--config'
-export const fileVariable = 'STARLING_CONFIG'
+export const configFileFlag = '--config'
+export const configFileVariable = 'STARLING_CONFIG'
 /** The variable that holds an invitation. Only `starling up` reads it. */
 export const invitationVariable = 'STARLING_JOIN'
 
 /** Returns the known name closest to `word`, or undefined if none is similar. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
+export function closestName(word: string, known: readonly string[]): string | undefined {
   const candidate = closest(word.toLowerCase(), known.map(lower))
   const index = known.map(lower).indexOf(candidate)
   const letters = Math.max(word.length, candidate.length)
@@ -27,7 +27,7 @@ export function nearest(word: string, known: readonly string[]): string | undefi
 
 /** Returns the fix for a mistyped name, or undefined if no known one is similar. */
 export function didYouMean(word: string, known: readonly string[]): string | undefined {
-  const near = nearest(word, known)
+  const near = closestName(word, known)
   return near && `did you mean ${near}?`
 }
 

@@ -1,6 +1,6 @@
 /** Parsers for the values of settings. Each returns the parsed value, or an error with a suggested fix. */
 
-import { parseReserve, type Reserve } from '../core/addresses/reserve.ts'
+import { parseReservedRange, type ReservedRange } from '../core/addresses/reserve.ts'
 import {
   type Address,
   type Family,
@@ -8,211 +8,219 @@ import {
   isUnroutable,
   parseAddress,
 } from '../core/ip/address.ts'
-import { type Prefix, parseInterface, parsePrefix } from '../core/ip/prefix.ts'
-import { nodeNameOf } from '../core/records/node-name.ts'
-import { seedPlace } from '../wire/seed.ts'
+import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
+import { shortenNodeName } from '../core/records/node-name.ts'
+import { parseSeedEndpoint } from '../wire/seed.ts'
 
 /** A parse function, with default help strings for the settings that use it. */
-export type Parser<T> = ((written: string) => Parsed<T>) & Accepted
+export type SettingParser<T> = ((written: string) => ParseResult<T>) & ParserHelp
 
-export interface Accepted {
+export interface ParserHelp {
   /** The value's placeholder in the help, such as `path`. */
   readonly value?: string
   /** A description of the valid values, including limits that depend on other settings. */
   readonly bounds?: string
 }
 
-const accepting = <T>(accepted: Accepted, parse: Parser<T>): Parser<T> =>
+const accepting = <T>(accepted: ParserHelp, parse: SettingParser<T>): SettingParser<T> =>
   Object.assign(parse, accepted)
 
-export type Parsed<T> = { readonly value: T } | Mistake
+export type ParseResult<T> = { readonly value: T } | ParseError
 
-export interface Mistake {
+export interface ParseError {
   readonly message: string
   readonly fix: string
 }
 
-export const integer = (min: number, max: number): Parser<number> =>
+export const integerParser = (min: number, max: number): SettingParser<number> =>
   accepting({ value: 'number', bounds: `${min} to ${max}` }, (written) => {
     const value = /^[0-9]{1,15}$/.test(written) ? Number(written) : Number.NaN
     if (value >= min && value <= max) return { value }
-    return wrong('is out of bounds or not a whole number', `write a number from ${min} to ${max}`)
+    return parseError(
+      'is out of bounds or not a whole number',
+      `write a number from ${min} to ${max}`,
+    )
   })
 
 /** Accepts whole milliseconds or a number with a unit: `600`, `250ms`, `30s`, `5m`, `12h`, `7d`. */
-export const duration = (minMs: number, maxMs: number): Parser<number> =>
+export const durationParser = (minMs: number, maxMs: number): SettingParser<number> =>
   accepting({ value: 'duration', bounds: `${printMs(minMs)} to ${printMs(maxMs)}` }, (written) => {
     const [, amount, unit] = /^([0-9]{1,15})(ms|s|m|h|d)?$/.exec(written) ?? []
     if (amount === undefined) {
-      return wrong(
+      return parseError(
         'is not a duration',
         'write milliseconds (600) or a unit: 250ms, 30s, 5m, 12h, 7d',
       )
     }
     const value = Number(amount) * unitsMs[(unit ?? 'ms') as keyof typeof unitsMs]
     if (value >= minMs && value <= maxMs) return { value }
-    return wrong('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
+    return parseError('is out of bounds', `write ${printMs(minMs)} to ${printMs(maxMs)}`)
   })
 
 /** Accepts one of `words`, ignoring case. `words` must be lower case. */
-export function oneOf<const T extends string>(...words: readonly T[]): Parser<T> {
+export function oneOf<const T extends string>(...words: readonly T[]): SettingParser<T> {
   const bounds = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
   return accepting({ value: words.join('|'), bounds }, (written) => {
     const value = words.find((word) => word === written.toLowerCase())
     return value === undefined
-      ? wrong('is not known here', `write one of ${words.join(', ')}`)
+      ? parseError('is not known here', `write one of ${words.join(', ')}`)
       : { value }
   })
 }
 
 /** Also accepts `none` in any letter case, and returns it in lower case. */
 export const orNone =
-  <T>(parser: Parser<T>): Parser<T | 'none'> =>
+  <T>(parser: SettingParser<T>): SettingParser<T | 'none'> =>
   (written) =>
     written.toLowerCase() === 'none' ? { value: 'none' } : parser(written)
 
 /** Accepts `true` or `false` in any case, because Python and spreadsheets write `True` and `TRUE`. */
-export const trueOrFalse: Parser<boolean> = (written) =>
+export const booleanParser: SettingParser<boolean> = (written) =>
   /^(true|false)$/i.test(written)
     ? { value: written.toLowerCase() === 'true' }
-    : wrong('is neither true nor false', 'write true or false')
+    : parseError('is neither true nor false', 'write true or false')
 
 /** Accepts a string that matches `pattern`, and returns it unchanged. */
 const matching =
-  (pattern: RegExp, message: string, fix: string): Parser<string> =>
+  (pattern: RegExp, message: string, fix: string): SettingParser<string> =>
   (written) =>
-    pattern.test(written) ? { value: written } : wrong(message, fix)
+    pattern.test(written) ? { value: written } : parseError(message, fix)
 
 /** Accepts names that are safe in logs, tables and file names. */
-export const label = (lengthMax: number): Parser<string> =>
+export const labelParser = (lengthMax: number): SettingParser<string> =>
   matching(
     new RegExp(`^[A-Za-z0-9][A-Za-z0-9._-]{0,${lengthMax - 1}}$`),
     'is not a usable name',
     `write 1 to ${lengthMax} letters, digits, dots, dashes and underscores, a letter or digit first`,
   )
 
-export const nodeName: Parser<string> = (written) => {
-  const result = label(253)(written)
-  return 'value' in result ? { value: nodeNameOf(result.value) } : result
+export const nodeNameParser: SettingParser<string> = (written) => {
+  const result = labelParser(253)(written)
+  return 'value' in result ? { value: shortenNodeName(result.value) } : result
 }
 
 /** Accepts names that the kernel allows for interfaces. */
-export const interfaceName: Parser<string> = matching(
+export const interfaceNameParser: SettingParser<string> = matching(
   /^(?!\.{1,2}$)[^\s/:]{1,15}$/,
   'is not a valid interface name',
   'write 1 to 15 characters without spaces, slashes and colons',
 )
 
-export const absolutePath = (bytesMax: number): Parser<string> =>
+export const absolutePathParser = (bytesMax: number): SettingParser<string> =>
   accepting({ value: 'path', bounds: 'absolute path' }, (written) => {
-    if (!written.startsWith('/')) return wrong('is not absolute', 'write a path that starts with /')
-    if (written.includes('\0')) return wrong('contains a NUL byte', 'remove it')
+    if (!written.startsWith('/'))
+      return parseError('is not absolute', 'write a path that starts with /')
+    if (written.includes('\0')) return parseError('contains a NUL byte', 'remove it')
     const bytes = Buffer.byteLength(written)
     if (bytes <= bytesMax) return { value: written }
-    return wrong(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
+    return parseError(`has ${bytes} bytes`, `write a path of at most ${bytesMax} bytes`)
   })
 
 /** Accepts an operator's key as printed by `starling admin init`. */
-export const operatorKey: Parser<string> = matching(
+export const operatorKeyParser: SettingParser<string> = matching(
   /^starling-operator:[A-Za-z0-9_-]{43}$/,
   'is not an operator key',
   'write what starling admin init printed',
 )
 
 /** Accepts a token as printed by `starling admin token`. */
-export const joinToken: Parser<string> = matching(
+export const joinTokenParser: SettingParser<string> = matching(
   /^starling-token:[A-Za-z0-9_-]{1,4096}$/,
   'is not a join token',
   'write what starling admin token printed; an invitation belongs to starling up --join',
 )
 
 /** Accepts 32 bytes in hex and returns them in lower case. */
-export const key: Parser<string> = (written) =>
+export const hexKeyParser: SettingParser<string> = (written) =>
   /^[0-9a-fA-F]{64}$/.test(written)
     ? { value: written.toLowerCase() }
-    : wrong(
+    : parseError(
         'is not 64 hex digits',
         "write the cluster's key; openssl rand -hex 32 makes one for a new cluster",
       )
 
-export const prefix: Parser<Prefix> = accepting({ value: 'prefix' }, (written) => {
+export const prefixParser: SettingParser<Prefix> = accepting({ value: 'prefix' }, (written) => {
   const value = parsePrefix(written)
   if (value) return { value }
-  const canonical = parseInterface(written)?.prefix
-  if (canonical) return wrong('has host bits set', `write ${canonical.text}`)
-  return wrong('is not a prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
+  const canonical = parseInterfaceAddress(written)?.prefix
+  if (canonical) return parseError('has host bits set', `write ${canonical.text}`)
+  return parseError('is not a prefix', 'write address/length, such as 10.0.0.0/8 or fd00:10::/40')
 })
 
-export const prefixWithin =
-  (bounds: Readonly<Record<Family, readonly [number, number]>>): Parser<Prefix> =>
+export const boundedPrefixParser =
+  (bounds: Readonly<Record<Family, readonly [number, number]>>): SettingParser<Prefix> =>
   (written) => {
-    const result = prefix(written)
+    const result = prefixParser(written)
     if ('fix' in result) return result
     const [min, max] = bounds[result.value.family]
     const { family, length } = result.value
     if (length >= min && length <= max) return result
     const fault = length < min ? 'is too broad' : 'is too narrow'
-    return wrong(fault, `IPv${family} may have /${min} to /${max} here`)
+    return parseError(fault, `IPv${family} may have /${min} to /${max} here`)
   }
 
 /** A reserved address range with its original string, since ranges have no canonical notation. */
-export type WrittenReserve = Reserve & { readonly text: string }
+export type ReserveSetting = ReservedRange & { readonly text: string }
 
-export const reserveText: Parser<WrittenReserve> = (written) => {
-  const reserve = parseReserve(written)
+export const reservedRangeParser: SettingParser<ReserveSetting> = (written) => {
+  const reserve = parseReservedRange(written)
   return reserve
     ? { value: { ...reserve, text: written } }
-    : wrong(
+    : parseError(
         'is not a range of addresses',
         'write an address, a prefix, first-last, or offsets into the subnet: +10, +10-+20',
       )
 }
 
-export interface Endpoint {
+export interface ListenEndpoint {
   readonly host: Address
   readonly port: number
   readonly text: string
 }
 
 /** Accepts `127.0.0.1:9000` and `[::1]:9000`. */
-export const endpoint: Parser<Endpoint> = (written) => {
+export const endpointParser: SettingParser<ListenEndpoint> = (written) => {
   const [, v6, v4, portText] = /^(?:\[([^\]]+)\]|([^:]+)):([0-9]{1,5})$/.exec(written) ?? []
   const host = parseAddress(v6 ?? v4 ?? '')
   const port = Number(portText)
   return host && port >= 1 && port <= 65_535
     ? { value: { host, port, text: written } }
-    : wrong('is not an address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
+    : parseError('is not an address with a port', 'write 127.0.0.1:9000 or [::1]:9000')
 }
 
 /** Accepts an address of this host, or 0.0.0.0 or :: for all. */
-export const listenAddress: Parser<Address> = (written) => {
+export const listenAddressParser: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
-  if (!value) return wrong('is not an IP address', 'write 0.0.0.0, :: or an address of this host')
+  if (!value)
+    return parseError('is not an IP address', 'write 0.0.0.0, :: or an address of this host')
   return value.value !== 0n && isUnroutable(value) && !isLoopback(value)
-    ? wrong('cannot be listened on', 'write 0.0.0.0, :: or an address of this host')
+    ? parseError('cannot be listened on', 'write 0.0.0.0, :: or an address of this host')
     : { value }
 }
 
 /** Accepts an address that other hosts can send packets to. */
-export const nextHopAddress: Parser<Address> = (written) => {
+export const nextHopParser: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   if (!value)
-    return wrong('is not an IP address', 'write an address of this host, without a length')
+    return parseError('is not an IP address', 'write an address of this host, without a length')
   return isUnroutable(value)
-    ? wrong('is not reachable from other hosts', 'write an address of this host on the shared link')
+    ? parseError(
+        'is not reachable from other hosts',
+        'write an address of this host on the shared link',
+      )
     : { value }
 }
 
 /** Accepts a host, `host:port`, `[v6]:port` or a multiaddr. */
-export const seedText: Parser<string> = (written) =>
-  seedPlace(written)
+export const seedParser: SettingParser<string> = (written) =>
+  parseSeedEndpoint(written)
     ? { value: written }
-    : wrong(
+    : parseError(
         'is not a seed',
         'write host, host:port, [v6 address]:port or a multiaddr such as /ip4/10.0.1.70/tcp/7871',
       )
 
-export const wrong = (message: string, fix: string) => ({ message, fix })
+export const parseError = (message: string, fix: string) => ({ message, fix })
 
 const unitsMs = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
 

@@ -3,21 +3,21 @@
 import { isLoopback } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
 import { subnetLengthMax, zipPools } from './derived.ts'
-import type { Settings } from './fields.ts'
-import type { Endpoint } from './parsers.ts'
-import type { Refuse, Schema } from './schema.ts'
-import type { Problem } from './source.ts'
+import type { BaseSettings } from './fields.ts'
+import type { ListenEndpoint } from './parsers.ts'
+import type { RejectSetting, SettingsSchema } from './schema.ts'
+import type { ConfigProblem } from './source.ts'
 
 /** The settings that parsed successfully. Invalid settings are absent, so that they cause no follow-on errors. */
-export type Parsed = Partial<Settings>
+export type ParsedSettings = Partial<BaseSettings>
 
-export function checkRules(
-  schema: Schema,
-  parsed: Parsed,
+export function validateSettings(
+  schema: SettingsSchema,
+  parsed: ParsedSettings,
   whereOf: (key: string) => string,
-): Problem[] {
-  const problems: Problem[] = []
-  const refuse: Refuse = (key, message, fix) => {
+): ConfigProblem[] {
+  const problems: ConfigProblem[] = []
+  const refuse: RejectSetting = (key, message, fix) => {
     problems.push({ where: whereOf(key), message, mend: fix })
   }
   const { settleMs, joinTimeoutMs, tombstoneMs, antiEntropyMs } = parsed
@@ -111,12 +111,16 @@ const alternatives = [
 const isSet = (value: string | readonly string[] | undefined): boolean =>
   value !== undefined && value.length > 0
 
-function checkWeb({ keysWhere }: Schema, parsed: Parsed, refuse: Refuse): void {
+function checkWeb(
+  { keysWhere }: SettingsSchema,
+  parsed: ParsedSettings,
+  refuse: RejectSetting,
+): void {
   const { webCertFile, webKeyFile, webClientCaFile, insecure } = parsed
   const keys = keysWhere(({ isWeb }) => isWeb)
   const listeners = Object.entries(parsed).filter(
     ([key, at]) => at && keys.includes(key),
-  ) as unknown as [string, Endpoint][]
+  ) as unknown as [string, ListenEndpoint][]
   const hasPair = webCertFile !== undefined && webKeyFile !== undefined
   const alone = webCertFile === undefined ? 'webKeyFile' : 'webCertFile'
   if (!hasPair && parsed[alone] !== undefined) {
@@ -149,7 +153,7 @@ function checkWeb({ keysWhere }: Schema, parsed: Parsed, refuse: Refuse): void {
 function checkLengths(
   prefixes: readonly Prefix[],
   lengths: readonly number[],
-  refuse: Refuse,
+  refuse: RejectSetting,
 ): void {
   if (lengths.length > prefixes.length) {
     refuse(

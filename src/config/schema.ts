@@ -1,34 +1,42 @@
 /** Combines the agent's base settings with the features' settings into one schema. */
 
 import { invariant } from '../core/step/invariant.ts'
-import { type Field, type Fields, groups, type ValuesOf } from './field.ts'
-import { baseFields, type Settings } from './fields.ts'
+import {
+  type SettingField,
+  type SettingFields,
+  type SettingValuesOf,
+  settingGroups,
+} from './field.ts'
+import { type BaseSettings, baseFields } from './fields.ts'
 
-export interface FeatureSettings<Own extends Fields = Record<never, never>> {
-  readonly settings?: Own
+export interface FeatureSettings<FeatureFields extends SettingFields = Record<never, never>> {
+  readonly settings?: FeatureFields
   /** Validates combinations of settings. Settings that failed to parse are absent from `parsed`. */
-  check?(parsed: Partial<Settings & ValuesOf<Own>>, refuse: Refuse): void
+  check?(
+    parsed: Partial<BaseSettings & SettingValuesOf<FeatureFields>>,
+    refuse: RejectSetting,
+  ): void
 }
 
 /** Reports an invalid setting. */
-export type Refuse = (key: string, message: string, fix: string) => void
+export type RejectSetting = (key: string, message: string, fix: string) => void
 
-export interface Schema {
+export interface SettingsSchema {
   /** The keys of all settings, in the order of the help and the documentation. */
   readonly keys: readonly string[]
   readonly features: readonly FeatureSettings[]
-  fieldOf(key: string): Field
-  keysWhere(holds: (field: Field) => unknown): string[]
+  fieldOf(key: string): SettingField
+  keysWhere(holds: (field: SettingField) => unknown): string[]
 }
 
-export function schemaOf(features: readonly FeatureSettings[]): Schema {
+export function schemaOf(features: readonly FeatureSettings[]): SettingsSchema {
   const fields = new Map(
     [baseFields, ...features.map(({ settings = {} }) => settings)]
-      .flatMap((declared): [string, Field][] => Object.entries(declared))
-      .sort(([, a], [, b]) => groups.indexOf(a.group) - groups.indexOf(b.group)),
+      .flatMap((declared): [string, SettingField][] => Object.entries(declared))
+      .sort(([, a], [, b]) => settingGroups.indexOf(a.group) - settingGroups.indexOf(b.group)),
   )
   const keys = [...fields.keys()]
-  const fieldOf = (key: string): Field => {
+  const fieldOf = (key: string): SettingField => {
     const field = fields.get(key)
     invariant(field !== undefined, 'the setting is declared')
     return field

@@ -3,7 +3,7 @@
  * code.
  */
 
-import { writtenEnvironment } from '../wire/files/text.ts'
+import { normalizeEnvironment } from '../wire/files/text.ts'
 
 export const defaultSocket = '/run/starling/starling.sock'
 
@@ -11,5 +11,5 @@ export const defaultSocket = '/run/starling/starling.sock'
  * Returns the socket path for a command without `--socket`. An empty STARLING_SOCKET counts as unset, as it does for
  * the agent.
  */
-export const usualSocket = (): string =>
-  writtenEnvironment(process.env).STARLING_SOCKET || defaultSocket
+export const socketFromEnvironment = (): string =>
+  normalizeEnvironment(process.env).STARLING_SOCKET || defaultSocket

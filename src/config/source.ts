@@ -1,27 +1,27 @@
 /** Types for the settings read from one source (flags, environment or file): their raw values and locations. */
 
-import { counted } from '../core/text/listed.ts'
-import { unquoted } from '../wire/files/text.ts'
+import { formatCountedNoun } from '../core/text/listed.ts'
+import { unquote } from '../wire/files/text.ts'
 import type { Config } from './derived.ts'
-import type { Schema } from './schema.ts'
+import type { SettingsSchema } from './schema.ts'
 
-export type Origin = 'flag' | 'environment' | 'file' | 'default'
+export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
 
-export interface WrittenValue {
+export interface RawValue {
   readonly text: string
   /** Where this value was written. */
   readonly where: string
 }
 
-export interface Reading {
-  readonly from: Origin
+export interface RawSetting {
+  readonly from: SettingOrigin
   /** Where the setting was written. Empty for a default. */
   readonly where: string
-  readonly values: readonly WrittenValue[]
+  readonly values: readonly RawValue[]
 }
 
 export interface LoadedConfig {
-  readonly schema: Schema
+  readonly schema: SettingsSchema
   readonly config: Config
   readonly settings: readonly EffectiveSetting[]
   readonly warnings: readonly string[]
@@ -33,7 +33,7 @@ export interface EffectiveSetting {
   /** Its value. Null if it is not set. Secrets are masked. */
   readonly value: Scalar | readonly Scalar[] | null
   /** Where the value comes from. */
-  readonly from: Origin
+  readonly from: SettingOrigin
   /** The flag, the variable or `file:line`. Empty for a default. */
   readonly where: string
 }
@@ -41,22 +41,22 @@ export interface EffectiveSetting {
 export type Scalar = string | number | boolean
 
 /** Unparsed setting values, by key. */
-export type Values = ReadonlyMap<string, readonly string[]>
+export type RawSettingValues = ReadonlyMap<string, readonly string[]>
 
-export interface Source {
-  readonly readings: ReadonlyMap<string, Reading>
-  readonly problems: readonly Problem[]
+export interface SettingsSource {
+  readonly readings: ReadonlyMap<string, RawSetting>
+  readonly problems: readonly ConfigProblem[]
 }
 
 /** Splits the value of a flag or variable into its items. Lists are comma-separated, such as `a, b,c`. */
-export function writtenValues(text: string, isList: boolean, where: string): WrittenValue[] {
-  const plain = unquoted(text)
-  const texts = isList ? plain.split(',').map(unquoted) : [plain]
+export function splitRawValues(text: string, isList: boolean, where: string): RawValue[] {
+  const plain = unquote(text)
+  const texts = isList ? plain.split(',').map(unquote) : [plain]
   return texts.filter((part) => part !== '' || !isList).map((part) => ({ text: part, where }))
 }
 
 /** An error in the configuration. */
-export interface Problem {
+export interface ConfigProblem {
   /** A flag, a variable, `file:line` or the name of a setting. */
   readonly where: string
   /** What is wrong. */
@@ -65,12 +65,13 @@ export interface Problem {
   readonly mend: string
 }
 
-export function printProblems(problems: readonly Problem[]): string {
-  const lines = problems.map((problem) => `  ${problemText(problem)}`)
-  return [`starling: ${counted(problems.length, 'problem')} in the configuration`, ...lines].join(
-    '\n',
-  )
+export function formatConfigProblems(problems: readonly ConfigProblem[]): string {
+  const lines = problems.map((problem) => `  ${formatConfigProblem(problem)}`)
+  return [
+    `starling: ${formatCountedNoun(problems.length, 'problem')} in the configuration`,
+    ...lines,
+  ].join('\n')
 }
 
-export const problemText = ({ where, message, mend: fix }: Problem): string =>
+export const formatConfigProblem = ({ where, message, mend: fix }: ConfigProblem): string =>
   `${where}: ${message}${fix === '' ? '' : `; ${fix}`}`

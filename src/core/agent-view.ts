@@ -1,10 +1,10 @@
 /** Shows the agent's state to the operator and to the simulator's checkers. */
 
-import type { Cluster } from './claims/cluster.ts'
-import { extraFault, ownerText } from './claims/extras.ts'
-import { clockSetMs } from './claims/ownership.ts'
+import type { ClusterState } from './claims/cluster.ts'
+import { findExtraPrefixFault, formatPrefixOwner } from './claims/extras.ts'
+import { earliestValidClockMs } from './claims/ownership.ts'
 import type { Problem } from './note.ts'
-import type { Parts } from './parts.ts'
+import type { AgentComponents } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
 import { type Context, type ProblemsByTopic, problemsIn } from './step/context.ts'
@@ -14,10 +14,10 @@ import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
  * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for
  * what it reads.
  */
-export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
-  const { context } = world
+export function createAgentView(deps: AgentComponents, reported: ProblemsByTopic): AgentView {
+  const { context } = deps
   const { config } = context
-  const { cluster, publisher, joining, kernel, keeping, admission, ipam } = world
+  const { cluster, publisher, joining, kernel, keeping, admission, ipam } = deps
   const { records } = cluster
   const { own } = publisher
   return {
@@ -28,9 +28,9 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
     bridge: config.bridge,
     looksForNobody: !(config.seeded || config.discovers || config.hasInventory),
     ipam: ipam.view(),
-    ...world.offered,
+    ...deps.offered,
     get keyIds() {
-      return world.rotation.keyIds
+      return deps.rotation.keyIds
     },
     get staged() {
       return own.staged.map(({ setting }) => setting)
@@ -48,7 +48,7 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       return own.incarnation
     },
     get own() {
-      return own.preview(world.contents())
+      return own.preview(deps.contents())
     },
     get claims() {
       return claims(context, cluster)
@@ -57,11 +57,11 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       return [...kernel.router.states.views()]
     },
     get nodes() {
-      return [...nodes(context, world)]
+      return [...nodes(context, deps)]
     },
-    lazily: () => ({ routes: kernel.router.states.views(), nodes: nodes(context, world) }),
+    lazily: () => ({ routes: kernel.router.states.views(), nodes: nodes(context, deps) }),
     get problems() {
-      return [...problemsIn(reported), ...problems(context, world)]
+      return [...problemsIn(reported), ...problems(context, deps)]
     },
     get root() {
       return records.root
@@ -79,12 +79,12 @@ export function viewOf(world: Parts, reported: ProblemsByTopic): AgentView {
       }))
     },
     get convergence() {
-      return convergence(context, world)
+      return convergence(context, deps)
     },
   }
 }
 
-function claims({ config }: Context, { ownership, records }: Cluster): ClaimView[] {
+function claims({ config }: Context, { ownership, records }: ClusterState): ClaimView[] {
   const nameOf = (node: NodeId) => records.record(node)?.name
   return [...ownership.all()].map(({ claim, origin, standing, lostBy }) => {
     const winner = lostBy && ownership.holder(claim.prefix)?.origin
@@ -101,7 +101,7 @@ function claims({ config }: Context, { ownership, records }: Cluster): ClaimView
 
 function* nodes(
   { config, now, wallMs }: Context,
-  { cluster, peers, comparison, liveness, finder }: Parts,
+  { cluster, peers, comparison, liveness, finder }: AgentComponents,
 ): Generator<NodeView> {
   const { records } = cluster
   for (const node of [...records.members]) {
@@ -117,44 +117,47 @@ function* nodes(
       digestEqual: comparison.agrees(node),
       liveness: state,
       sinceMs: since === undefined ? 0 : wallMs - (now - since),
-      missedBy: state === 'alive' ? [] : liveness.missersOf(node),
+      missedBy: state === 'alive' ? [] : liveness.reportersOf(node),
       paths: finder.paths.to(node).flatMap((path) => pathView(path, state, config, records) ?? []),
     }
   }
 }
 
-function problems(context: Context, world: Parts): Problem[] {
-  const { admission, kernel, leaks } = world
+function problems(context: Context, deps: AgentComponents): Problem[] {
+  const { admission, kernel, leaks } = deps
   return [
     ...ownClock(context),
     ...admission.problems(),
-    ...world.rotation.problems(),
-    ...world.staged.problems(),
-    ...world.lists.problems(),
+    ...deps.rotation.problems(),
+    ...deps.staged.problems(),
+    ...deps.lists.problems(),
     ...kernel.router.states.problems,
-    ...refusedAnnouncements(context, world),
+    ...refusedAnnouncements(context, deps),
     ...leaks.problems(),
-    ...world.offChecks.flatMap((check) => check(world.base)),
+    ...deps.offChecks.flatMap((check) => check(deps.base)),
   ]
 }
 
 function ownClock({ config, startedAt }: Context): Problem[] {
-  const isSet = startedAt + config.wallOffsetMs >= clockSetMs
+  const isSet = startedAt + config.wallOffsetMs >= earliestValidClockMs
   return isSet ? [] : [{ code: 'clock-unset', node: undefined, name: config.name }]
 }
 
-function refusedAnnouncements({ config }: Context, { cluster, publisher }: Parts): Problem[] {
+function refusedAnnouncements(
+  { config }: Context,
+  { cluster, publisher }: AgentComponents,
+): Problem[] {
   return publisher.own.extras.flatMap((extra) => {
-    const fault = extraFault(extra, config.self, config, cluster)
+    const fault = findExtraPrefixFault(extra, config.self, config, cluster)
     if (!fault) return []
-    const by = ownerText(fault, (node) => cluster.records.record(node)?.name)
+    const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
     return [{ code: 'announcement-refused', prefix: extra.text, why: fault.why, by }]
   })
 }
 
 function convergence(
   { isReady }: Context,
-  { peers, comparison, claimant, kernel, finder, features, lists }: Parts,
+  { peers, comparison, claimant, kernel, finder, features, lists }: AgentComponents,
 ): Convergence {
   const claimed = isReady && claimant.complete
   const digestsEqual =

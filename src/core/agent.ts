@@ -1,16 +1,21 @@
 /** The agent's state machine: turns each event into effects, which the runtime performs. */
 
-import { viewOf } from './agent-view.ts'
+import { createAgentView } from './agent-view.ts'
 import type { Effect, StoredState } from './effect.ts'
 import type { Event } from './event.ts'
 import type { JoinProgress } from './gossip/joining.ts'
-import { ownHealth } from './health.ts'
+import { buildOwnHealthReport } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
-import { type AgentConfig, createParts, type Parts } from './parts.ts'
-import { hasMoved, isListChange, type NodeId, recordIn } from './records/record.ts'
-import { isExcluding, type RecordChange } from './records/record-map.ts'
-import { Context, type Part, type ProblemsByTopic, parts } from './step/context.ts'
+import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
+import { hasUnderlayChanged, isListChange, type NodeId, recordIn } from './records/record.ts'
+import { affectsSubnetChoice, type RecordChange } from './records/record-map.ts'
+import {
+  type AgentPartName,
+  Context,
+  type ProblemsByTopic,
+  partsInRunOrder,
+} from './step/context.ts'
 import { invariant, unreachable } from './step/invariant.ts'
 import type { Millis, Rng } from './step/rng.ts'
 import { type TransportView, transportViewOf } from './transport-view.ts'
@@ -26,24 +31,24 @@ const flushesMax = 100
 export class Agent {
   readonly forTransport: TransportView
   readonly #context: Context
-  readonly #parts: Parts
+  readonly #parts: AgentComponents
   readonly #view: AgentView
 
   constructor(config: AgentConfig, restored: StoredState, rng: Rng, now: Millis) {
     const problems: ProblemsByTopic = new Map()
     this.#context = new Context(config, rng, now, problems)
-    this.#parts = createParts(this.#context, config, restored, {
+    this.#parts = createAgentComponents(this.#context, config, restored, {
       changed: (change) => this.#changed(change),
-      entered: () => this.#entered(),
+      entered: () => this.#enteredSync(),
       settle: () => this.#settleContents(),
       ownHealth: ({ describe }) =>
-        ownHealth(
+        buildOwnHealthReport(
           this.#view,
           describe,
           (node) => this.#parts.records.record(node)?.addresses ?? [],
         ),
     })
-    this.#view = viewOf(this.#parts, problems)
+    this.#view = createAgentView(this.#parts, problems)
     this.forTransport = transportViewOf(this.#parts)
     this.#restore(restored)
   }
@@ -187,14 +192,15 @@ export class Agent {
     liveness.changed(change)
     for (const part of features) part.changed(change)
     sponsor.changed(change)
-    if (isExcluding(recordIn(before)) || isExcluding(recordIn(after))) this.#context.wake('claims')
+    if (affectsSubnetChoice(recordIn(before)) || affectsSubnetChoice(recordIn(after)))
+      this.#context.wake('claims')
     finder.changed(change)
     kernel.changed(change)
     if (node === this.#context.config.self) return this.#context.wake('subnets')
     if (endings.pending.has(node)) endings.answered(node)
     members.changed(change)
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
-    if (isRestarted || hasMoved(change)) finder.nat.changed(change)
+    if (isRestarted || hasUnderlayChanged(change)) finder.nat.changed(change)
     receiver.changed(change)
     if (!recordIn(after)) peers.forget(node)
     else if (!recordIn(before) && peers.has(node)) comparison.reportClocks()
@@ -204,14 +210,14 @@ export class Agent {
   /**
    * Called once this node knows enough about the cluster to claim a subnet, publish its record and remove stale routes.
    */
-  #entered(): void {
+  #enteredSync(): void {
     const { keeping, liveness, kernel, rotation } = this.#parts
     rotation.review()
     // Addresses assigned to other nodes were frozen until this point, so recompute them.
     keeping.changed()
     liveness.enteredSync()
     // The last message may have announced routes that the kernel already has. Evaluate it before allowing removals.
-    this.#judgeTouched()
+    this.#evaluateChangedPrefixes()
     if (this.#context.phase === 'in-sync') kernel.allowRemovals()
     else kernel.removeRoutes()
   }
@@ -265,7 +271,7 @@ export class Agent {
     kernel.router.relocate(uplink.ifindex, own.underlay)
     kernel.wake()
     identity.located(uplink)
-    admission.judgeOpenness()
+    admission.checkOpenAdmission()
   }
 
   #kernelDumped(event: Extract<Event, { type: 'kernel-dumped' }>): void {
@@ -296,14 +302,14 @@ export class Agent {
     }
   }
 
-  #flushPart(part: Part): void {
+  #flushPart(part: AgentPartName): void {
     const { publisher, claimant, liveness, comparison, finder, addresses } = this.#parts
     const { isReady } = this.#context
     switch (part) {
       case 'record':
         return isReady ? publisher.soon() : undefined
       case 'cluster':
-        return this.#judgeTouched()
+        return this.#evaluateChangedPrefixes()
       case 'claims':
         // Claims must be published first, because only then is it known whether they win.
         return isReady && publisher.isSettled ? claimant.review() : undefined
@@ -341,7 +347,7 @@ export class Agent {
     }
   }
 
-  #judgeTouched(): void {
+  #evaluateChangedPrefixes(): void {
     const { cluster, publisher, kernel, features, claimant, keeping } = this.#parts
     const { prefixes, isContested } = cluster.flush()
     if (isContested) publisher.witnessSoon()
@@ -359,7 +365,7 @@ export class Agent {
     // An eviction raises the fences (reclaim counters) of our subnets. The record that refutes the eviction must
     // already use the new values, before another node takes the subnets.
     this.#parts.claimant.refence()
-    this.#judgeTouched()
+    this.#evaluateChangedPrefixes()
     this.#parts.keeping.flush()
   }
 
@@ -372,7 +378,7 @@ export class Agent {
       ({ entry: { body }, remainMs }) =>
         !!admission.refuses(body, remainMs) || rotation.refuses(body, remainMs),
     )
-    this.#judgeTouched()
+    this.#evaluateChangedPrefixes()
     cluster.tenure.restored(witnessed, this.#context.now)
     liveness.restored(observed)
     this.#context.takeEffects()
@@ -385,9 +391,9 @@ export class Agent {
     kernel.start()
     ipam.start()
     this.#parts.lists.start()
-    overlay.drawIn(0)
+    overlay.recomputeIn(0)
     comparison.start()
     identity.start()
-    this.#context.wake(...parts)
+    this.#context.wake(...partsInRunOrder)
   }
 }

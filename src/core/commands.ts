@@ -1,55 +1,55 @@
 /** Carries out the operator's commands and answers each once it is done. */
 
 import type { Ipam } from './addresses/ipam.ts'
-import type { Unleased } from './addresses/unleased.ts'
+import type { UnleasedAddressScanner } from './addresses/unleased.ts'
 import type { Admission } from './admission/admission.ts'
 import type { KeyRotation } from './admission/key-rotation.ts'
-import type { Trust } from './admission/trust.ts'
-import type { Claimant } from './claims/claimant.ts'
-import type { Cluster } from './claims/cluster.ts'
-import { extraFault, isAccepted, ownerText } from './claims/extras.ts'
-import { refusalText } from './codes/refusal.ts'
-import { agree, type CommandResult, refuse } from './effect.ts'
+import type { TrustStore } from './admission/trust.ts'
+import type { SubnetClaimant } from './claims/claimant.ts'
+import type { ClusterState } from './claims/cluster.ts'
+import { findExtraPrefixFault, formatPrefixOwner, isPrefixAccepted } from './claims/extras.ts'
+import { describeRouteRefusal } from './codes/refusal.ts'
+import { type CommandResult, refusalResult, successResult } from './effect.ts'
 import type { Command } from './event.ts'
-import type { Comparison } from './gossip/comparison.ts'
-import type { Farewell } from './gossip/farewell.ts'
+import type { AntiEntropy } from './gossip/comparison.ts'
+import type { LeaveAnnouncer } from './gossip/farewell.ts'
 import type { HealthSurvey } from './gossip/health-survey.ts'
-import type { Joining } from './gossip/joining.ts'
-import type { Publisher } from './gossip/publisher.ts'
+import type { ClusterJoiner } from './gossip/joining.ts'
+import type { RecordPublisher } from './gossip/publisher.ts'
 import type { HostKernel } from './host/kernel.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { Endings } from './liveness/endings.ts'
-import type { LivenessJudge } from './liveness/liveness.ts'
-import { isDown } from './liveness/observations.ts'
-import { nodeNameOf } from './records/node-name.ts'
-import type { OwnStore } from './records/own-state.ts'
+import type { Evictions } from './liveness/endings.ts'
+import type { LivenessTracker } from './liveness/liveness.ts'
+import { isNodeDown } from './liveness/observations.ts'
+import { shortenNodeName } from './records/node-name.ts'
+import type { OwnStateStore } from './records/own-state.ts'
 import type { Peers } from './records/peers.ts'
 import { isRecord, type NodeRecord, tombstoneOf } from './records/record.ts'
 import type { Context } from './step/context.ts'
 import { unreachable } from './step/invariant.ts'
 import type { Timer } from './step/timer.ts'
-import { listed } from './text/listed.ts'
+import { formatShortList } from './text/listed.ts'
 
 const leaveMs = 5_000
 
-export interface CommandWorld {
-  readonly cluster: Cluster
+export interface CommandHandlerDeps {
+  readonly cluster: ClusterState
   readonly peers: Peers
-  readonly trust: Trust
+  readonly trust: TrustStore
   readonly admission: Admission
   readonly rotation: KeyRotation
   readonly survey: HealthSurvey
-  readonly endings: Endings
-  readonly liveness: LivenessJudge
-  readonly comparison: Comparison
-  readonly publisher: Publisher
-  readonly farewell: Farewell
-  readonly store: OwnStore
-  readonly joining: Joining
-  readonly claimant: Claimant
+  readonly endings: Evictions
+  readonly liveness: LivenessTracker
+  readonly comparison: AntiEntropy
+  readonly publisher: RecordPublisher
+  readonly farewell: LeaveAnnouncer
+  readonly store: OwnStateStore
+  readonly joining: ClusterJoiner
+  readonly claimant: SubnetClaimant
   readonly kernel: HostKernel
   readonly ipam: Ipam
-  readonly unleased: Unleased
+  readonly unleased: UnleasedAddressScanner
 }
 
 interface Pending {
@@ -59,15 +59,15 @@ interface Pending {
   readonly result: () => CommandResult
 }
 
-export class Commands {
+export class CommandHandler {
   readonly #context: Context
-  readonly #world: CommandWorld
+  readonly #deps: CommandHandlerDeps
   readonly #leaveTimer: Timer
   #pending: readonly Pending[] = []
 
-  constructor(context: Context, world: CommandWorld) {
+  constructor(context: Context, deps: CommandHandlerDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#leaveTimer = context.timer('leave', () => this.#stopAnyway())
   }
 
@@ -83,7 +83,7 @@ export class Commands {
    * cleanup is complete.
    */
   flush(): void {
-    const { kernel, farewell, store } = this.#world
+    const { kernel, farewell, store } = this.#deps
     const isLeaving = this.#context.phase === 'left'
     const isAwaited = this.#pending.length > 0 || isLeaving
     if (!isAwaited || !kernel.isSettled || farewell.isUnanswered) return
@@ -104,7 +104,7 @@ export class Commands {
   }
 
   perform(id: number, command: Command): void {
-    const { joining, ipam, kernel, comparison, claimant, unleased } = this.#world
+    const { joining, ipam, kernel, comparison, claimant, unleased } = this.#deps
     if (this.#context.phase === 'left') return this.#reply(id, hasLeft)
     switch (command.type) {
       case 'announce':
@@ -116,10 +116,10 @@ export class Commands {
       case 'evict':
         return this.#reply(id, this.#evict(command.node))
       case 'switch-key':
-        this.#world.rotation.switchTo(command.keyring)
-        return this.#settle(id, () => agree('the agent has the key of its file'))
+        this.#deps.rotation.switchTo(command.keyring)
+        return this.#settle(id, () => successResult('the agent has the key of its file'))
       case 'survey':
-        return this.#world.survey.ask(id)
+        return this.#deps.survey.ask(id)
       case 'leave':
         return this.#leave(id, command.force === true)
       case 'purge':
@@ -127,19 +127,21 @@ export class Commands {
         this.#context.report('purged', { code: 'purged', routes: kernel.router.ownedCount })
         kernel.removeRoutes()
         return this.#settle(id, () =>
-          agree("removed all of starling's routes; none is written until starling resync"),
+          successResult("removed all of starling's routes; none is written until starling resync"),
         )
       case 'resync':
         this.#resync()
-        return this.#settle(id, () => agree('the kernel was read again, and routes are repaired'))
+        return this.#settle(id, () =>
+          successResult('the kernel was read again, and routes are repaired'),
+        )
       case 'claim':
         claimant.resume()
-        return this.#reply(id, agree('claims a subnet'))
+        return this.#reply(id, successResult('claims a subnet'))
       case 'probe':
         comparison.probeDiffering()
-        return this.#reply(id, agree('digests asked for'))
+        return this.#reply(id, successResult('digests asked for'))
       case 'install': {
-        const result = this.#world.admission.install(command.credentials)
+        const result = this.#deps.admission.install(command.credentials)
         this.#context.wake('claims', 'record')
         if (result.ok) joining.waitAgain()
         return this.#replyOnceStored(id, result)
@@ -150,7 +152,7 @@ export class Commands {
         return unleased.whenKnown(() => ipam.release(id, command.attachment, command.address))
       case 'describe':
         ipam.describe(command.attachment, command.address, command.details)
-        return this.#reply(id, agree('described'))
+        return this.#reply(id, successResult('described'))
       case 'adopt':
         return this.#grant(id, () => ipam.adopt(id, command.held))
       default:
@@ -159,7 +161,7 @@ export class Commands {
   }
 
   #grant(id: number, grant: () => void): void {
-    this.#world.unleased.whenKnown((refusal) => (refusal ? this.#reply(id, refusal) : grant()))
+    this.#deps.unleased.whenKnown((refusal) => (refusal ? this.#reply(id, refusal) : grant()))
   }
 
   #reply(id: number, result: CommandResult): void {
@@ -168,19 +170,19 @@ export class Commands {
 
   /** Replies once the node's state is on disk, so that a crash cannot undo an acknowledged command. */
   #replyOnceStored(id: number, result: CommandResult): void {
-    this.#world.store.emitOnceStored({ type: 'reply', id, result })
+    this.#deps.store.emitOnceStored({ type: 'reply', id, result })
   }
 
   #settle(id: number, result: Pending['result']): void {
     this.#context.isKernelAwaited = true
     this.#context.wake('leases')
-    this.#world.kernel.wake()
+    this.#deps.kernel.wake()
     this.#pending = [...this.#pending, { id, until: 'settled', result }]
   }
 
   #publish(id: number, result: CommandResult): void {
     if (!result.ok) return this.#reply(id, result)
-    this.#world.store.changed()
+    this.#deps.store.changed()
     this.#context.wake('subnets')
     // Before the node is ready, the change is only stored. It will be published later.
     if (!this.#context.isReady) return this.#replyOnceStored(id, result)
@@ -189,38 +191,43 @@ export class Commands {
   }
 
   #announce(prefix: Prefix): CommandResult {
-    const { cluster, trust, publisher } = this.#world
+    const { cluster, trust, publisher } = this.#deps
     const { config } = this.#context
-    const fault = extraFault(prefix, config.self, config, cluster)
+    const fault = findExtraPrefixFault(prefix, config.self, config, cluster)
     if (fault) {
-      const by = ownerText(fault, (node) => cluster.records.record(node)?.name)
-      return refuse(fault.why, `${prefix.text} is not announced: ${refusalText(fault.why, by)}`)
+      const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
+      return refusalResult(
+        fault.why,
+        `${prefix.text} is not announced: ${describeRouteRefusal(fault.why, by)}`,
+      )
     }
     if (!trust.mayAnnounce(prefix)) {
-      return refuse(
+      return refusalResult(
         'not-allowed',
         `this node's certificate does not allow ${prefix.text}: sign another one (starling admin admit ${config.self} --name ${config.name} --announce ${prefix.text}) and install it`,
       )
     }
     if (!publisher.own.announce(prefix)) {
-      return refuse(
+      return refusalResult(
         'too-many-prefixes',
         'this node announces as many extra prefixes as a record holds: withdraw one first',
       )
     }
-    return isAccepted(prefix, config.accept)
-      ? agree(`announced ${prefix.text}`)
-      : agree(`announced ${prefix.text}; nodes refuse it unless their acceptPrefixes allows it`)
+    return isPrefixAccepted(prefix, config.accept)
+      ? successResult(`announced ${prefix.text}`)
+      : successResult(
+          `announced ${prefix.text}; nodes refuse it unless their acceptPrefixes allows it`,
+        )
   }
 
   #withdraw(prefix: Prefix): CommandResult {
-    if (this.#world.publisher.own.withdraw(prefix)) return agree(`withdrew ${prefix.text}`)
+    if (this.#deps.publisher.own.withdraw(prefix)) return successResult(`withdrew ${prefix.text}`)
     return this.#context.config.announce.some(({ text }) => text === prefix.text)
-      ? refuse(
+      ? refusalResult(
           'configured',
           `${prefix.text} is announced by the configuration: remove it there and restart the agent`,
         )
-      : refuse(
+      : refusalResult(
           'not-announced',
           `${prefix.text} is not announced by this node: starling status lists what is`,
         )
@@ -228,51 +235,51 @@ export class Commands {
 
   /** Frees a subnet of this node. No container may have an address in it. */
   #giveUp(prefix: Prefix): CommandResult {
-    const { claimant, ipam } = this.#world
+    const { claimant, ipam } = this.#deps
     if (!claimant.claims.some((claim) => claim.prefix.text === prefix.text)) {
-      return agree(`${prefix.text} is not this node's`)
+      return successResult(`${prefix.text} is not this node's`)
     }
     const held = ipam.held(prefix)
     if (held > 0) {
-      return refuse(
+      return refusalResult(
         'leases-live',
         `containers hold ${held} addresses of ${prefix.text}: release them first`,
       )
     }
     claimant.giveUp(prefix)
-    return agree(`gave up ${prefix.text}`)
+    return successResult(`gave up ${prefix.text}`)
   }
 
   #evict(node: string): CommandResult {
-    const { cluster, peers, trust, endings, liveness, rotation } = this.#world
+    const { cluster, peers, trust, endings, liveness, rotation } = this.#deps
     const { self } = this.#context.config
     const { records } = cluster
     if (rotation.stopAwaitingAbsent(node))
-      return agree(
+      return successResult(
         `the change of the key no longer waits for ${node}, whose subnet was already free`,
       )
     const matches = recordsNamed(records.records(), node)
     const [victim] = matches
     const ended = victim && records.get(victim.origin)
     if (!ended || !isRecord(ended)) {
-      return refuse('unknown-node', `no node ${node}: starling peers lists the nodes`)
+      return refusalResult('unknown-node', `no node ${node}: starling peers lists the nodes`)
     }
     if (matches.length > 1) {
       // List the nodes that are down first, because the list may be truncated.
       const choices = matches
         .map(({ origin, name }) => ({ origin, name, state: liveness.of(origin) }))
-        .sort((a, b) => Number(isDown(b.state)) - Number(isDown(a.state)))
+        .sort((a, b) => Number(isNodeDown(b.state)) - Number(isNodeDown(a.state)))
         .map(({ origin, name, state }) => `${origin} (${name}, ${state})`)
-      return refuse(
+      return refusalResult(
         'ambiguous-node',
-        `${node} fits ${matches.length} nodes, so give the id of one: ${listed(choices)}`,
+        `${node} fits ${matches.length} nodes, so give the id of one: ${formatShortList(choices)}`,
       )
     }
     const { origin, name } = ended.body
     if (origin === self)
-      return refuse('is-self', 'a node does not evict itself: use starling leave')
+      return refusalResult('is-self', 'a node does not evict itself: use starling leave')
     if (peers.has(origin)) {
-      return refuse(
+      return refusalResult(
         'node-alive',
         `${name} is alive and connected: run starling leave on it, or lock it out with starling key rotate --without ${origin}`,
       )
@@ -280,7 +287,7 @@ export class Commands {
     const delayMs = endings.delayFor(origin)
     rotation.stopAwaiting(origin)
     endings.evict(tombstoneOf(ended, { reason: 'evicted', author: self, ...trust.shown }))
-    return agree(
+    return successResult(
       delayMs > 0
         ? `${name} is evicted in ${Math.ceil(delayMs / 1000)} s, unless it answers first`
         : `evicted ${name}: its prefixes are free`,
@@ -288,12 +295,12 @@ export class Commands {
   }
 
   #leave(id: number, isForced: boolean): void {
-    const { publisher, farewell, claimant, ipam, kernel } = this.#world
+    const { publisher, farewell, claimant, ipam, kernel } = this.#deps
     const held = ipam.size
     if (held > 0 && !isForced) {
       return this.#reply(
         id,
-        refuse(
+        refusalResult(
           'leases-live',
           `containers hold ${held} addresses of this host's subnet, which others may get: stop them first (starling ip list), or starling leave --force`,
         ),
@@ -315,7 +322,7 @@ export class Commands {
 
   /** Builds the result of `leave`, stating only what peers and the kernel have confirmed. */
   #departure({ keepsKillSwitch }: { readonly keepsKillSwitch: boolean }): CommandResult {
-    const { cluster, farewell, kernel } = this.#world
+    const { cluster, farewell, kernel } = this.#deps
     const { self } = this.#context.config
     const isUnconfirmed =
       !farewell.isConfirmed && cluster.records.members.some((node) => node !== self)
@@ -338,7 +345,7 @@ export class Commands {
   }
 
   #resync(): void {
-    const { kernel } = this.#world
+    const { kernel } = this.#deps
     if (this.#context.phase === 'purged') {
       this.#context.isPurged = false
       this.#context.report('purged')
@@ -356,7 +363,8 @@ function recordsNamed(records: readonly NodeRecord[], text: string): NodeRecord[
   const byId = records.filter(({ origin }) => origin === text)
   if (byId.length > 0) return byId
   return records.filter(
-    ({ name, nextHops }) => name === nodeNameOf(text) || nextHops.some((hop) => hop.text === text),
+    ({ name, nextHops }) =>
+      name === shortenNodeName(text) || nextHops.some((hop) => hop.text === text),
   )
 }
 

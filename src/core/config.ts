@@ -1,23 +1,23 @@
 /** The core's configuration, including facts that identify this agent and host. */
 
-import type { Reserve } from './addresses/reserve.ts'
+import type { ReservedRange } from './addresses/reserve.ts'
 import type { AdmissionMode, ReadCredential } from './admission/credential.ts'
 import type { Keyring } from './admission/keyring.ts'
 import type { HealthCodec } from './health.ts'
 import type { Address } from './ip/address.ts'
 import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { Table } from './kernel/tables/table.ts'
-import type { HashText } from './lists/pages.ts'
-import type { NodeId, ProvenKey, Seal, WireguardOffer } from './records/record.ts'
+import type { TableDefinition } from './kernel/tables/table.ts'
+import type { StringHasher } from './lists/pages.ts'
+import type { NodeId, ProvenKey, SignEntry, WireguardOffer } from './records/record.ts'
 
 export interface CoreConfig {
   readonly self: NodeId
   readonly name: string
   readonly cluster: string
   readonly software: string
-  readonly seal: Seal
-  readonly hash: HashText
+  readonly seal: SignEntry
+  readonly hash: StringHasher
   /** Identifies the host's present boot. Empty if unknown. */
   readonly bootId: string
   /** Wall clock minus monotonic clock, in ms, read once at the start. */
@@ -30,7 +30,7 @@ export interface CoreConfig {
   /** Empty if no bridge is managed. */
   readonly bridge: string
   /** Addresses that are granted only on request. */
-  readonly reserve: readonly Reserve[]
+  readonly reserve: readonly ReservedRange[]
   /** Absent if starling must not touch the host's firewall. */
   readonly firewall?: FirewallConfig
   readonly tunnel?: TunnelConfig
@@ -57,7 +57,7 @@ export interface CoreConfig {
   readonly seeded: boolean
   readonly discovers?: boolean
   /** The nftables tables of all features, whether enabled or not. */
-  readonly tables?: readonly Table[]
+  readonly tables?: readonly TableDefinition[]
   /** True if an orchestrator supplies the list of hosts, through `hosts-listed` events. */
   readonly hasInventory?: boolean
   readonly timing: CoreTiming

@@ -1,34 +1,34 @@
 /** Everything that the agent can request. Effects are performed in order, except that feature effects and notes come last. */
 
-import type { ContainerQuestion, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
+import type { ContainerLivenessQuery, Lease, LeaseChange, StoredLeases } from './addresses/lease.ts'
 import type { RotationProgress } from './admission/keyring.ts'
-import type { Neighbour } from './event.ts'
+import type { DiscoveredHost } from './event.ts'
 import type { NodeHealth } from './health.ts'
 import type { Address, Family } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceRequest } from './kernel/resources.ts'
 import type {
   LinkAddress,
-  NeighbourQuestion,
-  NextHopQuestion,
+  NeighbourQuery,
+  NextHopQuery,
   RouteChange,
-  UsageQuestion,
+  RouteUsageQuery,
 } from './kernel/route.ts'
 import type { PagedList } from './lists/pages.ts'
 import type { FailureCode, Note } from './note.ts'
-import type { Detour } from './paths/path.ts'
-import type { Probes } from './paths/probe.ts'
+import type { RelayDetour } from './paths/path.ts'
+import type { ProbeBatch } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
-import type { Carried, SyncMessage } from './sync-message.ts'
+import type { EntryWithTtl, SyncMessage } from './sync-message.ts'
 
 /**
  * The result of gossipsub's validation. Only accepted messages are forwarded, and rejected ones lower the sender's
  * score.
  */
-export type Verdict = 'accept' | 'ignore' | 'reject'
+export type GossipVerdict = 'accept' | 'ignore' | 'reject'
 
 /** The part of a node's state that must survive a restart. */
-export interface OwnState {
+export interface OwnNodeState {
   /** The last record or tombstone that the node wrote, if any. */
   readonly entry: Entry | undefined
   readonly incarnation: number
@@ -36,7 +36,7 @@ export interface OwnState {
   readonly announced: readonly Prefix[]
   /** Addresses that this agent put on the host's links. */
   readonly gateways: readonly LinkAddress[]
-  readonly detours?: readonly Detour[]
+  readonly detours?: readonly RelayDetour[]
   readonly certificate?: Uint8Array
   /** The operator's revocations, and the uses of join tokens. */
   readonly credentials?: readonly Uint8Array[]
@@ -52,8 +52,8 @@ export interface StoredLists {
 }
 
 export interface StoredState {
-  readonly own: OwnState
-  readonly known: readonly Carried[]
+  readonly own: OwnNodeState
+  readonly known: readonly EntryWithTtl[]
   readonly lists?: readonly StoredLists[]
   /** The stored leases, or an error message that explains why they cannot be read and what to do. */
   readonly leases: StoredLeases | string
@@ -73,10 +73,10 @@ export type CommandResult =
   /** `code` is stable. `message` names the fix. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }
 
-export type Refused = Extract<CommandResult, { ok: false }>
+export type RefusedCommand = Extract<CommandResult, { ok: false }>
 
-export const agree = (message: string): CommandResult => ({ ok: true, message })
-export const refuse = (code: FailureCode, message: string): Refused => ({
+export const successResult = (message: string): CommandResult => ({ ok: true, message })
+export const refusalResult = (code: FailureCode, message: string): RefusedCommand => ({
   ok: false,
   code,
   message,
@@ -105,9 +105,9 @@ export type Effect =
   /**
    * Stores this node's state. The next write is issued only after `own-persisted`. Other effects do not wait for it.
    */
-  | { readonly type: 'persist-own'; readonly own: OwnState }
+  | { readonly type: 'persist-own'; readonly own: OwnNodeState }
   /** Writes the cache of known records. The write may be lost, but must be atomic. Nothing waits for it. */
-  | { readonly type: 'persist-known'; readonly known: readonly Carried[] }
+  | { readonly type: 'persist-known'; readonly known: readonly EntryWithTtl[] }
   /** Replaces the stored lists of one node. The next write is issued only after `lists-persisted`. */
   | ({ readonly type: 'persist-lists' } & StoredLists)
   /**
@@ -121,17 +121,17 @@ export type Effect =
       readonly anew: boolean
     }
   /** Answered by `containers-inspected`. */
-  | { readonly type: 'inspect-containers'; readonly questions: readonly ContainerQuestion[] }
+  | { readonly type: 'inspect-containers'; readonly questions: readonly ContainerLivenessQuery[] }
   /** Probes these addresses on the bridge by ARP or NDP. Answered by `addresses-probed`. */
-  | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuestion[] }
+  | { readonly type: 'probe-addresses'; readonly questions: readonly NeighbourQuery[] }
   /** Finds out which of these addresses are in use on the bridge. Answered by `bridge-scanned`. */
-  | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuestion[] }
+  | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuery[] }
   /** Flushes the neighbour cache entries of these addresses, because they have been granted to new containers. */
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
   /** Whether this node connects to others. It is offline until the first of these effects, but always listens. */
   | { readonly type: 'go-online'; readonly isOnline: boolean }
   | { readonly type: 'publish'; readonly entry: Entry }
-  | { readonly type: 'verdict'; readonly id: number; readonly verdict: Verdict }
+  | { readonly type: 'verdict'; readonly id: number; readonly verdict: GossipVerdict }
   | { readonly type: 'send'; readonly peer: NodeId; readonly message: SyncMessage }
   /** Closes the peer's connections, because it is not admitted or not needed. */
   | { readonly type: 'disconnect'; readonly peer: NodeId }
@@ -148,7 +148,7 @@ export type Effect =
       readonly nextHops: readonly Address[]
     }
   /** The complete list of neighbours to dial until they are connected. */
-  | { readonly type: 'seek'; readonly neighbours: readonly Neighbour[] }
+  | { readonly type: 'seek'; readonly neighbours: readonly DiscoveredHost[] }
   /** Makes a new connection to the peer, even if there is one. Answered by `peer-probed`. */
   | {
       readonly type: 'probe-peer'
@@ -162,9 +162,9 @@ export type Effect =
   /** Answered by `kernel-dumped` or `kernel-unreadable`. */
   | { readonly type: 'dump-kernel' }
   /** Answered by `next-hops-looked-up`. */
-  | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuestion[] }
+  | { readonly type: 'look-up-next-hops'; readonly questions: readonly NextHopQuery[] }
   /** Answered by `usage-looked-up`. */
-  | { readonly type: 'look-up-usage'; readonly questions: readonly UsageQuestion[] }
+  | { readonly type: 'look-up-usage'; readonly questions: readonly RouteUsageQuery[] }
   /** Answered by `uplink-located` or `kernel-unreadable`. Addresses in this node's `subnets` are never next hops. */
   | { readonly type: 'locate-uplink'; readonly subnets: readonly Prefix[] }
   /** Brings a kernel resource into its desired state, one request at a time per resource. Answered by `reconciled`. */
@@ -173,7 +173,7 @@ export type Effect =
    * Sends path probes, and starts echoing other hosts' probes at the address `from`. Answered by `probe-echoed` for
    * each probe that returns, or by `probes-blocked`.
    */
-  | ({ readonly type: 'send-probes' } & Probes)
+  | ({ readonly type: 'send-probes' } & ProbeBatch)
   /** Answered by `activity-read`. */
   | { readonly type: 'read-activity'; readonly families: readonly Family[] }
   | { readonly type: 'reply'; readonly id: number; readonly result: CommandResult }

@@ -2,13 +2,13 @@
 
 import type {
   Attachment,
-  ContainerAnswer,
+  ContainerLivenessResult,
   HeldAddress,
   LeaseDetails,
   LeaseRequest,
 } from './addresses/lease.ts'
 import type { Keyring } from './admission/keyring.ts'
-import type { Reported } from './codes/code.ts'
+import type { ReportedFacts } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceOutcome } from './kernel/resources.ts'
@@ -18,13 +18,13 @@ import type {
   KernelDump,
   NextHopAnswer,
   RouteResult,
-  UsageAnswer,
+  RouteUsageResult,
 } from './kernel/route.ts'
-import type { Activity } from './kernel/tables/activity.ts'
+import type { PrefixActivity } from './kernel/tables/activity.ts'
 import type { Uplink } from './kernel/uplink.ts'
-import type { ProbeAnswer } from './liveness/watch.ts'
+import type { PeerProbeResult } from './liveness/watch.ts'
 import type { Problem } from './note.ts'
-import type { ProbeEcho, Probes } from './paths/probe.ts'
+import type { ProbeBatch, ProbeEcho } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 import type { SyncMessage } from './sync-message.ts'
 
@@ -98,12 +98,12 @@ export type Event =
   | { readonly type: 'peer-overdue'; readonly peer: NodeId }
   /** One turn of this process's event loop took long, because it has more work than CPU time. */
   | { readonly type: 'starved' }
-  | { readonly type: 'peer-probed'; readonly peer: NodeId; readonly answer: ProbeAnswer }
+  | { readonly type: 'peer-probed'; readonly peer: NodeId; readonly answer: PeerProbeResult }
   | {
       readonly type: 'dialled-back'
       readonly peer: NodeId
       readonly addresses: readonly string[]
-      readonly answer: ProbeAnswer
+      readonly answer: PeerProbeResult
     }
   /** The peer proved its identity, but the operator does not admit it. `certificate` is what it showed, or empty. */
   | {
@@ -113,7 +113,7 @@ export type Event =
       readonly certificate: Uint8Array
     }
   /** The complete list of nodes found on the LAN recently. It is unverified, and good only for dialling them. */
-  | { readonly type: 'neighbours-found'; readonly neighbours: readonly Neighbour[] }
+  | { readonly type: 'neighbours-found'; readonly neighbours: readonly DiscoveredHost[] }
   /** The complete list of the orchestrator's hosts. */
   | { readonly type: 'hosts-listed'; readonly hosts: readonly ListedHost[] }
   /** Another process at this address has this node's own identity. */
@@ -137,7 +137,7 @@ export type Event =
   | { readonly type: 'kernel-overrun'; readonly reason: string }
   | { readonly type: 'routes-applied'; readonly results: readonly RouteResult[] }
   | { readonly type: 'next-hops-looked-up'; readonly answers: readonly NextHopAnswer[] }
-  | { readonly type: 'usage-looked-up'; readonly answers: readonly UsageAnswer[] }
+  | { readonly type: 'usage-looked-up'; readonly answers: readonly RouteUsageResult[] }
   | { readonly type: 'uplink-located'; readonly uplink: Uplink }
   | {
       readonly type: 'reconciled'
@@ -146,10 +146,10 @@ export type Event =
     }
   | ({ readonly type: 'probe-echoed' } & ProbeEcho)
   /** This host itself refused to send a probe. `error` is empty in a dry run. */
-  | { readonly type: 'probes-blocked'; readonly probes: Probes; readonly error: string }
+  | { readonly type: 'probes-blocked'; readonly probes: ProbeBatch; readonly error: string }
   /** Datagrams arrive faster than the agent reads them, so the kernel may have dropped probes and echoes. */
   | { readonly type: 'probes-overrun' }
-  | ({ readonly type: 'activity-read'; readonly error?: string } & Activity)
+  | ({ readonly type: 'activity-read'; readonly error?: string } & PrefixActivity)
   /** Another program changed the host's firewall and may have removed our part. */
   | { readonly type: 'firewall-changed' }
   /** The last `persist-own` is stored, unless there is an `error`. */
@@ -157,7 +157,7 @@ export type Event =
   | { readonly type: 'lists-persisted'; readonly error?: string | undefined }
   /** All changes of the last `persist-leases` are stored, or none because of `error`. */
   | { readonly type: 'leases-persisted'; readonly error?: string | undefined }
-  | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerAnswer[] }
+  | { readonly type: 'containers-inspected'; readonly answers: readonly ContainerLivenessResult[] }
   /** The addresses that nobody answered for. */
   | { readonly type: 'addresses-probed'; readonly silent: readonly Address[] }
   /** `scan` is absent if the scan failed. */
@@ -176,7 +176,7 @@ export interface ListedHost {
   readonly state: 'serving' | 'ready' | 'unready'
 }
 
-export interface Neighbour {
+export interface DiscoveredHost {
   /** A link-local IPv6 address has a zone: `fe80::1%eth0`. */
   readonly address: string
   readonly port: number
@@ -185,8 +185,8 @@ export interface Neighbour {
 }
 
 /** A problem that an adapter found. `active: false` clears the problem with the same code and subject. */
-export interface ProblemReport extends Reported {
-  readonly code: Extract<Problem, Reported>['code']
+export interface ProblemReport extends ReportedFacts {
+  readonly code: Extract<Problem, ReportedFacts>['code']
   readonly active: boolean
   /** The subject was discovered on the LAN, not configured. */
   readonly heard?: true

@@ -4,12 +4,12 @@
  */
 
 import type { Ipam } from './addresses/ipam.ts'
-import type { Cluster } from './claims/cluster.ts'
+import type { ClusterState } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
 import type { FeatureKernel } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
-import type { Lists } from './lists/lists.ts'
-import type { LivenessJudge } from './liveness/liveness.ts'
+import type { ListReplication } from './lists/lists.ts'
+import type { LivenessTracker } from './liveness/liveness.ts'
 import type { Problem } from './note.ts'
 import type { Path } from './paths/path.ts'
 import type { OwnRecord } from './records/own-record.ts'
@@ -22,24 +22,24 @@ import type { AgentView } from './view.ts'
 export type CreatePart = (context: Context, base: Base) => FeaturePart
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
-export type OffCheck = (base: Base) => Problem[]
+export type DisabledFeatureCheck = (base: Base) => Problem[]
 
 /** Picks members of a class, and forbids assignments to them. */
 type Narrow<Part, Members extends keyof Part> = Readonly<Pick<Part, Members>>
 
 /** Everything that a feature may use of the routing agent. State is read-only, and changes go through named methods. */
 export interface Base {
-  readonly cluster: Narrow<Cluster, 'subnetOf' | 'holder' | 'ownerOf'> & {
+  readonly cluster: Narrow<ClusterState, 'subnetOf' | 'holder' | 'ownerOf'> & {
     readonly records: Narrow<RecordMap, 'record' | 'records' | 'members' | 'size' | 'nameOf'>
-    readonly keepers: Narrow<Cluster['keepers'], 'isEmpty'>
+    readonly keepers: Narrow<ClusterState['keepers'], 'isEmpty'>
   }
-  readonly liveness: Narrow<LivenessJudge, 'of' | 'missed'>
+  readonly liveness: Narrow<LivenessTracker, 'of' | 'missed'>
   readonly ipam: Narrow<
     Ipam,
     'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
   >
   readonly kernel: FeatureKernel
-  readonly lists: Narrow<Lists, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
+  readonly lists: Narrow<ListReplication, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }
   readonly staged: Narrow<StagedSettings, 'add' | 'isWaiting'>

@@ -1,9 +1,9 @@
 /** The report in which a node tells other nodes about its own health. */
 
-import { causesOf } from './codes/causes.ts'
-import { type Description, type Level, levelsBySeverity } from './codes/code.ts'
+import { findProblemCauses } from './codes/causes.ts'
+import { type CodeDescription, levelsBySeverity, type SeverityLevel } from './codes/code.ts'
 import type { Problem } from './note.ts'
-import type { Failing, NodeId } from './records/record.ts'
+import type { NodeFailureState, NodeId } from './records/record.ts'
 import type { AgentView, Convergence } from './view.ts'
 
 export interface HealthReport {
@@ -17,22 +17,22 @@ export interface HealthReport {
   readonly problemCount: number
 }
 
-export interface DescribedProblem extends Description {
+export interface DescribedProblem extends CodeDescription {
   readonly code: string
 }
 
 /** Why a node has sent no report. */
-export type NoReport = Failing | 'too-old' | 'no-answer'
+export type MissingReportReason = NodeFailureState | 'too-old' | 'no-answer'
 
 export interface NodeHealth {
   readonly node: NodeId
   readonly name: string
   readonly software: string
-  readonly report: HealthReport | NoReport
+  readonly report: HealthReport | MissingReportReason
 }
 
 export interface HealthCodec {
-  describe(problem: Problem): Description
+  describe(problem: Problem): CodeDescription
   /** Signs this node's report, so that the nodes that pass it on cannot change it. */
   seal(report: HealthReport): Uint8Array
   /** Returns undefined if the report is malformed or forged. */
@@ -49,19 +49,19 @@ export const healthLimits = { problems: 3, textLength: 400, reportBytes: 8_192 }
  * Builds this node's health report. Omits `node-down` problems and their consequences, because the failed nodes are
  * listed separately.
  */
-export function ownHealth(
+export function buildOwnHealthReport(
   view: AgentView,
   describe: HealthCodec['describe'],
   addressesOf: (node: NodeId) => readonly string[],
 ): Omit<HealthReport, 'node' | 'query'> {
   const all = view.problems
-  const causes = causesOf(all, addressesOf)
+  const causes = findProblemCauses(all, addressesOf)
   const own = all.flatMap((problem, at) => {
     const cause = all[causes[at] ?? -1]
     if (problem.code === 'node-down' || cause?.code === 'node-down') return []
     return { code: problem.code, ...describe(problem), isEffect: cause !== undefined }
   })
-  const rank = (level: Level) => levelsBySeverity.indexOf(level)
+  const rank = (level: SeverityLevel) => levelsBySeverity.indexOf(level)
   const problems = own
     .sort((a, b) => Number(a.isEffect) - Number(b.isEffect) || rank(a.level) - rank(b.level))
     .slice(0, healthLimits.problems)

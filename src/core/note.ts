@@ -1,7 +1,7 @@
 /** The types of notes (log events), problems and failures, derived from the declarations of their codes. */
 
-import type { failures } from './codes/failures.ts'
-import type { baseTopics } from './codes/topics.ts'
+import type { failureCodes } from './codes/failures.ts'
+import type { baseCodesByTopic } from './codes/topics.ts'
 
 /** Each feature's `codes.ts` adds its table here. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
@@ -16,9 +16,11 @@ export type Problem = NotesOf<Table, { readonly check: string }>
 export type ProblemCode = Problem['code']
 
 /** Why a command, an API call or a start failed. */
-export type FailureCode = keyof typeof failures | Exclude<CodesOf<Table>, Note['code']>
+export type FailureCode = keyof typeof failureCodes | Exclude<CodesOf<Table>, Note['code']>
 
-type Table = (typeof baseTopics & FeatureCodes)[keyof typeof baseTopics | keyof FeatureCodes]
+type Table = (typeof baseCodesByTopic & FeatureCodes)[
+  | keyof typeof baseCodesByTopic
+  | keyof FeatureCodes]
 
 type CodesOf<T> = T extends unknown ? keyof T : never
 

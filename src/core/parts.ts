@@ -3,39 +3,39 @@
  * passed here.
  */
 
-import { Addresses } from './addresses/addresses.ts'
+import { ContainerAddresses } from './addresses/addresses.ts'
 import { Admission } from './admission/admission.ts'
 import { KeyRotation } from './admission/key-rotation.ts'
-import { Trust } from './admission/trust.ts'
-import { Claimant } from './claims/claimant.ts'
-import { Cluster } from './claims/cluster.ts'
-import { MemberReport } from './claims/members.ts'
-import { Commands } from './commands.ts'
+import { TrustStore } from './admission/trust.ts'
+import { SubnetClaimant } from './claims/claimant.ts'
+import { ClusterState } from './claims/cluster.ts'
+import { MembershipReporter } from './claims/members.ts'
+import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, CreatePart, OffCheck } from './feature-part.ts'
-import { Comparison } from './gossip/comparison.ts'
-import { Farewell } from './gossip/farewell.ts'
+import type { Base, CreatePart, DisabledFeatureCheck } from './feature-part.ts'
+import { AntiEntropy } from './gossip/comparison.ts'
+import { LeaveAnnouncer } from './gossip/farewell.ts'
 import { HealthSurvey, type HealthSurveyDeps } from './gossip/health-survey.ts'
-import { Identity } from './gossip/identity.ts'
-import { Joining } from './gossip/joining.ts'
-import { Overlay } from './gossip/overlay.ts'
-import { Publisher } from './gossip/publisher.ts'
-import { Receiver } from './gossip/receiver.ts'
-import { Sponsor } from './gossip/sponsor.ts'
+import { IdentityGuard } from './gossip/identity.ts'
+import { ClusterJoiner } from './gossip/joining.ts'
+import { PeerOverlay } from './gossip/overlay.ts'
+import { RecordPublisher } from './gossip/publisher.ts'
+import { EntryReceiver } from './gossip/receiver.ts'
+import { JoinSponsor } from './gossip/sponsor.ts'
 import { FeatureKernel } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
-import { Host } from './kernel/networks.ts'
-import { Lists } from './lists/lists.ts'
-import { Endings } from './liveness/endings.ts'
-import { Inventory } from './liveness/inventory.ts'
-import { LivenessJudge } from './liveness/liveness.ts'
+import { HostInterfaces } from './kernel/networks.ts'
+import { ListReplication } from './lists/lists.ts'
+import { Evictions } from './liveness/endings.ts'
+import { HostInventory } from './liveness/inventory.ts'
+import { LivenessTracker } from './liveness/liveness.ts'
 import { stageEncryption } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type RecordContents } from './records/own-record.ts'
-import { OwnStore } from './records/own-state.ts'
+import { OwnStateStore } from './records/own-state.ts'
 import { Peers } from './records/peers.ts'
 import { recordIn } from './records/record.ts'
 import { RecordCache } from './records/record-cache.ts'
@@ -48,14 +48,14 @@ export interface AgentConfig extends CoreConfig {
   /** The parts of the features that are on. */
   readonly parts?: readonly CreatePart[]
   /** The checks of the features that are off. */
-  readonly offChecks?: readonly OffCheck[]
+  readonly offChecks?: readonly DisabledFeatureCheck[]
 }
 
 /**
  * Callbacks that involve many components. The agent implements them, because it defines the order in which components
  * run.
  */
-interface Order {
+interface AgentCallbacks {
   changed(change: RecordChange): void
   entered(): void
   /** Completes pending changes of the contents of this node's record. */
@@ -65,20 +65,20 @@ interface Order {
 
 const spreadMs = 1_000
 
-export type Parts = ReturnType<typeof createParts>
+export type AgentComponents = ReturnType<typeof createAgentComponents>
 
-export function createParts(
+export function createAgentComponents(
   context: Context,
   config: AgentConfig,
   restored: StoredState,
-  order: Order,
+  order: AgentCallbacks,
 ) {
   const former = recordIn(restored.own.entry)
   const peers = new Peers()
-  const host = new Host()
-  const trust = new Trust(config, restored.own)
+  const host = new HostInterfaces()
+  const trust = new TrustStore(config, restored.own)
   const own = new OwnRecord(config, trust, restored.own, context.now)
-  const store: OwnStore = new OwnStore(context, restored.own, () => {
+  const store: OwnStateStore = new OwnStateStore(context, restored.own, () => {
     const { detours } = finder.paths
     return {
       ...own.state,
@@ -90,7 +90,7 @@ export function createParts(
   })
   const records = new RecordMap(config.timing.tombstoneMs, limitsOf(config), order.changed)
   const cache = new RecordCache(context, records)
-  const lists = new Lists(context, restored, {
+  const lists = new ListReplication(context, restored, {
     records,
     peers,
     isRouting: (): boolean => !(kernel.router.settled && kernel.router.states.areInUse),
@@ -102,32 +102,47 @@ export function createParts(
   const publishLater = () => publisher.publishCalmlyIn(spreadMs * context.rng())
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 
-  const expelled = () => overlay.drawIn(0)
+  const expelled = () => overlay.recomputeIn(0)
   const admission: Admission = new Admission(context, trust, {
     ...known,
-    judge: (prefixes) => cluster.judge(prefixes),
+    reevaluate: (prefixes) => cluster.reevaluate(prefixes),
     expelled,
   })
   const rotation: KeyRotation = new KeyRotation(context, { ...known, publishLater, expelled })
   const reclaimSoon = () => endings.reclaimSoon()
-  const liveness: LivenessJudge = new LivenessJudge(context, {
+  const liveness: LivenessTracker = new LivenessTracker(context, {
     ...known,
     reclaimSoon,
     ending: () => endings.pending.keys(),
     reselect: (prefixes) => cluster.touch(prefixes),
     refuteAbsence: (by) => publisher.refuteAbsence(by),
     retractIn: (delayMs) => publisher.publishCalmlyIn(delayMs),
-    redrawIn: (delayMs) => overlay.drawIn(delayMs),
+    redrawIn: (delayMs) => overlay.recomputeIn(delayMs),
     unreachable: (node) => finder.nat.site.split(node),
   })
-  const inventory = new Inventory(context, records, reclaimSoon)
-  const endings: Endings = new Endings(context, { ...known, liveness, inventory })
+  const inventory = new HostInventory(context, records, reclaimSoon)
+  const endings: Evictions = new Evictions(context, { ...known, liveness, inventory })
 
-  const cluster = new Cluster(context, records, trust, peers, (node) => endings.pending.has(node))
-  const members = new MemberReport(context, records, peers)
+  const cluster = new ClusterState(context, records, trust, peers, (node) =>
+    endings.pending.has(node),
+  )
+  const members = new MembershipReporter(context, records, peers)
   const locals = (pool: Prefix) => kernel.router.locals.inside(pool)
-  const judged = { ...known, admission, rotation, liveness, inventory, endings, cluster, members }
-  const claimant: Claimant = new Claimant(context, { ...judged, locals }, former?.claims ?? [])
+  const membership = {
+    ...known,
+    admission,
+    rotation,
+    liveness,
+    inventory,
+    endings,
+    cluster,
+    members,
+  }
+  const claimant: SubnetClaimant = new SubnetClaimant(
+    context,
+    { ...membership, locals },
+    former?.claims ?? [],
+  )
 
   const contents = (): RecordContents => ({
     claims: claimant.claims,
@@ -137,7 +152,7 @@ export function createParts(
     ...addresses.keeping.contents,
   })
   const spreadSoon = () => comparison.spreadSoon()
-  const publisher: Publisher = new Publisher(context, own, {
+  const publisher: RecordPublisher = new RecordPublisher(context, own, {
     ...known,
     spreadSoon,
     tenure: cluster.tenure,
@@ -147,19 +162,32 @@ export function createParts(
     },
     published: () => commands.answer('published'),
   })
-  const farewell = new Farewell(context, peers)
+  const farewell = new LeaveAnnouncer(context, peers)
   const reports = new ReportedProblems(context, (report) => !joining.isFormerSeed(report))
-  const joining: Joining = new Joining(context, { ...judged, reports }, order.entered)
-  const identity = new Identity(context, { ...known, publisher, joining }, former)
-  const sponsor = new Sponsor(context, { ...judged, claimant })
-  const overlay = new Overlay(context, { ...judged, joining })
-  const gossip = { ...judged, claimant, publisher, farewell, joining, identity, sponsor, overlay }
-  const receiver = new Receiver(context, { ...gossip, spreadSoon })
-  const comparison: Comparison = new Comparison(context, { ...gossip, receiver })
-  const survey = new HealthSurvey(context, { ...judged, ownHealth: order.ownHealth })
+  const joining: ClusterJoiner = new ClusterJoiner(
+    context,
+    { ...membership, reports },
+    order.entered,
+  )
+  const identity = new IdentityGuard(context, { ...known, publisher, joining }, former)
+  const sponsor = new JoinSponsor(context, { ...membership, claimant })
+  const overlay = new PeerOverlay(context, { ...membership, joining })
+  const gossip = {
+    ...membership,
+    claimant,
+    publisher,
+    farewell,
+    joining,
+    identity,
+    sponsor,
+    overlay,
+  }
+  const receiver = new EntryReceiver(context, { ...gossip, spreadSoon })
+  const comparison: AntiEntropy = new AntiEntropy(context, { ...gossip, receiver })
+  const survey = new HealthSurvey(context, { ...membership, ownHealth: order.ownHealth })
 
   const finder: PathFinder = new PathFinder(context, {
-    ...judged,
+    ...membership,
     host,
     routes: () => kernel.router,
     readiness: (path, candidate) => kernel.resources.readiness(path, candidate),
@@ -173,7 +201,11 @@ export function createParts(
     hasDevice: () => kernel.resources.hasWireguardDevice,
   })
   const kernel: HostKernel = new HostKernel(context, { ...gossip, host, finder })
-  const addresses: Addresses = new Addresses(context, { ...gossip, kernel }, restored.leases)
+  const addresses: ContainerAddresses = new ContainerAddresses(
+    context,
+    { ...gossip, kernel },
+    restored.leases,
+  )
   const offered: Base['offered'] = {}
   const parts = { ...gossip, ...addresses, comparison, survey, staged, finder, kernel, offered }
   const base: Base = {
@@ -190,7 +222,7 @@ export function createParts(
 
   const features = (config.parts ?? []).map((create) => create(context, base))
   Object.assign(offered, ...features.map(({ view }) => view))
-  const commands: Commands = new Commands(context, parts)
+  const commands: CommandHandler = new CommandHandler(context, parts)
   const { offChecks = [] } = config
   return {
     ...parts,

@@ -2,12 +2,12 @@
 
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { Page } from './lists/pages.ts'
-import type { PathMessage } from './paths/probe.ts'
+import type { ListPage } from './lists/pages.ts'
+import type { PathTestMessage } from './paths/probe.ts'
 import type { Entry, NodeId } from './records/record.ts'
 
 /** Identifies the version of one replicated item: a node's entry, or a prefix's fence (reclaim counter). */
-export interface Stamp {
+export interface VersionStamp {
   readonly id: string
   /** Incarnation and seqno of an entry, or the fence and 0. */
   readonly version: readonly [number, number]
@@ -16,7 +16,7 @@ export interface Stamp {
 }
 
 /** An entry in transit, with the remaining lifetime of a tombstone. */
-export interface Carried {
+export interface EntryWithTtl {
   readonly entry: Entry
   /**
    * The tombstone's remaining lifetime, or 0 if it has expired and only proves that prefixes were freed. For a record
@@ -35,13 +35,13 @@ export type SyncMessage =
   | {
       readonly type: 'summary'
       readonly buckets: readonly number[]
-      readonly stamps: readonly Stamp[]
+      readonly stamps: readonly VersionStamp[]
       readonly last: boolean
     }
   /** Carries entries that the receiver lacks, and asks for others. `last`: no more deltas follow. */
   | {
       readonly type: 'delta'
-      readonly carried: readonly Carried[]
+      readonly carried: readonly EntryWithTtl[]
       readonly want: readonly string[]
       readonly last: boolean
       /** The sender passes entries on for a newcomer, so connections to and from that node can wait. */
@@ -64,7 +64,7 @@ export type SyncMessage =
    * receiver's external address.
    */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
-  | PathMessage
+  | PathTestMessage
   | HealthMessage
   | ListMessage
 
@@ -83,7 +83,7 @@ export type ListMessage =
   | {
       readonly type: 'pages'
       readonly id: number
-      readonly lists: readonly (readonly Page[])[]
+      readonly lists: readonly (readonly ListPage[])[]
       readonly isCut: boolean
     }
 
@@ -93,7 +93,7 @@ export type HealthMessage =
   /** Carries signed reports towards the node that asked. */
   | { readonly type: 'health'; readonly query: string; readonly reports: readonly Uint8Array[] }
 
-export type Delta = Extract<SyncMessage, { type: 'delta' }>
+export type DeltaMessage = Extract<SyncMessage, { type: 'delta' }>
 
 export const syncLimits = {
   /** Limit on one encoded message. The transport refuses longer ones. */

@@ -1,6 +1,6 @@
 /** Answers the questions that the transport asks before it dials or accepts a peer. */
 
-import type { Parts } from './parts.ts'
+import type { AgentComponents } from './parts.ts'
 import { fullMeshMax } from './records/peers.ts'
 import type { NodeId } from './records/record.ts'
 
@@ -30,7 +30,7 @@ export interface TransportView {
   refusal(peer: NodeId, certificate: Uint8Array): string | undefined
 }
 
-export function transportViewOf(parts: Parts): TransportView {
+export function transportViewOf(parts: AgentComponents): TransportView {
   const { context, records, liveness, inventory, admission, rotation } = parts
   const addressesOf = (node: NodeId) => records.record(node)?.addresses ?? []
   const hasMember = (node: NodeId) =>

@@ -1,16 +1,16 @@
 /** The state that an agent shows to the API and to the simulator's checkers. */
 
-import type { Attachment, Lease, RestingAddress } from './addresses/lease.ts'
+import type { Attachment, Lease, ReleasedAddress } from './addresses/lease.ts'
 import type { AdmissionMode } from './admission/credential.ts'
-import type { Step } from './claims/ownership.ts'
-import type { Refusal } from './codes/refusal.ts'
-import type { Bypass } from './host/usage.ts'
+import type { PrecedenceRule } from './claims/ownership.ts'
+import type { RouteRefusal } from './codes/refusal.ts'
+import type { RouteBypass } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
-import type { KernelRoute, RouteTarget, WrapReason } from './kernel/route.ts'
+import type { EncapsulationReason, KernelRoute, RouteTarget } from './kernel/route.ts'
 import type { Liveness } from './liveness/observations.ts'
 import type { Problem } from './note.ts'
-import type { OffLink, PathView } from './paths/findings.ts'
+import type { OffLinkNextHop, PathView } from './paths/findings.ts'
 import type { Claim, NodeId, NodeRecord } from './records/record.ts'
 
 /** Each property is computed when it is read. */
@@ -48,14 +48,14 @@ export interface AgentView {
   readonly convergence: Convergence
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
-  readonly kept: readonly KeptView[]
+  readonly kept: readonly KeptLeaseView[]
   /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
-  readonly translationOf?: (address: Address) => Translation | undefined
+  readonly translationOf?: (address: Address) => AddressTranslation | undefined
 }
 
-export interface Translation {
+export interface AddressTranslation {
   /** A description that completes the sentence "ADDRESS is ...". */
   readonly text: string
   /** The addresses to which packets are redirected. Empty if they are rejected. */
@@ -70,7 +70,7 @@ export interface DiscoveryView {
   readonly heard: number
 }
 
-export interface KeptView {
+export interface KeptLeaseView {
   readonly lease: Lease
   /** The node whose container also has the address and keeps it. Empty if this node keeps it. */
   readonly lostTo: string
@@ -81,12 +81,12 @@ export interface IpamView {
   /** The subnets that addresses are granted from, at most one per family. */
   readonly subnets: readonly SubnetView[]
   leases(): readonly Lease[]
-  resting(): readonly RestingAddress[]
+  resting(): readonly ReleasedAddress[]
   /** Returns the attachment's leases, IPv4 first. */
   of(attachment: Attachment): readonly Lease[]
   at(address: Address): Lease | undefined
   /** Returns the last lease of a released address. */
-  lastAt(address: Address): RestingAddress | undefined
+  lastAt(address: Address): ReleasedAddress | undefined
   /** How many addresses were granted again within a minute of their release. */
   readonly reusedEarly: number
 }
@@ -122,7 +122,7 @@ export interface ClaimView {
    */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The winner's name and the rule that decided. Undefined if this claim won. */
-  readonly lost: { readonly to: string; readonly by: Step } | undefined
+  readonly lost: { readonly to: string; readonly by: PrecedenceRule } | undefined
   readonly own: boolean
 }
 
@@ -135,15 +135,15 @@ export interface RouteView {
   readonly wanted: RouteTarget | undefined
   readonly kernel: KernelRoute | undefined
   readonly state: RouteState
-  readonly refusal: Refusal | undefined
+  readonly refusal: RouteRefusal | undefined
   /** What a refused route conflicts with, if another node is involved. */
   readonly refusedFor: string
   /** Undefined if no tunnel is used. */
-  readonly wrapped?: WrapReason | undefined
+  readonly wrapped?: EncapsulationReason | undefined
   readonly path?: PathView | undefined
-  readonly offLink?: OffLink | undefined
+  readonly offLink?: OffLinkNextHop | undefined
   /** Why packets do not take the route, if it is shadowed or dead. */
-  readonly shadow: Bypass | undefined
+  readonly shadow: RouteBypass | undefined
   /** The kernel's error, if writing the route failed. */
   readonly error: string
 }

@@ -1,23 +1,24 @@
 /** Runs `starling agent`: reads the settings and starts the agent or a dry run. */
 
-import { storedPools } from '../adapters/store/store.ts'
+import { readStoredPools } from '../adapters/store/store.ts'
 import { loadConfig, printProblems } from '../config/config.ts'
 import { schemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
-import type { Outcome } from './hooks.ts'
+import type { AgentExit } from './hooks.ts'
 
 export async function agentCommand(
   args: readonly string[],
   stop: AbortSignal,
   loadList: () => Promise<{ readonly features: readonly DaemonFeature[] }>,
-): Promise<Outcome> {
+): Promise<AgentExit> {
   const { features } = await loadList()
   const schema = schemaOf(features)
   const isDry = args.includes('--dry-run')
   const options = isDry && args.includes('--json') ? ({ json: true } as const) : {}
   const others = isDry ? ['--dry-run', '--json'] : []
-  const load = () => loadConfig({ schema, args, env: process.env, others, storedPools })
+  const load = () =>
+    loadConfig({ schema, args, env: process.env, others, storedPools: readStoredPools })
   let result = load()
   for (const { prepare } of result.ok && !isDry
     ? (await loadFeatures(features, result.config)).hooks

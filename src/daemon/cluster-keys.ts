@@ -4,7 +4,7 @@
 
 import type { Config } from '../config/derived.ts'
 import { readKeyHistory } from '../config/key-changes.ts'
-import { problemText } from '../config/source.ts'
+import { formatConfigProblem } from '../config/source.ts'
 import type { Keyring } from '../core/admission/keyring.ts'
 import { clusterKeyOf, keyringOf } from '../wire/cluster-key.ts'
 import type { KeyHistory } from '../wire/key-history.ts'
@@ -27,7 +27,7 @@ export class ClusterKeys {
   reload(): Keyring | string {
     if (this.#file === undefined) return 'this agent has no clusterKeyFile to read'
     const history = readKeyHistory(this.#file, 'clusterKeyFile')
-    return 'mend' in history ? problemText(history) : this.#add(history)
+    return 'mend' in history ? formatConfigProblem(history) : this.#add(history)
   }
 
   /** Returns the keys with these ids, followed by the additional keys from `clusterKeyAccept`. */

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
 import { replaceFile } from '../adapters/host/whole-file.ts'
-import type { Outcome } from './hooks.ts'
+import type { AgentExit } from './hooks.ts'
 
 const name = 'agent.js'
 /**
@@ -22,7 +22,7 @@ const headerBytes = 8
 
 /** The exports of the bundled script, which includes its own list of features. */
 interface Agent {
-  agentCommand(args: readonly string[], stop: AbortSignal): Promise<Outcome>
+  agentCommand(args: readonly string[], stop: AbortSignal): Promise<AgentExit>
 }
 
 export const agentCommand: Agent['agentCommand'] = async (args, stop) => {

@@ -3,53 +3,58 @@
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import { programFirewall } from '../adapters/firewall/firewall.ts'
-import { judgeForwarded } from '../adapters/firewall/forwarded.ts'
-import { hasNetAdmin, readInabilities } from '../adapters/host/abilities.ts'
+import { createFirewall } from '../adapters/firewall/firewall.ts'
+import { evaluateForwardedPacket } from '../adapters/firewall/forwarded.ts'
+import { hasNetAdmin, readLimitations } from '../adapters/host/abilities.ts'
 import { readBootId } from '../adapters/host/boot.ts'
 import { hostContainers } from '../adapters/host/containers.ts'
-import { answers } from '../adapters/host/probe.ts'
+import { isHostResponding } from '../adapters/host/probe.ts'
 import { UdpProbes } from '../adapters/host/udp-probes.ts'
 import { libp2pTransport } from '../adapters/libp2p/transport.ts'
-import { inspectKernel, type KernelInspection } from '../adapters/netlink/inspection.ts'
+import { createKernelInspector, type KernelInspection } from '../adapters/netlink/inspection.ts'
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
 import { NftablesListener } from '../adapters/netlink/nftables-listener.ts'
-import { openAdmission } from '../adapters/store/admission.ts'
+import { loadAdmissionConfig } from '../adapters/store/admission.ts'
 import { openIdentity } from '../adapters/store/identity.ts'
 import { type OpenedLeases, openLeases } from '../adapters/store/leases.ts'
 import { openStore } from '../adapters/store/store.ts'
 import { openWireguardSecret } from '../adapters/store/wireguard-secret.ts'
 import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
-import { type FanOut, fanOut, type History, rememberNotes } from '../adapters/telemetry/notes.ts'
+import {
+  createNoteFanOut,
+  createNoteHistory,
+  type NoteFanOut,
+  type NoteHistory,
+} from '../adapters/telemetry/notes.ts'
 import { serveApi } from '../api/server.ts'
-import { clearSocket, listenOnSocket } from '../api/socket.ts'
+import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
 import { writtenSetting } from '../config/config.ts'
-import { crampedPools } from '../config/derived.ts'
+import { poolsWithUndersizedSubnets } from '../config/derived.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
-import type { OwnState } from '../core/effect.ts'
+import type { OwnNodeState } from '../core/effect.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
 import { firewallName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
-import { addDuration, noDurations } from '../ports/durations.ts'
+import { addDuration, emptyHistogram } from '../ports/durations.ts'
 import type { Firewall } from '../ports/firewall.ts'
-import type { Offers } from '../ports/offers.ts'
-import type { Remote } from '../ports/remote.ts'
+import type { FeatureOffers } from '../ports/offers.ts'
+import type { PeerRpc } from '../ports/remote.ts'
 import type { Store } from '../ports/store.ts'
 import { systemClock } from '../ports/system-clock.ts'
-import { reasonOf } from '../ports/thrown.ts'
-import { noTraffic } from '../ports/traffic.ts'
+import { errorMessageOf } from '../ports/thrown.ts'
+import { emptyTrafficCounters } from '../ports/traffic.ts'
 import type { Transport } from '../ports/transport.ts'
 import { AgentOperator } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
-import { wireguardKeyOf } from '../wire/wireguard-key.ts'
+import { deriveWireguardKey } from '../wire/wireguard-key.ts'
 import { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
-import type { DaemonContext, Outcome, Running } from './hooks.ts'
+import type { AgentExit, DaemonContext, RunningFeature } from './hooks.ts'
 import {
-  type CoreParts,
+  type CoreDeps,
   coreConfig,
   discoveryOf,
   netlinkOptions,
@@ -65,7 +70,7 @@ export async function runAgent(
   { config, settings, warnings }: LoadedConfig,
   features: LoadedFeatures,
   stop: AbortSignal,
-): Promise<Outcome> {
+): Promise<AgentExit> {
   const log = logTelemetry({ ...config.log, clock: systemClock, describe: features.describe })
   for (const warning of warnings) log.warn(warning)
   try {
@@ -74,7 +79,7 @@ export async function runAgent(
       return 1
     }
     // If another agent is running, exit before touching the state.
-    await clearSocket(config.socket)
+    await removeStaleSocket(config.socket)
     let isNew = false
     const keys = await openIdentity(config.stateDir, () => {
       isNew = true
@@ -87,7 +92,7 @@ export async function runAgent(
     const stored = await store.load()
     const leases = await openLeases(config.stateDir, keys.id, hasGranted(stored.own))
     const snapshot = { ...stored, leases: leases.stored }
-    const admission = await openAdmission({ config, keys, stored: stored.own })
+    const admission = await loadAdmissionConfig({ config, keys, stored: stored.own })
     if (typeof admission === 'string') {
       log.error(admission)
       return 2
@@ -99,7 +104,8 @@ export async function runAgent(
       keys,
       clusterKeys: new ClusterKeys(config),
       wireguardKey:
-        config.encryption && wireguardKeyOf(await openWireguardSecret(config.stateDir), keys.id),
+        config.encryption &&
+        deriveWireguardKey(await openWireguardSecret(config.stateDir), keys.id),
       store,
       leases,
       snapshot,
@@ -111,14 +117,14 @@ export async function runAgent(
     lock.close()
     return outcome
   } catch (error) {
-    log.error(reasonOf(error), codeOf(error))
+    log.error(errorMessageOf(error), codeOf(error))
     return 1
   } finally {
     log.close()
   }
 }
 
-interface DaemonParts extends CoreParts {
+interface DaemonDeps extends CoreDeps {
   readonly settings: readonly EffectiveSetting[]
   readonly store: Store
   readonly leases: OpenedLeases
@@ -126,46 +132,46 @@ interface DaemonParts extends CoreParts {
 }
 
 class Daemon {
-  readonly #parts: DaemonParts
-  readonly #history: History = rememberNotes(Date.now)
-  readonly #telemetry: FanOut
+  readonly #deps: DaemonDeps
+  readonly #history: NoteHistory = createNoteHistory(Date.now)
+  readonly #telemetry: NoteFanOut
   readonly #kernel: NetlinkKernel
   readonly #inspection: KernelInspection
   readonly #firewall: Firewall
   readonly #probes: UdpProbes
-  readonly #transport: Transport & Remote
+  readonly #transport: Transport & PeerRpc
   readonly #discovery: Discovery | undefined
   readonly #featureEffects: FeatureEffectDispatcher
   readonly #runner: EffectRunner
   readonly #loop: EventLoop
   readonly #operator: AgentOperator
-  readonly #traffic = noTraffic()
-  readonly #applied = noDurations([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
+  readonly #traffic = emptyTrafficCounters()
+  readonly #applied = emptyHistogram([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
   readonly #reportProblem = (report: ProblemReport): void =>
     this.#deliver({ type: 'problem-reported', report })
-  #end: (outcome: Outcome) => void = () => undefined
+  #end: (outcome: AgentExit) => void = () => undefined
 
-  constructor(parts: DaemonParts) {
-    this.#parts = parts
-    const { config, keys, store, leases, snapshot, log } = parts
-    this.#telemetry = fanOut([log, this.#history], (thrown) =>
+  constructor(deps: DaemonDeps) {
+    this.#deps = deps
+    const { config, keys, store, leases, snapshot, log } = deps
+    this.#telemetry = createNoteFanOut([log, this.#history], (thrown) =>
       log.warn(`a watcher failed: ${String(thrown)}`),
     )
     const netlink = netlinkOptions(config, keys.id)
-    this.#inspection = inspectKernel(netlink.scope)
-    this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: parts.wireguardKey?.privateKey })
-    this.#firewall = programFirewall({
-      ownTables: parts.features.ownTables,
+    this.#inspection = createKernelInspector(netlink.scope)
+    this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: deps.wireguardKey?.privateKey })
+    this.#firewall = createFirewall({
+      ownTables: deps.features.ownTables,
       name: firewallName(config.protocol),
       clock: systemClock,
       listen: (handlers) => new NftablesListener(handlers),
     })
     this.#probes = new UdpProbes(config.port, this.#deliver)
-    const agent = new Agent(coreConfig(parts), snapshot, Math.random, systemClock.now())
-    const options = transportOptions(parts, agent, this.#traffic)
+    const agent = new Agent(coreConfig(deps), snapshot, Math.random, systemClock.now())
+    const options = transportOptions(deps, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
-    this.#discovery = discoveryOf(parts, options)
+    this.#discovery = discoveryOf(deps, options)
     this.#operator = new AgentOperator({
       view: () => agent.view(),
       watch: this.#telemetry.watch,
@@ -197,25 +203,25 @@ class Daemon {
       clock: systemClock,
       perform: this.#runner.perform,
       failed: (error) => {
-        log.error(reasonOf(error), codeOf(error))
+        log.error(errorMessageOf(error), codeOf(error))
         this.#end(1)
       },
     })
   }
 
-  async run(stop: AbortSignal): Promise<Outcome> {
-    const { config, log, bootId, settings, features } = this.#parts
-    const ended = new Promise<Outcome>((resolve) => {
+  async run(stop: AbortSignal): Promise<AgentExit> {
+    const { config, log, bootId, settings, features } = this.#deps
+    const ended = new Promise<AgentExit>((resolve) => {
       this.#end = resolve
     })
-    const offers: Offers = {}
+    const offers: FeatureOffers = {}
     const { describe, apis, ownTables } = features
     const shared = {
       config,
       clock: systemClock,
       operator: this.#operator,
       remote: this.#transport,
-      inabilities: () => readInabilities(this.#operator.view().ipam.leases()),
+      inabilities: () => readLimitations(this.#operator.view().ipam.leases()),
       recent: this.#history.last,
       describe,
       offers,
@@ -229,14 +235,14 @@ class Daemon {
       services: features.hooks.flatMap((hooks) => hooks.service?.(shared) ?? []),
       inspection: {
         ...this.#inspection,
-        answers,
+        answers: isHostResponding,
         firewall: (packet) =>
-          judgeForwarded(packet, config.firewall?.opens ? '' : config.bridge, ownTables),
+          evaluateForwardedPacket(packet, config.firewall?.opens ? '' : config.bridge, ownTables),
         tables: this.#firewall.tables,
-        judges: features.hooks.flatMap(({ explain }) => explain ?? []),
+        evaluators: features.hooks.flatMap(({ explain }) => explain ?? []),
       },
       features: apis,
-      readKeyring: () => this.#parts.clusterKeys.reload(),
+      readKeyring: () => this.#deps.clusterKeys.reload(),
       settings: settings.map(writtenSetting),
     })
     const context: DaemonContext = {
@@ -256,7 +262,7 @@ class Daemon {
       kernelWaitMs: () => (this.#loop.isClosed ? undefined : this.#runner.kernelWaitMs),
     }
     const stopListening = this.#listenTo(stop)
-    const running: (Running | undefined)[] = [api]
+    const running: (RunningFeature | undefined)[] = [api]
     try {
       for (const hooks of features.hooks) running.push(await hooks.listen?.(context))
       await this.#kernel.start(this.#deliver)
@@ -264,7 +270,7 @@ class Daemon {
       this.#firewall.watch(() => this.#deliver({ type: 'firewall-changed' }))
       this.#discovery?.start(this.#deliver)
       this.#deliver({ type: 'started' })
-      for (const pool of crampedPools(config))
+      for (const pool of poolsWithUndersizedSubnets(config))
         this.#reportProblem({
           code: 'subnets-cramped',
           subject: pool.prefix.text,
@@ -281,7 +287,7 @@ class Daemon {
   }
 
   /** Stops all adapters. Routes and the subnet claim remain, so a restart causes no outage. */
-  async #stop(running: readonly (Running | undefined)[]): Promise<void> {
+  async #stop(running: readonly (RunningFeature | undefined)[]): Promise<void> {
     this.#loop.close()
     this.#operator.close()
     this.#probes.stop()
@@ -291,7 +297,7 @@ class Daemon {
   }
 
   #listenTo(stop: AbortSignal): () => void {
-    const { log } = this.#parts
+    const { log } = this.#deps
     const end = () => {
       // After leaving the cluster, exit with 0 even on a signal, so that the supervisor does not restart the agent.
       if (this.#operator.view().phase === 'left') return this.#end(0)
@@ -313,7 +319,7 @@ class Daemon {
 }
 
 /** True if this node has ever granted an address from its subnets, in which case the lease file must exist. */
-const hasGranted = ({ entry }: OwnState): boolean =>
+const hasGranted = ({ entry }: OwnNodeState): boolean =>
   entry?.body.kind === 'record' && entry.body.claims.some(({ used }) => used)
 
 const codeOf = (error: unknown): { code?: string } =>

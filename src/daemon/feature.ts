@@ -3,27 +3,27 @@
 import { type FeatureTables, ownTablesOf } from '../adapters/firewall/own-tables.ts'
 import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
-import type { Fields, ValuesOf } from '../config/field.ts'
+import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { CreatePart, OffCheck } from '../core/feature-part.ts'
-import type { Table } from '../core/kernel/tables/table.ts'
-import type { Describe, FeatureTopic } from '../messages/catalogue.ts'
+import type { CreatePart, DisabledFeatureCheck } from '../core/feature-part.ts'
+import type { TableDefinition } from '../core/kernel/tables/table.ts'
+import type { DescribeNote, FeatureTopic } from '../messages/catalogue.ts'
 import { catalogueOf } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
-export interface DaemonFeature<Own extends Fields = Record<never, never>>
-  extends FeatureSettings<Own>,
+export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
+  extends FeatureSettings<FeatureFields>,
     FeatureTopic,
     FeatureTables {
   /**
    * Whether the feature is enabled, so that `part` and `agent` are loaded. If absent, the feature is always enabled.
    */
-  isOn?(config: Config & ValuesOf<Own>): boolean
-  readonly checkWhileOff?: OffCheck
+  isOn?(config: Config & SettingValuesOf<FeatureFields>): boolean
+  readonly checkWhileOff?: DisabledFeatureCheck
   /** Loads the feature's decision logic, which runs in the core. */
-  part?(config: ValuesOf<Own>): Promise<{ readonly createPart: CreatePart }>
+  part?(config: SettingValuesOf<FeatureFields>): Promise<{ readonly createPart: CreatePart }>
   /** Loads the feature's I/O code. */
-  agent?(): Promise<AgentHooks<Own>>
+  agent?(): Promise<AgentHooks<FeatureFields>>
   /**
    * Loads the feature's API. This happens even if the feature is disabled, so that its calls can fail with an
    * explanation.
@@ -33,11 +33,11 @@ export interface DaemonFeature<Own extends Fields = Record<never, never>>
 
 export interface LoadedFeatures {
   readonly parts: readonly CreatePart[]
-  readonly offChecks: readonly OffCheck[]
+  readonly offChecks: readonly DisabledFeatureCheck[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]
-  readonly ownTables: readonly Table[]
-  readonly describe: Describe
+  readonly ownTables: readonly TableDefinition[]
+  readonly describe: DescribeNote
 }
 
 export async function loadFeatures(

@@ -1,7 +1,7 @@
 /** Turns the configuration into the options of the core and its adapters, for the daemon and the dry run. */
 
 import type { Libp2pOptions } from '../adapters/libp2p/options.ts'
-import { seedAddresses } from '../adapters/libp2p/seeds.ts'
+import { resolveSeedAddresses } from '../adapters/libp2p/seeds.ts'
 import type { NetlinkOptions } from '../adapters/netlink/kernel.ts'
 import type { Config } from '../config/derived.ts'
 import { version } from '../config/version.ts'
@@ -14,15 +14,15 @@ import type { AgentConfig } from '../core/parts.ts'
 import { wireguardDevice } from '../core/text/device-names.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
-import type { Traffic } from '../ports/traffic.ts'
+import type { TrafficCounters } from '../ports/traffic.ts'
 import { healthCodec } from '../wire/health.ts'
 import { hashText } from '../wire/lists.ts'
-import { type KeyPair, sealer } from '../wire/signature.ts'
-import { isProven, type WireguardKey } from '../wire/wireguard-key.ts'
+import { createEntrySigner, type KeyPair } from '../wire/signature.ts'
+import { verifyKeyProof, type WireguardKey } from '../wire/wireguard-key.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import type { LoadedFeatures } from './feature.ts'
 
-export interface CoreParts {
+export interface CoreDeps {
   readonly config: Config
   readonly keys: KeyPair
   readonly clusterKeys: ClusterKeys
@@ -45,7 +45,8 @@ export const netlinkOptions = (config: Config, node: string): NetlinkOptions => 
     ...(config.interface === undefined ? {} : { interface: config.interface }),
     nextHops: config.nextHops,
     bridge: config.bridge,
-    seedAddresses: () => seedAddresses([...config.seeds, ...nodeAddress(config)], config.port),
+    seedAddresses: () =>
+      resolveSeedAddresses([...config.seeds, ...nodeAddress(config)], config.port),
   },
 })
 
@@ -54,9 +55,9 @@ const nodeAddress = ({ kubernetes }: Config): string[] =>
   kubernetes && process.env.NODE_IP ? [process.env.NODE_IP] : []
 
 export const transportOptions = (
-  { config, keys, clusterKeys, admission }: CoreParts,
+  { config, keys, clusterKeys, admission }: CoreDeps,
   agent: Agent,
-  traffic: Traffic,
+  traffic: TrafficCounters,
 ): Libp2pOptions => ({
   keys,
   cluster: config.cluster,
@@ -81,12 +82,12 @@ export const transportOptions = (
   traffic,
 })
 
-export function coreConfig(parts: CoreParts): AgentConfig {
-  const { keys, wireguardKey, snapshot, bootId, admission, features } = parts
+export function coreConfig(deps: CoreDeps): AgentConfig {
+  const { keys, wireguardKey, snapshot, bootId, admission, features } = deps
   // The core never sees a secret.
   const { clusterKey, clusterKeyAccept, clusterKeysAccepted, keyChanges, joinToken, ...open } =
-    parts.config
-  const { keyring } = parts.clusterKeys
+    deps.config
+  const { keyring } = deps.clusterKeys
   const { table, firewall, tunnel, encryption, ...config } = open
   return {
     ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
@@ -96,7 +97,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
     wallOffsetMs,
     self: keys.id,
     software: version,
-    seal: sealer(keys),
+    seal: createEntrySigner(keys),
     hash: hashText,
     health: healthCodec(keys, features.describe),
     ...(keyring && { keyring }),
@@ -105,7 +106,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
     ...(tunnel && { tunnel }),
     ...(encryption &&
       wireguardKey && {
-        encryption: { offer: { ...encryption, ...wireguardKey.proven }, isProven },
+        encryption: { offer: { ...encryption, ...wireguardKey.proven }, isProven: verifyKeyProof },
       }),
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,
@@ -117,7 +118,7 @@ export function coreConfig(parts: CoreParts): AgentConfig {
 }
 
 export const discoveryOf = (
-  { features }: CoreParts,
+  { features }: CoreDeps,
   options: DiscoveryOptions,
 ): Discovery | undefined => features.hooks.find((hooks) => hooks.discovery)?.discovery?.(options)
 

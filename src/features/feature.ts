@@ -1,12 +1,13 @@
 /** The type of a feature, which combines its hooks for all layers. Hooks that are functions load their code lazily. */
 
 import type { CliFeature } from '../cli/feature.ts'
-import type { Fields } from '../config/field.ts'
+import type { SettingFields } from '../config/field.ts'
 import type { DaemonFeature } from '../daemon/feature.ts'
 
-export type Feature<Own extends Fields = Record<never, never>> = DaemonFeature<Own> &
-  CliFeature<Own>
+export type Feature<FeatureFields extends SettingFields = Record<never, never>> =
+  DaemonFeature<FeatureFields> & CliFeature<FeatureFields>
 
 /** Declares a feature, and erases the types of its settings, which only the feature itself needs. */
-export const feature = <Own extends Fields>(described: Feature<Own>): Feature =>
-  described as unknown as Feature
+export const defineFeature = <FeatureFields extends SettingFields>(
+  described: Feature<FeatureFields>,
+): Feature => described as unknown as Feature

@@ -10,7 +10,7 @@ import type { Address } from '../core/ip/address.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 declare module '../ports/offers.ts' {
-  interface Offers {
+  interface FeatureOffers {
     startGate?: StartGate
     docker?: DockerContainers
     dns?: DnsServer
@@ -42,7 +42,7 @@ export const labelKeys: Readonly<Record<'policy' | 'services', readonly string[]
 }
 
 /** True if a workload's labels may make it a service backend. Its `state` is then kept up to date. */
-export const mayServe = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
+export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload = {}): boolean =>
   labels.some(([key]) => !labelKeys.policy.includes(key)) ||
   imageLabels.some(([key]) => labelKeys.services.includes(key))
 
@@ -60,7 +60,7 @@ export interface DnsServer {
 }
 
 /** Extracts the agent's DNS addresses from its status, preferred address first. Undefined if DNS is off. */
-export function resolversIn(status: object): readonly string[] | undefined {
+export function dnsAddressesIn(status: object): readonly string[] | undefined {
   const { dns } = status as { dns?: Record<'nameservers' | 'addresses', readonly string[]> | null }
   // Older agents report only their gateways, in `addresses`.
   return dns ? [...dns.nameservers, ...dns.addresses] : undefined
@@ -99,9 +99,9 @@ export interface NamesView {
    * Resolves a name in the client's project, and then in its parent projects. If many containers share the name, `turn`
    * selects a subset.
    */
-  resolve(asked: NameQuery, turn: number): readonly Address[]
+  resolve(query: NameQuery, turn: number): readonly Address[]
   /** Whether any name exists under this name, as `db.shop` does under `shop`. */
-  hasBelow(asked: NameQuery): boolean
+  hasBelow(query: NameQuery): boolean
   nameOf(address: Address): string | undefined
   /** Returns the node to which the address is routed. */
   ownerOf(address: Address): NodeId | undefined

@@ -1,15 +1,15 @@
 /** The catalogue that maps every event and failure code to its message. */
 
 import type {
+  CodeDescription,
   CodeTable,
-  Description,
-  Failure,
-  Level,
-  Message,
-  ProblemMessage,
+  EventDefinition,
+  FailureDefinition,
+  ProblemDefinition,
+  SeverityLevel,
 } from '../core/codes/code.ts'
-import { failures as baseFailures } from '../core/codes/failures.ts'
-import { baseTopics } from '../core/codes/topics.ts'
+import { failureCodes as baseFailures } from '../core/codes/failures.ts'
+import { baseCodesByTopic } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
@@ -19,19 +19,19 @@ export interface FeatureTopic {
   readonly codes?: CodeTable
 }
 
-export type Describe = (note: Note) => Description
+export type DescribeNote = (note: Note) => CodeDescription
 
-export interface Catalogue {
+export interface MessageCatalogue {
   /** The messages grouped by heading, in the order of the manual. */
-  readonly topics: ReadonlyMap<string, ReadonlyMap<string, Message>>
-  readonly messages: ReadonlyMap<string, Message>
-  readonly failures: ReadonlyMap<string, Failure>
-  readonly describe: Describe
+  readonly topics: ReadonlyMap<string, ReadonlyMap<string, EventDefinition>>
+  readonly messages: ReadonlyMap<string, EventDefinition>
+  readonly failures: ReadonlyMap<string, FailureDefinition>
+  readonly describe: DescribeNote
 }
 
-export function catalogueOf(features: readonly FeatureTopic[]): Catalogue {
+export function catalogueOf(features: readonly FeatureTopic[]): MessageCatalogue {
   const tables: readonly (readonly [title: string, CodeTable])[] = [
-    ...Object.entries(baseTopics),
+    ...Object.entries(baseCodesByTopic),
     ...features.map(({ title, codes = {} }) => [title, codes] as const),
   ]
   const topics = new Map(
@@ -42,10 +42,10 @@ export function catalogueOf(features: readonly FeatureTopic[]): Catalogue {
   const messages = new Map([...topics.values()].flatMap((table) => [...table]))
   const failures = new Map(
     [baseFailures, ...tables.map(([, table]) => table)]
-      .flatMap((table): [string, Message | Failure][] => Object.entries(table))
-      .filter((entry): entry is [string, Failure] => !isMessage(entry)),
+      .flatMap((table): [string, EventDefinition | FailureDefinition][] => Object.entries(table))
+      .filter((entry): entry is [string, FailureDefinition] => !isMessage(entry)),
   )
-  const describe: Describe = (note) => {
+  const describe: DescribeNote = (note) => {
     const message = messages.get(note.code)
     invariant(message !== undefined, 'every code is declared')
     return message.describe(note)
@@ -53,20 +53,22 @@ export function catalogueOf(features: readonly FeatureTopic[]): Catalogue {
   return { topics, messages, failures, describe }
 }
 
-const isMessage = (entry: [string, Message | Failure]): entry is [string, Message] =>
-  'describe' in entry[1]
+const isMessage = (
+  entry: [string, EventDefinition | FailureDefinition],
+): entry is [string, EventDefinition] => 'describe' in entry[1]
 
 /** Describes a note whose code does not belong to a feature. */
-export const describeBase: Describe = catalogueOf([]).describe
+export const describeBaseNote: DescribeNote = catalogueOf([]).describe
 
-export const isProblem = (message: Message): message is ProblemMessage => 'check' in message
+export const isProblem = (message: EventDefinition): message is ProblemDefinition =>
+  'check' in message
 
 /** Returns the log levels that a message can have. Most messages have only one. */
-export const levelsOf = (message: Message): readonly Level[] => [
+export const levelsOf = (message: EventDefinition): readonly SeverityLevel[] => [
   ...new Set(message.examples.map((note) => message.describe(note).level)),
 ]
 
 /** Returns the names of the fields that a message has in JSON output, besides its code. */
-export const factsOf = ({ examples }: Message): readonly string[] => [
+export const fieldNamesOf = ({ examples }: EventDefinition): readonly string[] => [
   ...new Set(examples.flatMap((facts) => Object.keys(facts))),
 ]

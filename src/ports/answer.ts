@@ -3,6 +3,6 @@
  * own implementation, which runs in virtual time.
  */
 
-export interface Answer<T> {
+export interface AsyncResult<T> {
   then(answered: (value: T) => void, failed: (error: unknown) => void): unknown
 }

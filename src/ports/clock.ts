@@ -13,7 +13,7 @@ export const sleep = (clock: Clock, ms: Millis): Promise<void> =>
   new Promise((resolve) => clock.schedule(clock.now() + ms, resolve))
 
 /** Polls until the condition holds or the time is up. */
-export async function until(
+export async function pollUntil(
   clock: Clock,
   holds: () => boolean | Promise<boolean>,
   { everyMs, withinMs = Number.POSITIVE_INFINITY }: { everyMs: Millis; withinMs?: Millis },
@@ -26,7 +26,7 @@ export async function until(
  * Runs `work` immediately and then repeatedly, each time after the delay that it returns. Stops on `stop`, or when
  * `work` returns undefined.
  */
-export function repeat(
+export function runRepeatedly(
   clock: Clock,
   work: () => Promise<Millis | undefined>,
 ): { readonly first: Promise<void>; stop(): Promise<void> } {

@@ -1,9 +1,11 @@
 /** Finds out whether containers are alive. */
 
-import type { ContainerAnswer, ContainerQuestion } from '../core/addresses/lease.ts'
-import type { Answer } from './answer.ts'
+import type { ContainerLivenessQuery, ContainerLivenessResult } from '../core/addresses/lease.ts'
+import type { AsyncResult } from './answer.ts'
 
-export interface Containers {
+export interface ContainerInspector {
   /** Returns the liveness of each container, in order, or `unknown` where it cannot be determined. Never rejects. */
-  inspect(questions: readonly ContainerQuestion[]): Answer<readonly ContainerAnswer[]>
+  inspect(
+    questions: readonly ContainerLivenessQuery[],
+  ): AsyncResult<readonly ContainerLivenessResult[]>
 }

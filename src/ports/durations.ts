@@ -2,20 +2,20 @@
 
 import type { Millis } from '../core/step/rng.ts'
 
-export interface Durations {
+export interface DurationHistogram {
   /** The upper bounds of the buckets, in ascending order. */
   readonly boundsMs: readonly Millis[]
   readonly counts: number[]
   sumMs: Millis
 }
 
-export const noDurations = (boundsMs: readonly Millis[]): Durations => ({
+export const emptyHistogram = (boundsMs: readonly Millis[]): DurationHistogram => ({
   boundsMs,
   counts: [...boundsMs, Number.POSITIVE_INFINITY].map(() => 0),
   sumMs: 0,
 })
 
-export function addDuration(durations: Durations, tookMs: Millis): void {
+export function addDuration(durations: DurationHistogram, tookMs: Millis): void {
   const place = durations.boundsMs.findIndex((bound) => tookMs <= bound)
   const index = place < 0 ? durations.boundsMs.length : place
   durations.counts[index] = (durations.counts[index] ?? 0) + 1

@@ -2,14 +2,14 @@
 
 import type { FirewallRequest, ResourceOutcome } from '../core/kernel/resources.ts'
 import type { OwnTables } from '../core/kernel/tables/tables.ts'
-import type { Answer } from './answer.ts'
+import type { AsyncResult } from './answer.ts'
 
 export interface Firewall {
   /**
    * Brings the firewall to the requested state, writing only the differences in one batch. Other programs' rules are
    * untouched, except for the jumps to our chains and the policy that Docker would have set. Never rejects.
    */
-  reconcile(request: FirewallRequest): Answer<ResourceOutcome>
+  reconcile(request: FirewallRequest): AsyncResult<ResourceOutcome>
   /**
    * Calls `changed` when another program is seen to modify the rules that `reconcile` maintains. A burst of changes
    * causes a single call.

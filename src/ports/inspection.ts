@@ -5,48 +5,55 @@ import type { OwnTables } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
   InputLookup,
-  Neighbour,
+  NeighbourState,
   Packet,
   RouteLookup,
 } from '../core/paths/explain/lookup.ts'
-import type { Step } from '../core/paths/explain/step.ts'
+import type { TraceStep } from '../core/paths/explain/step.ts'
 import type { AgentView } from '../core/view.ts'
 
 /**
  * Read-only queries about the host's networking. No method rejects: a result that cannot be determined is reported as
  * unknown.
  */
-export interface Inspection {
+export interface HostInspector {
   lookUp(to: Address): Promise<RouteLookup>
   /**
    * Looks up the route for a packet that arrives on `ifindex`. Returns undefined if the kernel gives no result.
    */
-  comeIn(packet: { from: Address; to: Address; ifindex: number }): Promise<InputLookup | undefined>
+  lookUpIncoming(packet: {
+    from: Address
+    to: Address
+    ifindex: number
+  }): Promise<InputLookup | undefined>
   /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
-  neighbour(address: Address, ifindex: number): Promise<Neighbour>
+  neighbour(address: Address, ifindex: number): Promise<NeighbourState>
   /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */
   answers(ends: { from: Address; to: Address }): Promise<boolean>
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
   /** The state of starling's own nftables tables. Absent if only the kernel is inspected. */
   tables?(): OwnTables
-  readonly judges?: readonly FlowJudge[]
+  readonly evaluators?: readonly FlowEvaluator[]
 }
 
 /**
  * Evaluates a flow for a feature in `starling explain`. The `leaving` step is shown before the host's steps, and
  * `arriving` after them.
  */
-export type FlowJudge = (
-  flow: Flow,
+export type FlowEvaluator = (
+  flow: InspectedFlow,
   view: AgentView,
-) => Partial<Record<'leaving' | 'arriving', Step | undefined>>
+) => Partial<Record<'leaving' | 'arriving', TraceStep | undefined>>
 
-export const protocols = ['tcp', 'udp', 'sctp'] as const
+export const transportProtocols = ['tcp', 'udp', 'sctp'] as const
 
-export interface Flow {
+export interface InspectedFlow {
   readonly from: Address
   readonly to: Address
   /** The destination port. If absent, the query is whether any traffic is allowed. */
-  readonly port?: { readonly protocol: (typeof protocols)[number]; readonly number: number }
+  readonly port?: {
+    readonly protocol: (typeof transportProtocols)[number]
+    readonly number: number
+  }
 }

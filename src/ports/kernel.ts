@@ -14,17 +14,17 @@ import type {
   ForwardingAnswer,
   KernelDump,
   NeighbourAnswers,
-  NeighbourQuestion,
+  NeighbourQuery,
   NextHopAnswer,
-  NextHopQuestion,
+  NextHopQuery,
   RouteChange,
   RouteResult,
-  UsageAnswer,
-  UsageQuestion,
+  RouteUsageQuery,
+  RouteUsageResult,
 } from '../core/kernel/route.ts'
-import type { Activity } from '../core/kernel/tables/activity.ts'
+import type { PrefixActivity } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
-import type { Answer } from './answer.ts'
+import type { AsyncResult } from './answer.ts'
 
 export type KernelEvent = Extract<
   Event,
@@ -53,34 +53,37 @@ export interface Kernel {
    * `interest`.
    */
   start(deliver: (event: KernelEvent) => void): Promise<void>
-  dump(): Answer<KernelDump>
+  dump(): AsyncResult<KernelDump>
   /** Performs all changes in order, even if some fail. Returns one result per change. */
-  apply(changes: readonly RouteChange[]): Answer<readonly RouteResult[]>
-  lookUpNextHops(questions: readonly NextHopQuestion[]): Answer<readonly NextHopAnswer[]>
-  lookUpUsage(questions: readonly UsageQuestion[]): Answer<readonly UsageAnswer[]>
+  apply(changes: readonly RouteChange[]): AsyncResult<readonly RouteResult[]>
+  lookUpNextHops(questions: readonly NextHopQuery[]): AsyncResult<readonly NextHopAnswer[]>
+  lookUpUsage(questions: readonly RouteUsageQuery[]): AsyncResult<readonly RouteUsageResult[]>
   /** Finds the interface and addresses at which peers reach this host. Addresses inside `subnets` do not count. */
-  locateUplink(subnets: readonly Prefix[]): Answer<Uplink>
+  locateUplink(subnets: readonly Prefix[]): AsyncResult<Uplink>
   /**
    * Configures the bridge idempotently, creating it if it needs addresses. Removes only unwanted addresses that carry
    * this agent's protocol number, and `former` addresses on any link. The bridge answers neighbour requests for the
    * addresses in `answers`. Returns an error message, or undefined on success.
    */
-  configureBridge(bridge: BridgeState): Answer<string | undefined>
+  configureBridge(bridge: BridgeState): AsyncResult<string | undefined>
   /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */
-  configureTunnel(tunnel: TunnelState | undefined): Answer<string | undefined>
+  configureTunnel(tunnel: TunnelState | undefined): AsyncResult<string | undefined>
   /** Idempotent. Creates or removes the WireGuard device, and writes the peers that differ. */
-  configureWireguard(wanted: WireguardState | undefined): Answer<ResourceOutcome>
+  configureWireguard(wanted: WireguardState | undefined): AsyncResult<ResourceOutcome>
   /** Switches on forwarding where it is off, globally and for each existing link in `links`. */
-  checkForwarding(families: readonly (4 | 6)[], links: readonly string[]): Answer<ForwardingAnswer>
-  forgetNeighbours(addresses: readonly Address[]): Answer<void>
+  checkForwarding(
+    families: readonly (4 | 6)[],
+    links: readonly string[],
+  ): AsyncResult<ForwardingAnswer>
+  forgetNeighbours(addresses: readonly Address[]): AsyncResult<void>
   /** Probes neighbours to find the addresses that do not respond. Takes seconds, without blocking other calls. */
-  probeNeighbours(questions: readonly NeighbourQuestion[]): Answer<NeighbourAnswers>
+  probeNeighbours(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourAnswers>
   /**
    * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
    * port has a responding address.
    */
-  scanBridge(questions: readonly NeighbourQuestion[]): Answer<BridgeScan>
+  scanBridge(questions: readonly NeighbourQuery[]): AsyncResult<BridgeScan>
   /** Reads the traffic activity that starling's nftables activity table has recorded. */
-  readActivity(families: readonly (4 | 6)[]): Answer<Activity>
+  readActivity(families: readonly (4 | 6)[]): AsyncResult<PrefixActivity>
   stop(): Promise<void>
 }

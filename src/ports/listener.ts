@@ -1,12 +1,12 @@
 /** A socket on which the agent serves requests. */
 
-export interface Listener {
+export interface ClosableListener {
   /** Finishes running requests within a short time, cancels the rest, and removes the socket. */
   close(): Promise<void>
 }
 
 /** Explains why listening on a port failed, and what to do. `flag` is the setting that holds the address. */
-export function unusable(
+export function describeListenError(
   { code, message }: { readonly code?: string; readonly message: string },
   { host, port }: { readonly host: string; readonly port: number },
   flag: string,

@@ -5,7 +5,7 @@ import type { Command } from '../core/event.ts'
 import type { Note } from '../core/note.ts'
 import type { AgentView } from '../core/view.ts'
 
-export interface Operator {
+export interface AgentControl {
   view(): AgentView
   /** Runs a command. Never rejects: a failure is reported in the result. */
   command(command: Command): Promise<CommandResult>

@@ -1,7 +1,7 @@
 /** Sends and echoes the datagrams that test paths. */
 
 import type { Event } from '../core/event.ts'
-import type { Probes } from '../core/paths/probe.ts'
+import type { ProbeBatch } from '../core/paths/probe.ts'
 
 export type ProbeEvent = Extract<
   Event,
@@ -10,5 +10,5 @@ export type ProbeEvent = Extract<
 
 export interface ProbePort {
   /** Sends probes, and never throws. An echo is delivered only if it proves that its sender saw the probe. */
-  send(probes: Probes): void
+  send(probes: ProbeBatch): void
 }

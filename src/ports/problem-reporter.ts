@@ -1,7 +1,7 @@
 /** Reports a condition when it begins, changes or ends. */
 
 import type { ProblemReport } from '../core/event.ts'
-import { reasonOf } from './thrown.ts'
+import { errorMessageOf } from './thrown.ts'
 
 /**
  * Returns a function to call with the current error, or with undefined or an empty string once the problem has cleared.
@@ -13,7 +13,7 @@ export function problemReporter(
 ): (thrown: unknown) => void {
   let reported = ''
   return (thrown = '') => {
-    const reason = reasonOf(thrown)
+    const reason = errorMessageOf(thrown)
     if (reason === reported) return
     reported = reason
     reportProblem({ ...condition, reason, active: reason !== '' })

@@ -2,7 +2,7 @@
 
 import type { NodeId } from '../core/records/record.ts'
 
-export interface Remote {
+export interface PeerRpc {
   /**
    * Sends a request, dialling `addresses` if the node is not connected. Rejects with a user-facing message if the node
    * is unreachable or does not respond within seconds.

@@ -1,5 +1,5 @@
 /** Serializes and coalesces calls to `work`. All callers that arrive during a run share the next run and its result. */
-export function sharedRun<T>(work: () => Promise<T>): () => Promise<T> {
+export function coalesceRuns<T>(work: () => Promise<T>): () => Promise<T> {
   let next: Promise<T> | undefined
   let running: Promise<unknown> = Promise.resolve()
   return () => {

@@ -1,9 +1,9 @@
 /** Stores what must survive a restart: the cluster's records and the leases. */
 
 import type { LeaseChange } from '../core/addresses/lease.ts'
-import type { OwnState, StoredLists, StoredState } from '../core/effect.ts'
-import type { Carried } from '../core/sync-message.ts'
-import type { Answer } from './answer.ts'
+import type { OwnNodeState, StoredLists, StoredState } from '../core/effect.ts'
+import type { EntryWithTtl } from '../core/sync-message.ts'
+import type { AsyncResult } from './answer.ts'
 
 export interface Store {
   /**
@@ -12,11 +12,11 @@ export interface Store {
    */
   load(): Promise<Omit<StoredState, 'leases'>>
   /** Stores this node's own state, and resolves once it is durable. A crash leaves either the old or the new state. */
-  persistOwn(own: OwnState): Answer<void>
+  persistOwn(own: OwnNodeState): AsyncResult<void>
   /** Caches the other nodes' entries. A crash may lose the latest write, but never leaves a partial write. */
-  persistKnown(known: readonly Carried[]): Answer<void>
+  persistKnown(known: readonly EntryWithTtl[]): AsyncResult<void>
   /** Replaces the stored lists of one node, or removes them if there are none. Calls must not overlap. */
-  persistLists(lists: StoredLists): Answer<void>
+  persistLists(lists: StoredLists): AsyncResult<void>
 }
 
 export interface LeaseStore {
@@ -24,7 +24,7 @@ export interface LeaseStore {
    * Writes the changes in order. Resolves once all are durable, rejects if none is, and stays pending while a hung disk
    * leaves the outcome unknown. Calls must not overlap. The rest of the process is never blocked.
    */
-  commit(changes: readonly LeaseChange[]): Answer<void>
+  commit(changes: readonly LeaseChange[]): AsyncResult<void>
   /** Like `commit`, but moves unreadable stored leases aside first and starts anew. */
-  replace(changes: readonly LeaseChange[]): Answer<void>
+  replace(changes: readonly LeaseChange[]): AsyncResult<void>
 }

@@ -3,7 +3,7 @@
 import type { Note } from '../core/note.ts'
 
 /** A note with its wall-clock time, in milliseconds since the Unix epoch. */
-export interface Noted {
+export interface TimestampedNote {
   readonly note: Note
   readonly timeMs: number
 }

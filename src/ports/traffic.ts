@@ -1,6 +1,6 @@
 /** Counters for the messages sent and received. */
 
-import type { Verdict } from '../core/effect.ts'
+import type { GossipVerdict } from '../core/effect.ts'
 import type { SyncMessage } from '../core/sync-message.ts'
 
 /**
@@ -8,26 +8,26 @@ import type { SyncMessage } from '../core/sync-message.ts'
  */
 export type SyncKind = SyncMessage['type'] | 'beat' | 'broken'
 
-export interface Traffic {
+export interface TrafficCounters {
   /** `sent` counts this node's own entries, once per recipient. `received` counts only the first copy of each entry. */
-  readonly gossip: { readonly sent: Flow; readonly received: Flow }
+  readonly gossip: { readonly sent: MessageCounter; readonly received: MessageCounter }
   readonly sync: {
-    readonly sent: Record<SyncKind, Flow>
-    readonly received: Record<SyncKind, Flow>
+    readonly sent: Record<SyncKind, MessageCounter>
+    readonly received: Record<SyncKind, MessageCounter>
   }
   /** How many gossiped entries were accepted, ignored and rejected. */
-  readonly verdicts: Record<Verdict, number>
+  readonly verdicts: Record<GossipVerdict, number>
 }
 
 /** Message and byte counts. Bytes cover the payload only, without encryption and framing. */
-export interface Flow {
+export interface MessageCounter {
   messages: number
   bytes: number
 }
 
-export function noTraffic(): Traffic {
-  const none = (): Flow => ({ messages: 0, bytes: 0 })
-  const noWords = (): Record<SyncKind, Flow> => ({
+export function emptyTrafficCounters(): TrafficCounters {
+  const none = (): MessageCounter => ({ messages: 0, bytes: 0 })
+  const noWords = (): Record<SyncKind, MessageCounter> => ({
     probe: none(),
     match: none(),
     buckets: none(),
@@ -54,7 +54,7 @@ export function noTraffic(): Traffic {
   }
 }
 
-export function count(flow: Flow, bytes: number, messages = 1): void {
+export function countMessages(flow: MessageCounter, bytes: number, messages = 1): void {
   flow.messages += messages
   flow.bytes += bytes
 }

@@ -1,7 +1,7 @@
 /** Connections between agents. Adapters dial and decode, but know nothing about claims. */
 
-import type { Verdict, WantedPeer } from '../core/effect.ts'
-import type { Event, Neighbour } from '../core/event.ts'
+import type { GossipVerdict, WantedPeer } from '../core/effect.ts'
+import type { DiscoveredHost, Event } from '../core/event.ts'
 import type { Entry, NodeId } from '../core/records/record.ts'
 import type { SyncMessage } from '../core/sync-message.ts'
 
@@ -40,7 +40,7 @@ export interface Transport {
    */
   publish(entry: Entry): void
   /** Reports the result of validating a gossip message. Only accepted messages are forwarded. */
-  judge(id: number, verdict: Verdict): void
+  reportVerdict(id: number, verdict: GossipVerdict): void
   /** Sends a message, preserving the order per peer. Drops it if the peer has disconnected or its queue is full. */
   send(peer: NodeId, message: SyncMessage): void
   digest(root: string): void
@@ -53,7 +53,7 @@ export interface Transport {
    * Sets the complete list of discovered neighbours. Like seeds, they are dialled until connected, if `dialNetworks`
    * allows it.
    */
-  seek(neighbours: readonly Neighbour[]): void
+  seek(neighbours: readonly DiscoveredHost[]): void
   /**
    * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed`. This takes at most a second
    * or two, less with a lower `watchMs`. An unresponsive peer is disconnected before the event.

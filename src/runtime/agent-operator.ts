@@ -2,17 +2,17 @@
 
 import type { CommandResult } from '../core/effect.ts'
 import type { Command, Event } from '../core/event.ts'
-import type { Operator } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/operator.ts'
 
-export class AgentOperator implements Operator {
-  readonly view: Operator['view']
-  readonly watch: Operator['watch']
+export class AgentOperator implements AgentControl {
+  readonly view: AgentControl['view']
+  readonly watch: AgentControl['watch']
   readonly #push: (event: Event) => void
   readonly #waiting = new Map<number, (result: CommandResult) => void>()
   #nextId = 1
   #isClosed = false
 
-  constructor(ports: Pick<Operator, 'view' | 'watch'> & { push: (event: Event) => void }) {
+  constructor(ports: Pick<AgentControl, 'view' | 'watch'> & { push: (event: Event) => void }) {
     this.view = ports.view
     this.watch = ports.watch
     this.#push = ports.push

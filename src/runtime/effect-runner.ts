@@ -6,25 +6,25 @@ import type { ResourceOutcome, ResourceRequest } from '../core/kernel/resources.
 import type { RouteChange } from '../core/kernel/route.ts'
 import { unreachable } from '../core/step/invariant.ts'
 import type { Millis } from '../core/step/rng.ts'
-import type { Answer } from '../ports/answer.ts'
+import type { AsyncResult } from '../ports/answer.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { Containers } from '../ports/containers.ts'
+import type { ContainerInspector } from '../ports/containers.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
 import type { ProbePort } from '../ports/probes.ts'
 import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
-import { reasonOf } from '../ports/thrown.ts'
+import { errorMessageOf } from '../ports/thrown.ts'
 import type { Transport } from '../ports/transport.ts'
 import type { FeatureEffectDispatcher } from './feature-effects.ts'
 
-export interface RunnerOptions {
+export interface EffectRunnerDeps {
   readonly clock: Pick<Clock, 'now'>
   readonly kernel: Omit<Kernel, 'start' | 'stop'>
   readonly store: Omit<Store, 'load'>
   readonly leases: LeaseStore
-  readonly containers: Containers
+  readonly containers: ContainerInspector
   readonly probes: ProbePort
   readonly firewall: Pick<Firewall, 'reconcile'>
   readonly transport: Omit<Transport, 'start' | 'stop'>
@@ -40,12 +40,12 @@ export interface RunnerOptions {
 }
 
 export class EffectRunner {
-  readonly #options: RunnerOptions
+  readonly #options: EffectRunnerDeps
   /** The queue of kernel requests. They run one at a time, so a dump includes all earlier writes. */
   #kernelWork: (() => void)[] = []
   #kernelSince: Millis | undefined
 
-  constructor(options: RunnerOptions) {
+  constructor(options: EffectRunnerDeps) {
     this.#options = options
   }
 
@@ -66,7 +66,11 @@ export class EffectRunner {
       case 'persist-own':
         return this.#write(store.persistOwn(effect.own), 'own-persisted')
       case 'persist-known':
-        return this.#ask(store.persistKnown(effect.known), () => unwritable(undefined), unwritable)
+        return this.#deliverResult(
+          store.persistKnown(effect.known),
+          () => unwritable(undefined),
+          unwritable,
+        )
       case 'persist-lists':
         return this.#write(store.persistLists(effect), 'lists-persisted')
       case 'persist-leases': {
@@ -74,7 +78,7 @@ export class EffectRunner {
         return this.#write(written, 'leases-persisted')
       }
       case 'inspect-containers':
-        return this.#ask(
+        return this.#deliverResult(
           containers.inspect(effect.questions),
           (answers) => ({ type: 'containers-inspected', answers }),
           // On failure, report no results, so that no lease is freed.
@@ -82,13 +86,13 @@ export class EffectRunner {
         )
       case 'probe-addresses':
         // Probing takes seconds, so it bypasses the kernel queue.
-        return this.#ask(
+        return this.#deliverResult(
           kernel.probeNeighbours(effect.questions),
           ({ silent }) => ({ type: 'addresses-probed', silent }),
           () => ({ type: 'addresses-probed', silent: [] }),
         )
       case 'scan-bridge':
-        return this.#ask(
+        return this.#deliverResult(
           kernel.scanBridge(effect.questions),
           (scan) => ({ type: 'bridge-scanned', scan }),
           () => ({ type: 'bridge-scanned' }),
@@ -101,7 +105,7 @@ export class EffectRunner {
       case 'publish':
         return transport.publish(effect.entry)
       case 'verdict':
-        return transport.judge(effect.id, effect.verdict)
+        return transport.reportVerdict(effect.id, effect.verdict)
       case 'send':
         return transport.send(effect.peer, effect.message)
       case 'disconnect':
@@ -121,27 +125,27 @@ export class EffectRunner {
       case 'apply-routes':
         return this.#apply(effect.changes)
       case 'dump-kernel':
-        return this.#askKernel(
+        return this.#enqueueKernelRequest(
           () => kernel.dump(),
           (dump) => ({ type: 'kernel-dumped', dump }),
           unreadable,
         )
       case 'look-up-next-hops':
-        return this.#askKernel(
+        return this.#enqueueKernelRequest(
           () => kernel.lookUpNextHops(effect.questions),
           (answers) => ({ type: 'next-hops-looked-up', answers }),
           // Do not report a failure as an overrun. That would trigger a dump and another lookup, in an endless loop.
           unreadable,
         )
       case 'look-up-usage':
-        return this.#askKernel(
+        return this.#enqueueKernelRequest(
           () => kernel.lookUpUsage(effect.questions),
           (answers) => ({ type: 'usage-looked-up', answers }),
           unreadable,
         )
       case 'locate-uplink':
         // Resolving a seed's name may take seconds, so this bypasses the kernel queue.
-        return this.#ask(
+        return this.#deliverResult(
           kernel.locateUplink(effect.subnets),
           (uplink) => ({ type: 'uplink-located', uplink }),
           unreadable,
@@ -151,7 +155,7 @@ export class EffectRunner {
       case 'send-probes':
         return this.#options.probes.send(effect)
       case 'read-activity':
-        return this.#ask(
+        return this.#deliverResult(
           kernel.readActivity(effect.families),
           (activity) => ({ type: 'activity-read', ...activity }),
           (reason) => ({ type: 'activity-read', sent: [], heard: [], error: `reading: ${reason}` }),
@@ -179,28 +183,40 @@ export class EffectRunner {
     })
     const ended = (error: string | undefined): Event => answered({ error })
     // nft is slow, so it bypasses the kernel queue.
-    if (request.table) return this.#ask(firewall.reconcile(request), answered, ended)
+    if (request.table) return this.#deliverResult(firewall.reconcile(request), answered, ended)
     switch (request.resource) {
       case 'bridge':
-        return this.#askKernel(() => kernel.configureBridge(request.desired), ended, ended)
+        return this.#enqueueKernelRequest(
+          () => kernel.configureBridge(request.desired),
+          ended,
+          ended,
+        )
       case 'tunnel':
-        return this.#askKernel(() => kernel.configureTunnel(request.desired), ended, ended)
+        return this.#enqueueKernelRequest(
+          () => kernel.configureTunnel(request.desired),
+          ended,
+          ended,
+        )
       case 'wireguard':
         // wireguard-go may hang, so it bypasses the kernel queue.
-        return this.#ask(kernel.configureWireguard(request.desired), answered, ended)
+        return this.#deliverResult(kernel.configureWireguard(request.desired), answered, ended)
       case 'forwarding': {
         const { families, links } = request.desired
-        return this.#askKernel(() => kernel.checkForwarding(families, links), answered, ended)
+        return this.#enqueueKernelRequest(
+          () => kernel.checkForwarding(families, links),
+          answered,
+          ended,
+        )
       }
       default:
-        return this.#ask(firewall.reconcile(request), answered, ended)
+        return this.#deliverResult(firewall.reconcile(request), answered, ended)
     }
   }
 
   #apply(changes: readonly RouteChange[]): void {
     const { kernel, clock, applied } = this.#options
     let from = 0
-    this.#askKernel(
+    this.#enqueueKernelRequest(
       () => {
         from = clock.now()
         return kernel.apply(changes)
@@ -216,28 +232,28 @@ export class EffectRunner {
     )
   }
 
-  #ask<T>(
-    answer: Answer<T>,
+  #deliverResult<T>(
+    answer: AsyncResult<T>,
     answered: (value: T) => Event,
     failed: (reason: string) => Event,
   ): void {
     const { deliver } = this.#options
     answer.then(
       (value) => deliver(answered(value)),
-      (error) => deliver(failed(reasonOf(error))),
+      (error) => deliver(failed(errorMessageOf(error))),
     )
   }
 
-  #write(written: Answer<unknown>, type: `${'own' | 'lists' | 'leases'}-persisted`): void {
-    this.#ask(
+  #write(written: AsyncResult<unknown>, type: `${'own' | 'lists' | 'leases'}-persisted`): void {
+    this.#deliverResult(
       written,
       () => ({ type }),
       (error) => ({ type, error }),
     )
   }
 
-  #askKernel<T>(
-    ask: () => Answer<T>,
+  #enqueueKernelRequest<T>(
+    ask: () => AsyncResult<T>,
     answered: (value: T) => Event,
     failed: (reason: string) => Event,
   ): void {
@@ -247,7 +263,7 @@ export class EffectRunner {
         this.#nextKernelWork()
         return event
       }
-      this.#ask(
+      this.#deliverResult(
         ask(),
         (value) => end(answered(value)),
         (reason) => end(failed(reason)),

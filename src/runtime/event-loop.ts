@@ -9,13 +9,13 @@ import type { Millis } from '../core/step/rng.ts'
 import type { Clock } from '../ports/clock.ts'
 
 /** The agent, or a stand-in with the same contract in tests. */
-export interface Machine {
+export interface StateMachine {
   step(event: Event, now: Millis): Effect[]
   nextDeadline(): { readonly at: Millis; readonly reason: string }
 }
 
-export interface LoopOptions {
-  readonly machine: Machine
+export interface EventLoopOptions {
+  readonly machine: StateMachine
   readonly clock: Clock
   /** Schedules a callback after all work that is already queued. Defaults to `queueMicrotask`. */
   readonly soon?: (callback: () => void) => void
@@ -29,14 +29,14 @@ export interface LoopOptions {
 const deadlineStepsMax = 100
 
 export class EventLoop {
-  readonly #options: LoopOptions
+  readonly #options: EventLoopOptions
   /** The event queue. It needs no limit, because each source limits or coalesces its own events. */
   #waiting: Event[] = []
   #state: 'idle' | 'busy' | 'closed' = 'idle'
   #cancelTimer: () => void = () => undefined
   #armedFor: Millis = Number.POSITIVE_INFINITY
 
-  constructor(options: LoopOptions) {
+  constructor(options: EventLoopOptions) {
     this.#options = options
   }
 

@@ -1,7 +1,12 @@
 /** Derives ids and proofs from cluster keys, and encodes the string that carries a new key to the other hosts. */
 
 import { createHmac } from 'node:crypto'
-import { type ClusterKey, type Keyring, tagLength, tagOf } from '../core/admission/keyring.ts'
+import {
+  type ClusterKey,
+  type Keyring,
+  rosterTag,
+  rosterTagLength,
+} from '../core/admission/keyring.ts'
 import type { NodeId } from '../core/records/record.ts'
 
 /** A key rotation, as encoded in the argument of `starling key switch`. Keys are in lower-case hex. */
@@ -16,7 +21,7 @@ export interface KeyChange {
 }
 
 /** A key change that this host has applied, together with the previous key. */
-export interface AppliedChange extends KeyChange {
+export interface AppliedKeyChange extends KeyChange {
   readonly former: string
 }
 
@@ -29,7 +34,7 @@ export function clusterKeyOf(hex: string): ClusterKey {
   }
 }
 
-export const keyringOf = (key: string, changes: readonly AppliedChange[]): Keyring => ({
+export const keyringOf = (key: string, changes: readonly AppliedKeyChange[]): Keyring => ({
   key: clusterKeyOf(key),
   rotations: changes.map((change) => ({
     serial: change.serial,
@@ -40,15 +45,15 @@ export const keyringOf = (key: string, changes: readonly AppliedChange[]): Keyri
   })),
 })
 
-export function rosterOf(key: string, nodes: readonly NodeId[]): string[] {
+export function nodeTagsOf(key: string, nodes: readonly NodeId[]): string[] {
   const clusterKey = clusterKeyOf(key)
-  return nodes.map((node) => tagOf(clusterKey, node))
+  return nodes.map((node) => rosterTag(clusterKey, node))
 }
 
 export const keyChangePrefix = 'starling-key:'
 
 /** Encodes a key change as dot-separated fields, ending in a checksum. The result needs no shell quoting. */
-export function printKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
+export function encodeKeyChange({ key, serial, replaces, roster, lockedOut }: KeyChange): string {
   const body = [1, key, serial, replaces.join(), roster.join(''), lockedOut.join()].join('.')
   return `${keyChangePrefix}${body}.${checksumOf(body)}`
 }
@@ -70,7 +75,7 @@ export function parseKeyChange(written: string): KeyChange | string {
     key,
     serial: Number(serial),
     replaces: replaces.split(','),
-    roster: roster.match(new RegExp(`.{${tagLength}}`, 'g')) ?? [],
+    roster: roster.match(new RegExp(`.{${rosterTagLength}}`, 'g')) ?? [],
     lockedOut: lockedOut.split(',').filter((node) => node !== '') as NodeId[],
   }
 }

@@ -3,28 +3,33 @@
 import { credentialLimits } from '../core/admission/credential.ts'
 import { healthLimits } from '../core/health.ts'
 import type { Address } from '../core/ip/address.ts'
-import { type PathMessage, pathSteps } from '../core/paths/probe.ts'
+import { type PathTestMessage, pathTestSteps } from '../core/paths/probe.ts'
 import { type Entry, isRecord, type NodeId, recordLimits } from '../core/records/record.ts'
 import { unreachable } from '../core/step/invariant.ts'
-import { type Carried, type Stamp, type SyncMessage, syncLimits } from '../core/sync-message.ts'
+import {
+  type EntryWithTtl,
+  type SyncMessage,
+  syncLimits,
+  type VersionStamp,
+} from '../core/sync-message.ts'
 import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
-import { listMessageFrom, packedListMessage } from './lists.ts'
+import { decodeListMessage, packListMessage } from './lists.ts'
 import { pack, unpack } from './packing.ts'
 import {
-  bytes,
   canonicalAddress,
   canonicalPrefix,
-  fail,
-  flag,
-  list,
-  natural,
-  row,
-  text,
+  expectBoolean,
+  expectBytes,
+  expectList,
+  expectNatural,
+  expectString,
+  expectTuple,
+  throwMalformed,
 } from './shape.ts'
-import { type Author, hashOf, isSigned } from './signature.ts'
-import { type SignatureLimit, Verified } from './verified.ts'
+import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
+import { type SignatureLimit, VerifiedEntryCache } from './verified.ts'
 
-export type Decoded<T> =
+export type DecodeResult<T> =
   | { readonly ok: true; readonly value: T }
   | {
       readonly ok: false
@@ -42,9 +47,9 @@ export type Decoded<T> =
  */
 export function decodeEntry(
   packed: Uint8Array,
-  verified = new Verified(),
+  verified = new VerifiedEntryCache(),
   limit?: SignatureLimit,
-): Decoded<Entry> {
+): DecodeResult<Entry> {
   if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
   try {
     const read = readEntry(packed, verified)
@@ -55,7 +60,7 @@ export function decodeEntry(
       return { ok: false, code: 'overdrawn', reason: 'too many entries in too short a time' }
     }
     for (const { payload, author, signature } of unchecked) {
-      if (isSigned(payload, author, signature)) continue
+      if (verifySignature(payload, author, signature)) continue
       limit?.noteForgery()
       return { ok: false, code: 'forged', reason: `the signature is not that of ${author.id}` }
     }
@@ -71,7 +76,7 @@ interface Unchecked {
   readonly entry: Entry
   readonly payload: Uint8Array
   readonly signature: Uint8Array
-  readonly author: Author
+  readonly author: SignerIdentity
 }
 
 /**
@@ -80,10 +85,10 @@ interface Unchecked {
  */
 function readEntry(
   packed: Uint8Array,
-  verified: Verified,
+  verified: VerifiedEntryCache,
 ): { readonly entry: Entry; readonly unchecked: readonly Unchecked[] } | undefined {
   const envelope = new Uint8Array(packed)
-  const hash = hashOf(envelope)
+  const hash = hashEnvelope(envelope)
   const known = verified.entry(hash)
   if (known) return { entry: known, unchecked: [] }
   // Pass a fresh view of the bytes, because msgpackr attaches a DataView to its input.
@@ -91,7 +96,7 @@ function readEntry(
   // Require the canonical encoding. Otherwise a forwarding node could re-encode an entry, giving it a new hash with the
   // same signature.
   if (Buffer.compare(encodeEnvelope({ payload, publicKey, signature }), envelope) !== 0) {
-    return fail('the envelope is not canonical')
+    return throwMalformed('the envelope is not canonical')
   }
   const author = verified.author(publicKey)
   let inside: readonly Unchecked[] = []
@@ -99,14 +104,14 @@ function readEntry(
     parsed: verified.parsed,
     ended: (bytes) => {
       const read = readEntry(bytes, verified)
-      if (!read || !isRecord(read.entry)) return fail('it does not end a record')
+      if (!read || !isRecord(read.entry)) return throwMalformed('it does not end a record')
       inside = read.unchecked
       return read.entry
     },
   })
   if (!body) return undefined
   if (body.kind === 'record' && envelope.length > recordLimits.recordBytes) {
-    return fail('the record is too long')
+    return throwMalformed('the record is too long')
   }
   const entry = { body, envelope, hash }
   return { entry, unchecked: [...inside, { entry, payload, signature, author }] }
@@ -129,7 +134,13 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       ])
     case 'delta': {
       const { type, carried, want, last, isSponsored } = message
-      return pack([type, carried.map(packCarried), want, last, ...(isSponsored ? [true] : [])])
+      return pack([
+        type,
+        carried.map(packEntryWithLifetime),
+        want,
+        last,
+        ...(isSponsored ? [true] : []),
+      ])
     }
     case 'welcome':
       return pack([message.type, message.subnets.map(({ text }) => text)])
@@ -145,7 +156,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
       return pack([message.type, message.query, message.reports])
     case 'want-pages':
     case 'pages':
-      return pack(packedListMessage(message))
+      return pack(packListMessage(message))
     case 'nat':
       return pack([message.type, message.dialled, message.outside?.text ?? null])
     case 'path': {
@@ -165,12 +176,12 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
  */
 export function decodeMessage(
   packed: Uint8Array,
-  verified = new Verified(),
+  verified = new VerifiedEntryCache(),
   limit?: SignatureLimit,
-): Decoded<SyncMessage> {
+): DecodeResult<SyncMessage> {
   if (packed.length > syncLimits.messageBytes) return malformed('the message is too long')
   try {
-    const fields = row(unpack(packed), 16, 'the message')
+    const fields = expectTuple(unpack(packed), 16, 'the message')
     const message = messageFrom(fields, verified, limit)
     return message
       ? { ok: true, value: message }
@@ -186,8 +197,8 @@ export function decodeMessage(
  */
 export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
   try {
-    const [type, carried, want, last, ...rest] = row(unpack(packed), 16, 'the message')
-    const all = type === 'delta' ? row(carried, syncLimits.stamps, 'entries') : []
+    const [type, carried, want, last, ...rest] = expectTuple(unpack(packed), 16, 'the message')
+    const all = type === 'delta' ? expectTuple(carried, syncLimits.stamps, 'entries') : []
     if (all.length <= entries) return [packed]
     return Array.from({ length: Math.ceil(all.length / entries) }, (_, at) => {
       const end = (at + 1) * entries
@@ -202,67 +213,73 @@ export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
 
 function messageFrom(
   fields: readonly unknown[],
-  verified: Verified,
+  verified: VerifiedEntryCache,
   limit: SignatureLimit | undefined,
 ): SyncMessage | undefined {
-  const type = text(fields[0], 16, 'the message type')
+  const type = expectString(fields[0], 16, 'the message type')
   switch (type) {
     case 'probe':
     case 'match':
     case 'agreed':
       return { type, root: digest(fields[1]) }
     case 'buckets': {
-      const buckets = list(fields[2], syncLimits.buckets, 'buckets', digest)
+      const buckets = expectList(fields[2], syncLimits.buckets, 'buckets', digest)
       return { type, root: digest(fields[1]), buckets }
     }
     case 'summary': {
-      const buckets = list(fields[1], syncLimits.buckets, 'buckets', (value) =>
-        natural(value, 'a bucket'),
+      const buckets = expectList(fields[1], syncLimits.buckets, 'buckets', (value) =>
+        expectNatural(value, 'a bucket'),
       )
-      const stamps = list(fields[2], syncLimits.stamps, 'stamps', stampFrom)
-      return { type, buckets, stamps, last: flag(fields[3], 'last') }
+      const stamps = expectList(fields[2], syncLimits.stamps, 'stamps', stampFrom)
+      return { type, buckets, stamps, last: expectBoolean(fields[3], 'last') }
     }
     case 'delta': {
-      const carried = list(fields[1], syncLimits.stamps, 'entries', (value) =>
-        carriedFrom(value, verified, limit),
+      const carried = expectList(fields[1], syncLimits.stamps, 'entries', (value) =>
+        decodeEntryWithLifetime(value, verified, limit),
       )
-      const want = list(fields[2], syncLimits.wants, 'wants', (value) => text(value, 64, 'an id'))
+      const want = expectList(fields[2], syncLimits.wants, 'wants', (value) =>
+        expectString(value, 64, 'an id'),
+      )
       return {
         type,
         carried: carried.filter((item) => item !== undefined),
         want,
-        last: flag(fields[3], 'last'),
+        last: expectBoolean(fields[3], 'last'),
         ...(fields[4] === true && { isSponsored: true }),
       }
     }
     case 'welcome':
       return {
         type,
-        subnets: list(fields[1], 2, 'subnets', (value) => canonicalPrefix(value, 'a subnet')),
+        subnets: expectList(fields[1], 2, 'subnets', (value) => canonicalPrefix(value, 'a subnet')),
       }
     case 'clock':
-      return { type, wallMs: natural(fields[1], 'a time') }
+      return { type, wallMs: expectNatural(fields[1], 'a time') }
     case 'trust':
-      return { type, digest: digest(fields[1]), asks: flag(fields[2], 'asks') }
+      return { type, digest: digest(fields[1]), asks: expectBoolean(fields[2], 'asks') }
     case 'papers': {
-      const credentials = list(fields[1], credentialLimits.sent, 'papers', (value) =>
-        bytes(value, credentialLimits.bytes, 'a credential'),
+      const credentials = expectList(fields[1], credentialLimits.sent, 'papers', (value) =>
+        expectBytes(value, credentialLimits.bytes, 'a credential'),
       )
       return { type, credentials }
     }
     case 'survey':
-      return { type, query: text(fields[1], 32, 'a query') }
+      return { type, query: expectString(fields[1], 32, 'a query') }
     case 'health': {
-      const reports = list(fields[2], syncLimits.healthReports, 'reports', (value) =>
-        bytes(value, healthLimits.reportBytes, 'a report'),
+      const reports = expectList(fields[2], syncLimits.healthReports, 'reports', (value) =>
+        expectBytes(value, healthLimits.reportBytes, 'a report'),
       )
-      return { type, query: text(fields[1], 32, 'a query'), reports }
+      return { type, query: expectString(fields[1], 32, 'a query'), reports }
     }
     case 'want-pages':
     case 'pages':
-      return listMessageFrom(type, fields)
+      return decodeListMessage(type, fields)
     case 'nat':
-      return { type, dialled: text(fields[1], 128, 'a multiaddr'), outside: addressFrom(fields[2]) }
+      return {
+        type,
+        dialled: expectString(fields[1], 128, 'a multiaddr'),
+        outside: addressFrom(fields[2]),
+      }
     case 'path':
       return pathMessageFrom(fields)
     default:
@@ -270,21 +287,24 @@ function messageFrom(
   }
 }
 
-function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
+function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefined {
   const [, name, family, candidate, test, mtu, seenAt, from, to] = fields
-  const step = pathSteps.find((known) => known === name)
+  const step = pathTestSteps.find((known) => known === name)
   return (
     step && {
       type: 'path',
       step,
-      family: family === 4 || family === 6 ? family : fail('an unknown family'),
-      candidate: text(candidate, 128, 'a candidate'),
-      test: natural(test, 'a test'),
-      mtu: natural(mtu, 'an MTU'),
+      family: family === 4 || family === 6 ? family : throwMalformed('an unknown family'),
+      candidate: expectString(candidate, 128, 'a candidate'),
+      test: expectNatural(test, 'a test'),
+      mtu: expectNatural(mtu, 'an MTU'),
       seenAt: addressFrom(seenAt),
       ...(fields.at(-1) === true && { sharesGateway: true }),
       ...(to !== undefined && {
-        relayed: { from: text(from, 64, 'a node') as NodeId, to: text(to, 64, 'a node') as NodeId },
+        relayed: {
+          from: expectString(from, 64, 'a node') as NodeId,
+          to: expectString(to, 64, 'a node') as NodeId,
+        },
       }),
     }
   )
@@ -293,43 +313,47 @@ function pathMessageFrom(fields: readonly unknown[]): PathMessage | undefined {
 const addressFrom = (value: unknown): Address | undefined =>
   value === null ? undefined : canonicalAddress(value, 'an address')
 
-const digest = (value: unknown): string => text(value, 64, 'a digest')
+const digest = (value: unknown): string => expectString(value, 64, 'a digest')
 
-function stampFrom(value: unknown): Stamp {
-  const [id, first, second, hash] = row(value, 4, 'a stamp')
+function stampFrom(value: unknown): VersionStamp {
+  const [id, first, second, hash] = expectTuple(value, 4, 'a stamp')
   return {
-    id: text(id, 64, 'an id'),
-    version: [natural(first, 'a version number'), natural(second, 'a version number')],
-    hash: text(hash, 16, 'a hash'),
+    id: expectString(id, 64, 'an id'),
+    version: [expectNatural(first, 'a version number'), expectNatural(second, 'a version number')],
+    hash: expectString(hash, 16, 'a hash'),
   }
 }
 
 /** Encodes an entry with its remaining lifetime. Records never expire, so their lifetime is encoded as null. */
-export const packCarried = ({ entry, remainMs }: Carried): unknown => [
+export const packEntryWithLifetime = ({ entry, remainMs }: EntryWithTtl): unknown => [
   entry.envelope,
   Number.isFinite(remainMs) ? Math.ceil(remainMs) : null,
 ]
 
 /**
- * The inverse of `packCarried`. Returns undefined if the entry cannot be decoded, and throws MalformedError if the pair
+ * The inverse of `packEntryWithLifetime`. Returns undefined if the entry cannot be decoded, and throws MalformedError if the pair
  * around it is malformed.
  */
-export function carriedFrom(
+export function decodeEntryWithLifetime(
   value: unknown,
-  verified = new Verified(),
+  verified = new VerifiedEntryCache(),
   limit?: SignatureLimit,
-): Carried | undefined {
-  const [envelope, remainMs] = row(value, 2, 'a carried entry')
-  const packed = bytes(envelope, recordLimits.envelopeBytes, 'an envelope')
+): EntryWithTtl | undefined {
+  const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
+  const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')
   const decoded = decodeEntry(packed, verified, limit)
   if (!decoded.ok) return undefined
   return {
     entry: decoded.value,
-    remainMs: remainMs === null ? Number.POSITIVE_INFINITY : natural(remainMs, 'a remainder'),
+    remainMs: remainMs === null ? Number.POSITIVE_INFINITY : expectNatural(remainMs, 'a remainder'),
   }
 }
 
-const malformed = (reason: string): Decoded<never> => ({ ok: false, code: 'malformed', reason })
+const malformed = (reason: string): DecodeResult<never> => ({
+  ok: false,
+  code: 'malformed',
+  reason,
+})
 
 const reasonOf = (thrown: unknown): string =>
   thrown instanceof Error ? thrown.message.slice(0, 200) : 'unknown'

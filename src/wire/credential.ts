@@ -12,10 +12,26 @@ import {
 import { type NodeId, recordLimits } from '../core/records/record.ts'
 import { decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
-import { bytes, canonicalPrefix, fail, list, natural, printable, row, text } from './shape.ts'
-import { Author, hashOf, isSigned, type KeyPair, keyPairFromSeed, nodeIdOf } from './signature.ts'
+import {
+  canonicalPrefix,
+  expectBytes,
+  expectList,
+  expectNatural,
+  expectPrintable,
+  expectString,
+  expectTuple,
+  throwMalformed,
+} from './shape.ts'
+import {
+  hashEnvelope,
+  type KeyPair,
+  keyPairFromSeed,
+  nodeIdOf,
+  SignerIdentity,
+  verifySignature,
+} from './signature.ts'
 
-export interface Grant {
+export interface JoinTokenGrant {
   readonly cluster: string
   readonly serial: number
   /** A pattern for the node's name. `*` matches any characters. */
@@ -23,9 +39,9 @@ export interface Grant {
   readonly notAfterMs: number | undefined
 }
 
-export interface Token {
+export interface JoinToken {
   readonly keys: KeyPair
-  readonly grant: Grant
+  readonly grant: JoinTokenGrant
   /** The bytes that the operator signed. */
   readonly bytes: Uint8Array
 }
@@ -41,13 +57,13 @@ export const signRevocation = (content: Omit<Revocation, 'kind'>, operator: KeyP
   signed(revocationPayload(content), operator)
 
 /** Creates a join token. `seed` is 32 random bytes from which the token's key pair is derived. */
-export function makeToken(grant: Grant, operator: KeyPair, seed: Uint8Array): Token {
+export function makeToken(grant: JoinTokenGrant, operator: KeyPair, seed: Uint8Array): JoinToken {
   const keys = keyPairFromSeed(seed)
   return { keys, grant, bytes: signed(tokenPayload(grant, keys.publicKey), operator) }
 }
 
 /** Creates the certificate that a node with a join token signs for itself. */
-export function certifyBy(token: Token, node: NodeId, name: string): Uint8Array {
+export function certifyWithToken(token: JoinToken, node: NodeId, name: string): Uint8Array {
   const { cluster, serial, notAfterMs } = token.grant
   const content = { cluster, serial, node, name, pinned: [], announce: [], notAfterMs }
   return signed(certificatePayload(content, token.bytes), token.keys)
@@ -63,7 +79,7 @@ export function credentialReader(operators: readonly Uint8Array[]): ReadCredenti
   const known = new Map<string, Credential | CredentialFault>()
   return (packed) => {
     if (packed.length > credentialLimits.bytes) return 'malformed'
-    const hash = hashOf(packed)
+    const hash = hashEnvelope(packed)
     const before = known.get(hash)
     if (before !== undefined) return before
     const credential = read(new Uint8Array(packed), hash, isOperator)
@@ -85,7 +101,7 @@ function read(
 ): Credential | CredentialFault {
   try {
     const { payload, publicKey } = opened(packed)
-    const fields = row(unpack(payload), 10, 'a credential')
+    const fields = expectTuple(unpack(payload), 10, 'a credential')
     if (fields[0] === 'revocation') {
       const content = revocationFrom(fields)
       if (!isSame(payload, revocationPayload(content))) return 'malformed'
@@ -96,7 +112,7 @@ function read(
     if (fields[0] !== 'certificate') return 'malformed'
     const content = certificateFrom(fields)
     const tokenBytes =
-      fields[9] === null ? undefined : bytes(fields[9], credentialLimits.bytes, 'a token')
+      fields[9] === null ? undefined : expectBytes(fields[9], credentialLimits.bytes, 'a token')
     if (!isSame(payload, certificatePayload(content, tokenBytes))) return 'malformed'
     if (!tokenBytes) {
       return isOperator(publicKey)
@@ -120,14 +136,14 @@ class ForgedError extends Error {}
  * Whether a certificate stays within its token's grant. A token fixes the name pattern and the expiry, and grants no
  * prefixes.
  */
-function allows(grant: Grant, content: Omit<Certificate, 'kind' | 'token'>): boolean {
+function allows(grant: JoinTokenGrant, content: Omit<Certificate, 'kind' | 'token'>): boolean {
   return (
     content.cluster === grant.cluster &&
     content.serial === grant.serial &&
     content.notAfterMs === grant.notAfterMs &&
     content.pinned.length === 0 &&
     content.announce.length === 0 &&
-    matches(content.name, grant.names)
+    matchesNamePattern(content.name, grant.names)
   )
 }
 
@@ -135,7 +151,7 @@ function allows(grant: Grant, content: Omit<Certificate, 'kind' | 'token'>): boo
  * Matches a name against a pattern with `*` wildcards. Avoids regular expressions, which could backtrack
  * catastrophically.
  */
-export function matches(name: string, pattern: string): boolean {
+export function matchesNamePattern(name: string, pattern: string): boolean {
   const [head = '', ...rest] = pattern.split('*')
   const tail = rest.pop()
   if (tail === undefined) return name === pattern
@@ -152,9 +168,11 @@ export function matches(name: string, pattern: string): boolean {
 /** Throws if the envelope is not canonical or not signed by its key. */
 function opened(packed: Uint8Array): { payload: Uint8Array; publicKey: Uint8Array } {
   const envelope = decodeEnvelope(packed.subarray())
-  if (!isSame(encodeEnvelope(envelope), packed)) return fail('the envelope is not canonical')
+  if (!isSame(encodeEnvelope(envelope), packed))
+    return throwMalformed('the envelope is not canonical')
   const { payload, publicKey, signature } = envelope
-  if (!isSigned(payload, new Author(publicKey), signature)) throw new ForgedError('signature')
+  if (!verifySignature(payload, new SignerIdentity(publicKey), signature))
+    throw new ForgedError('signature')
   return { payload, publicKey }
 }
 
@@ -183,7 +201,7 @@ const certificatePayload = (
 const revocationPayload = (content: Omit<Revocation, 'kind'>): Uint8Array =>
   pack(['revocation', version, content.cluster, content.serial, content.subject])
 
-const tokenPayload = (grant: Grant, publicKey: Uint8Array): Uint8Array =>
+const tokenPayload = (grant: JoinTokenGrant, publicKey: Uint8Array): Uint8Array =>
   pack([
     'token',
     version,
@@ -196,18 +214,18 @@ const tokenPayload = (grant: Grant, publicKey: Uint8Array): Uint8Array =>
 
 function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' | 'token'> {
   const [, , cluster, serial, node, name, pinned, announce, notAfterMs] = fields
-  const prefixes = list(pinned, credentialLimits.pinned, 'pinned', (each) =>
+  const prefixes = expectList(pinned, credentialLimits.pinned, 'pinned', (each) =>
     canonicalPrefix(each, 'a pinned prefix'),
   )
   if (prefixes.length === 2 && prefixes[0]?.family === prefixes[1]?.family)
-    return fail('two pinned prefixes of one family')
+    return throwMalformed('two pinned prefixes of one family')
   return {
-    cluster: text(cluster, recordLimits.nameLength, 'cluster'),
-    serial: natural(serial, 'serial'),
-    node: text(node, 64, 'node') as NodeId,
-    name: printable(name, recordLimits.nameLength, 'name'),
+    cluster: expectString(cluster, recordLimits.nameLength, 'cluster'),
+    serial: expectNatural(serial, 'serial'),
+    node: expectString(node, 64, 'node') as NodeId,
+    name: expectPrintable(name, recordLimits.nameLength, 'name'),
     pinned: prefixes,
-    announce: list(announce, credentialLimits.announce, 'announce', (each) =>
+    announce: expectList(announce, credentialLimits.announce, 'announce', (each) =>
       canonicalPrefix(each, 'an announced prefix'),
     ),
     notAfterMs: timeFrom(notAfterMs),
@@ -215,35 +233,35 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
 }
 
 const revocationFrom = (fields: readonly unknown[]): Omit<Revocation, 'kind'> => ({
-  cluster: text(fields[2], recordLimits.nameLength, 'cluster'),
-  serial: natural(fields[3], 'serial'),
-  subject: text(fields[4], 64, 'subject') as NodeId,
+  cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
+  serial: expectNatural(fields[3], 'serial'),
+  subject: expectString(fields[4], 64, 'subject') as NodeId,
 })
 
 interface SignedGrant {
-  readonly grant: Grant
+  readonly grant: JoinTokenGrant
   readonly publicKey: Uint8Array
   readonly signer: Uint8Array
 }
 
 function tokenFrom(packed: Uint8Array): SignedGrant {
   const { payload, publicKey: signer } = opened(packed)
-  const fields = row(unpack(payload), 7, 'a token')
-  if (fields[0] !== 'token') return fail('a token of another kind')
-  const publicKey = bytes(fields[4], 32, "the token's key")
-  const grant: Grant = {
-    cluster: text(fields[2], recordLimits.nameLength, 'cluster'),
-    serial: natural(fields[3], 'serial'),
-    names: printable(fields[5], recordLimits.nameLength, 'names'),
+  const fields = expectTuple(unpack(payload), 7, 'a token')
+  if (fields[0] !== 'token') return throwMalformed('a token of another kind')
+  const publicKey = expectBytes(fields[4], 32, "the token's key")
+  const grant: JoinTokenGrant = {
+    cluster: expectString(fields[2], recordLimits.nameLength, 'cluster'),
+    serial: expectNatural(fields[3], 'serial'),
+    names: expectPrintable(fields[5], recordLimits.nameLength, 'names'),
     notAfterMs: timeFrom(fields[6]),
   }
   return isSame(payload, tokenPayload(grant, publicKey))
     ? { grant, publicKey, signer }
-    : fail('the token is not canonical')
+    : throwMalformed('the token is not canonical')
 }
 
 const timeFrom = (value: unknown): number | undefined =>
-  value === null ? undefined : natural(value, 'a time')
+  value === null ? undefined : expectNatural(value, 'a time')
 
 const isSame = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0
 
@@ -253,13 +271,14 @@ const marks = {
   operator: 'starling-operator:',
 } as const
 
-export const credentialText = (packed: Uint8Array): string => `${marks.credential}${base64(packed)}`
+export const formatCredential = (packed: Uint8Array): string =>
+  `${marks.credential}${base64(packed)}`
 
 /**
  * Extracts the credentials from a string, one per line, skipping blank lines and comments. Returns undefined if any
  * line is invalid.
  */
-export function credentialsIn(written: string): Uint8Array[] | undefined {
+export function parseCredentials(written: string): Uint8Array[] | undefined {
   const found: Uint8Array[] = []
   for (const line of written.split('\n').map((each) => each.trim())) {
     if (line === '' || line.startsWith('#')) continue
@@ -270,19 +289,19 @@ export function credentialsIn(written: string): Uint8Array[] | undefined {
   return found
 }
 
-export const tokenText = ({ keys, bytes: packed }: Token): string =>
+export const formatToken = ({ keys, bytes: packed }: JoinToken): string =>
   `${marks.token}${base64(pack([keys.seed, packed]))}`
 
 /**
  * Parses a join token, or returns undefined if it is invalid. Whether its signer is the operator is checked later, by
  * the cluster.
  */
-export function parseToken(written: string): Token | undefined {
+export function parseToken(written: string): JoinToken | undefined {
   const packed = marked(written.trim(), marks.token)
   if (!packed || packed.length > credentialLimits.bytes) return undefined
   try {
-    const [seed, of] = list(unpack(packed), 2, 'a token', (part) =>
-      bytes(part, credentialLimits.bytes, 'a token'),
+    const [seed, of] = expectList(unpack(packed), 2, 'a token', (part) =>
+      expectBytes(part, credentialLimits.bytes, 'a token'),
     )
     if (seed?.length !== 32 || !of) return undefined
     const keys = keyPairFromSeed(seed)
@@ -294,12 +313,12 @@ export function parseToken(written: string): Token | undefined {
   }
 }
 
-export const operatorText = (publicKey: Uint8Array): string =>
+export const formatOperatorKey = (publicKey: Uint8Array): string =>
   `${marks.operator}${base64(publicKey)}`
 
-export function parseOperator(written: string): Uint8Array | undefined {
+export function parseOperatorKey(written: string): Uint8Array | undefined {
   const key = marked(written, marks.operator)
-  return key?.length === 32 && written === operatorText(key) ? key : undefined
+  return key?.length === 32 && written === formatOperatorKey(key) ? key : undefined
 }
 
 const base64 = (packed: Uint8Array): string => Buffer.from(packed).toString('base64url')

@@ -10,8 +10,16 @@ import {
 } from '../core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
-import { fail, flag, list, map, natural, row, text } from './shape.ts'
-import { Author, isSigned, type KeyPair } from './signature.ts'
+import {
+  expectBoolean,
+  expectList,
+  expectMap,
+  expectNatural,
+  expectString,
+  expectTuple,
+  throwMalformed,
+} from './shape.ts'
+import { type KeyPair, SignerIdentity, verifySignature } from './signature.ts'
 
 export const healthCodec = (keys: KeyPair, describe: HealthCodec['describe']): HealthCodec => ({
   describe,
@@ -23,9 +31,9 @@ export const healthCodec = (keys: KeyPair, describe: HealthCodec['describe']): H
   open(envelope) {
     try {
       const { payload, publicKey, signature } = decodeEnvelope(envelope)
-      const author = new Author(publicKey)
+      const author = new SignerIdentity(publicKey)
       const report = { node: author.id, ...reportFrom(unpack(payload)) }
-      return isSigned(payload, author, signature) ? report : undefined
+      return verifySignature(payload, author, signature) ? report : undefined
     } catch {
       // A malformed report is treated as no response from the node.
       return undefined
@@ -50,13 +58,13 @@ const packedReport = ({ query, convergence, problems, problemCount }: HealthRepo
 })
 
 function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
-  const fields = map(value, 'a report')
-  if (fields.kind !== 'health') return fail('it is not a health report')
-  const flags = row(fields.convergence, 16, 'convergence')
-  const flagAt = (index: number) => flag(flags[index], 'a part of convergence')
-  const problems = list(fields.problems, healthLimits.problems, 'problems', problemFrom)
+  const fields = expectMap(value, 'a report')
+  if (fields.kind !== 'health') return throwMalformed('it is not a health report')
+  const flags = expectTuple(fields.convergence, 16, 'convergence')
+  const flagAt = (index: number) => expectBoolean(flags[index], 'a part of convergence')
+  const problems = expectList(fields.problems, healthLimits.problems, 'problems', problemFrom)
   return {
-    query: text(fields.query, 32, 'a query'),
+    query: expectString(fields.query, 32, 'a query'),
     convergence: {
       claimed: flagAt(0),
       digestsEqual: flagAt(1),
@@ -65,16 +73,16 @@ function reportFrom(value: unknown): Omit<HealthReport, 'node'> {
       converged: flagAt(4),
     },
     problems,
-    problemCount: Math.max(problems.length, natural(fields.problemCount, 'a count')),
+    problemCount: Math.max(problems.length, expectNatural(fields.problemCount, 'a count')),
   }
 }
 
 function problemFrom(value: unknown): DescribedProblem {
-  const [code, level, message, fix] = row(value, 16, 'a problem')
+  const [code, level, message, fix] = expectTuple(value, 16, 'a problem')
   return {
-    code: text(code, 64, 'a code'),
+    code: expectString(code, 64, 'a code'),
     level: levelsBySeverity.find((known) => known === level) ?? 'warn',
-    message: text(message, healthLimits.textLength, 'a message'),
-    fix: text(fix, healthLimits.textLength, 'a fix'),
+    message: expectString(message, healthLimits.textLength, 'a message'),
+    fix: expectString(fix, healthLimits.textLength, 'a fix'),
   }
 }

@@ -1,19 +1,19 @@
 /** The rules for rotating the cluster key: which key changes a host accepts, and what a new change contains. */
 
 import type { NodeId } from '../core/records/record.ts'
-import { type AppliedChange, clusterKeyOf, type KeyChange, rosterOf } from './cluster-key.ts'
+import { type AppliedKeyChange, clusterKeyOf, type KeyChange, nodeTagsOf } from './cluster-key.ts'
 
 /** A host's cluster key, with the changes that led to it, oldest first. */
 export interface KeyHistory {
   readonly key: string
-  readonly changes: readonly AppliedChange[]
+  readonly changes: readonly AppliedKeyChange[]
 }
 
 /** Returns the changes whose previous key is still accepted. `keyIds` lists the keys that the running agent accepts. */
-export const unfinishedChanges = (
-  changes: readonly AppliedChange[],
+export const unfinishedKeyChanges = (
+  changes: readonly AppliedKeyChange[],
   keyIds: readonly string[],
-): AppliedChange[] => changes.filter(({ former }) => keyIds.includes(clusterKeyOf(former).id))
+): AppliedKeyChange[] => changes.filter(({ former }) => keyIds.includes(clusterKeyOf(former).id))
 
 export interface RotationRequest {
   /** The new, randomly generated key. */
@@ -25,15 +25,15 @@ export interface RotationRequest {
   readonly leaving: readonly NodeId[]
 }
 
-export function newChange({ changes }: KeyHistory, request: RotationRequest): KeyChange {
+export function createKeyChange({ changes }: KeyHistory, request: RotationRequest): KeyChange {
   const { key, wallMs, keyIds, staying, leaving } = request
   // Carry over the lock-outs of unfinished rotations, so that a host that skips one still locks out the same nodes.
-  const earlier = unfinishedChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
+  const earlier = unfinishedKeyChanges(changes, keyIds).flatMap(({ lockedOut }) => lockedOut)
   return {
     key,
     serial: Math.max(Math.round(wallMs), (changes.at(-1)?.serial ?? 0) + 1),
     replaces: keyIds,
-    roster: rosterOf(key, staying),
+    roster: nodeTagsOf(key, staying),
     lockedOut: [...new Set([...earlier, ...leaving])].filter((node) => !staying.includes(node)),
   }
 }
@@ -42,9 +42,18 @@ export function newChange({ changes }: KeyHistory, request: RotationRequest): Ke
  * How a key change relates to a host's history. `next` replaces the current key. A rival is a concurrent rotation that
  * started from an older key: it wins if its serial is higher than that of the host's last change.
  */
-export type Standing = 'next' | 'applied' | 'earlier' | 'winning-rival' | 'losing-rival' | 'foreign'
+export type KeyChangeRelation =
+  | 'next'
+  | 'applied'
+  | 'earlier'
+  | 'winning-rival'
+  | 'losing-rival'
+  | 'foreign'
 
-export function standingOf(change: KeyChange, { key, changes }: KeyHistory): Standing {
+export function classifyKeyChange(
+  change: KeyChange,
+  { key, changes }: KeyHistory,
+): KeyChangeRelation {
   const formerKeys = changes.map(({ former }) => former)
   const isReplaced = (each: string) => change.replaces.includes(clusterKeyOf(each).id)
   if (change.key === key) return 'applied'
@@ -58,11 +67,11 @@ export function standingOf(change: KeyChange, { key, changes }: KeyHistory): Sta
  * Applies a change to the history, and drops the finished changes. Without `keyIds` from a running agent, all changes
  * are kept.
  */
-export function withChange(
+export function applyKeyChange(
   { key, changes }: KeyHistory,
   change: KeyChange,
   keyIds: readonly string[] | undefined,
 ): KeyHistory {
-  const kept = keyIds ? unfinishedChanges(changes, keyIds) : changes
+  const kept = keyIds ? unfinishedKeyChanges(changes, keyIds) : changes
   return { key: change.key, changes: [...kept, { ...change, former: key }] }
 }

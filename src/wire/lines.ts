@@ -1,7 +1,7 @@
 /** Splits a stream of text into lines. */
 
 /** Yields each complete line, truncated to roughly `lengthMax`. A final line without a newline is dropped. */
-export async function* linesIn(
+export async function* splitLines(
   chunks: AsyncIterable<string>,
   lengthMax?: number,
 ): AsyncGenerator<string> {

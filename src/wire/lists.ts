@@ -2,46 +2,54 @@
 
 import { hash } from 'node:crypto'
 import {
-  bytesOf,
-  type HashText,
+  type ListPage,
   linesOf,
   listLimits,
-  type Page,
   type PagedList,
+  type StringHasher,
+  utf8LengthBound,
 } from '../core/lists/pages.ts'
 import { type NodeId, recordLimits } from '../core/records/record.ts'
 import type { ListMessage } from '../core/sync-message.ts'
-import { bounded, fail, flag, list, natural, row, text } from './shape.ts'
+import {
+  expectAtMost,
+  expectBoolean,
+  expectList,
+  expectNatural,
+  expectString,
+  expectTuple,
+  throwMalformed,
+} from './shape.ts'
 
 /**
  * The first 128 bits of SHA-256. The buffer is truncated before encoding, because a sliced string would keep the full
  * string in memory.
  */
-export const hashText: HashText = (written) =>
+export const hashText: StringHasher = (written) =>
   hash('sha256', written, 'buffer').toString('base64url', 0, 16)
 
-export function packedListMessage(message: ListMessage): unknown[] {
+export function packListMessage(message: ListMessage): unknown[] {
   if (message.type === 'pages') return [message.type, message.id, message.lists, message.isCut]
   const lists = message.lists.map(({ node, name, hashes }) => [node, name, hashes])
   return [message.type, message.id, lists]
 }
 
 /** Throws on malformed input. */
-export function listMessageFrom(
+export function decodeListMessage(
   type: ListMessage['type'],
   [, packedId, packedLists, isCut]: readonly unknown[],
 ): ListMessage {
-  const id = natural(packedId, 'the id of a request')
+  const id = expectNatural(packedId, 'the id of a request')
   if (type === 'pages') {
-    const lists = list(packedLists, listLimits.wants, 'lists', (pages) =>
-      list(pages, listLimits.pages, 'pages', pageFrom),
+    const lists = expectList(packedLists, listLimits.wants, 'lists', (pages) =>
+      expectList(pages, listLimits.pages, 'pages', pageFrom),
     )
-    return { type, id, lists, isCut: flag(isCut, 'isCut') }
+    return { type, id, lists, isCut: expectBoolean(isCut, 'isCut') }
   }
-  const lists = list(packedLists, listLimits.wants, 'lists', (each) => {
-    const [node, name, hashes] = row(each, 16, 'a wanted list')
+  const lists = expectList(packedLists, listLimits.wants, 'lists', (each) => {
+    const [node, name, hashes] = expectTuple(each, 16, 'a wanted list')
     return {
-      node: text(node, 64, 'a node') as NodeId,
+      node: expectString(node, 64, 'a node') as NodeId,
       name: nameFrom(name),
       hashes: hashesFrom(hashes),
     }
@@ -50,7 +58,7 @@ export function listMessageFrom(
 }
 
 /** Encodes a list for storage. The page hashes are included, so that they need not be recomputed at start-up. */
-export const packedList = ([name, { root, hashes, pages }]: readonly [string, PagedList]) => [
+export const packPagedList = ([name, { root, hashes, pages }]: readonly [string, PagedList]) => [
   name,
   root,
   hashes,
@@ -58,27 +66,28 @@ export const packedList = ([name, { root, hashes, pages }]: readonly [string, Pa
 ]
 
 /** Throws on malformed input. */
-export function listFrom(value: unknown): [name: string, list: PagedList] {
-  const [name, root, packedHashes, packedPages] = row(value, 16, 'a list')
+export function decodePagedList(value: unknown): [name: string, list: PagedList] {
+  const [name, root, packedHashes, packedPages] = expectTuple(value, 16, 'a list')
   const hashes = hashesFrom(packedHashes)
-  const pages = list(packedPages, listLimits.pages, 'pages', (page) =>
-    text(page, listLimits.pageBytes, 'a page'),
+  const pages = expectList(packedPages, listLimits.pages, 'pages', (page) =>
+    expectString(page, listLimits.pageBytes, 'a page'),
   )
-  if (pages.length + hashes.length < 2 * listLimits.pages) return fail('a list lacks pages')
+  if (pages.length + hashes.length < 2 * listLimits.pages)
+    return throwMalformed('a list lacks pages')
   const size = pages.reduce((sum, { length }) => sum + length, 0)
-  return [nameFrom(name), { root: text(root, 64, 'a root'), hashes, pages, size }]
+  return [nameFrom(name), { root: expectString(root, 64, 'a root'), hashes, pages, size }]
 }
 
 const nameFrom = (value: unknown): string =>
-  text(value, recordLimits.nameLength, 'the name of a list')
+  expectString(value, recordLimits.nameLength, 'the name of a list')
 
 const hashesFrom = (value: unknown): string[] =>
-  list(value, listLimits.pages, 'hashes', (each) => text(each, 64, 'a hash'))
+  expectList(value, listLimits.pages, 'hashes', (each) => expectString(each, 64, 'a hash'))
 
-function pageFrom(value: unknown): Page {
-  const [index, packed] = row(value, 2, 'a page')
-  const lines = text(packed, listLimits.pageBytes, 'a page')
-  if (bytesOf(lines) > listLimits.pageBytes || linesOf(lines).length > listLimits.pageLines)
-    return fail('a page is too long')
-  return [bounded(index, listLimits.pages - 1, 'the index of a page'), lines]
+function pageFrom(value: unknown): ListPage {
+  const [index, packed] = expectTuple(value, 2, 'a page')
+  const lines = expectString(packed, listLimits.pageBytes, 'a page')
+  if (utf8LengthBound(lines) > listLimits.pageBytes || linesOf(lines).length > listLimits.pageLines)
+    return throwMalformed('a page is too long')
+  return [expectAtMost(index, listLimits.pages - 1, 'the index of a page'), lines]
 }

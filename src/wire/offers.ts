@@ -1,7 +1,7 @@
 /** Encodes and decodes the record fields that tell peers how to reach a host. */
 
 import {
-  type NatPlace,
+  type NatLocation,
   type NodeId,
   type NodeRecord,
   type PathOffer,
@@ -9,11 +9,21 @@ import {
   type TunnelOffer,
   type WireguardOffer,
 } from '../core/records/record.ts'
-import { bounded, bytes, fail, flag, list, natural, type Parsed, row, text } from './shape.ts'
+import {
+  type AddressParseCache,
+  expectAtMost,
+  expectBoolean,
+  expectBytes,
+  expectList,
+  expectNatural,
+  expectString,
+  expectTuple,
+  throwMalformed,
+} from './shape.ts'
 
 type Offers = Pick<NodeRecord, 'tunnel' | 'paths' | 'nat' | 'wireguard'>
 
-export const packedOffers = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
+export const packPathOffers = ({ tunnel, paths, nat, wireguard }: Offers): object => ({
   ...(tunnel && { tunnel: packedTunnel(tunnel) }),
   ...(paths && { paths: packedPaths(paths) }),
   ...(nat && { nat: packedNat(nat) }),
@@ -21,9 +31,9 @@ export const packedOffers = ({ tunnel, paths, nat, wireguard }: Offers): object 
 })
 
 /** Throws on malformed input. */
-export const offersFrom = (
+export const decodePathOffers = (
   { tunnel, paths, nat, wireguard }: Record<string, unknown>,
-  parsed: Parsed,
+  parsed: AddressParseCache,
 ): Offers => ({
   ...(tunnel !== undefined && { tunnel: tunnelFrom(tunnel) }),
   ...(paths !== undefined && { paths: pathsFrom(paths, parsed) }),
@@ -51,67 +61,72 @@ const packedWireguard = (offer: WireguardOffer) => [
 
 function tunnelFrom(value: unknown): TunnelOffer {
   // Later versions may append fields.
-  const [port, isAlways, hasGateway] = row(value, 16, 'a tunnel')
+  const [port, isAlways, hasGateway] = expectTuple(value, 16, 'a tunnel')
   return {
-    port: bounded(port, 65_535, 'a port'),
-    isAlways: flag(isAlways, 'isAlways'),
-    hasGateway: flag(hasGateway, 'hasGateway'),
+    port: expectAtMost(port, 65_535, 'a port'),
+    isAlways: expectBoolean(isAlways, 'isAlways'),
+    hasGateway: expectBoolean(hasGateway, 'hasGateway'),
   }
 }
 
-function pathsFrom(value: unknown, parsed: Parsed): PathOffer {
-  const [probePort, mtu, publicAddresses, alternates] = row(value, 16, 'paths')
+function pathsFrom(value: unknown, parsed: AddressParseCache): PathOffer {
+  const [probePort, mtu, publicAddresses, alternates] = expectTuple(value, 16, 'paths')
   const endpoint = (each: unknown) => parsed.address(each, 'an endpoint')
   return {
-    probePort: bounded(probePort, 65_535, 'a port'),
-    mtu: natural(mtu, 'an MTU'),
-    publicAddresses: list(publicAddresses, recordLimits.nextHops, 'public addresses', endpoint),
-    alternates: list(alternates, recordLimits.alternates, 'alternates', endpoint),
+    probePort: expectAtMost(probePort, 65_535, 'a port'),
+    mtu: expectNatural(mtu, 'an MTU'),
+    publicAddresses: expectList(
+      publicAddresses,
+      recordLimits.nextHops,
+      'public addresses',
+      endpoint,
+    ),
+    alternates: expectList(alternates, recordLimits.alternates, 'alternates', endpoint),
   }
 }
 
-function packedNat({ outside, site, isSeen, former }: NatPlace): unknown[] {
+function packedNat({ outside, site, isSeen, former }: NatLocation): unknown[] {
   return [outside.text, site, ...(former ? [!!isSeen, former] : isSeen ? [true] : [])]
 }
 
-function natFrom(value: unknown, parsed: Parsed): NatPlace {
-  const [outside, site, isSeen, former] = row(value, 16, 'nat')
-  const siteFrom = (one: unknown) => natural(one, 'a site')
+function natFrom(value: unknown, parsed: AddressParseCache): NatLocation {
+  const [outside, site, isSeen, former] = expectTuple(value, 16, 'nat')
+  const siteFrom = (one: unknown) => expectNatural(one, 'a site')
   return {
     outside: parsed.address(outside, 'an outside address'),
     site: siteFrom(site),
     ...(isSeen === true && { isSeen }),
     ...(former !== undefined && {
-      former: list(former, recordLimits.formerSites, 'sites', siteFrom),
+      former: expectList(former, recordLimits.formerSites, 'sites', siteFrom),
     }),
   }
 }
 
 function wireguardFrom(value: unknown): WireguardOffer {
-  const [port, publicKey, proof, isRequired, isRelay, isUserspace, relays] = row(
+  const [port, publicKey, proof, isRequired, isRelay, isUserspace, relays] = expectTuple(
     value,
     16,
     'wireguard',
   )
   return {
-    port: bounded(port, 65_535, 'a port'),
+    port: expectAtMost(port, 65_535, 'a port'),
     publicKey: base64From(publicKey, 32, 'a WireGuard key'),
     proof: base64From(proof, 96, 'a proof'),
-    isRequired: flag(isRequired, 'isRequired'),
-    isRelay: flag(isRelay, 'isRelay'),
-    isUserspace: flag(isUserspace, 'isUserspace'),
-    relays: list(
+    isRequired: expectBoolean(isRequired, 'isRequired'),
+    isRelay: expectBoolean(isRelay, 'isRelay'),
+    isUserspace: expectBoolean(isUserspace, 'isUserspace'),
+    relays: expectList(
       relays,
       recordLimits.relays,
       'relays',
-      (one) => text(one, 64, 'a relay') as NodeId,
+      (one) => expectString(one, 64, 'a relay') as NodeId,
     ),
   }
 }
 
 function base64From(value: unknown, length: number, what: string): string {
-  const found = bytes(value, length, what)
+  const found = expectBytes(value, length, what)
   return found.length === length
     ? Buffer.from(found).toString('base64')
-    : fail(`${what} is too short`)
+    : throwMalformed(`${what} is too short`)
 }

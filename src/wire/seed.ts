@@ -2,7 +2,7 @@
 
 import { isIP } from 'node:net'
 
-export interface SeedPlace {
+export interface SeedAddress {
   /** A name or an address. */
   readonly host: string
   /** Undefined if none is given. */
@@ -10,7 +10,7 @@ export interface SeedPlace {
 }
 
 /** Accepts `host`, `host:port`, `[v6]:port` and TCP multiaddrs. */
-export function seedPlace(written: string): SeedPlace | undefined {
+export function parseSeedEndpoint(written: string): SeedAddress | undefined {
   if (written.startsWith('/')) {
     const [, kind, host, port] =
       /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/([0-9]{1,5})(?:\/p2p\/[A-Za-z0-9]+)?$/.exec(
@@ -30,7 +30,7 @@ export function seedPlace(written: string): SeedPlace | undefined {
   return rest.length === 0 && isHost(host) ? placeAt(host, port) : undefined
 }
 
-function placeAt(host: string, written: string | undefined): SeedPlace | undefined {
+function placeAt(host: string, written: string | undefined): SeedAddress | undefined {
   if (written === undefined) return { host, port: undefined }
   const port = Number(written)
   return /^[0-9]{1,5}$/.test(written) && port >= 1 && port <= 65_535 ? { host, port } : undefined

@@ -7,43 +7,43 @@ import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 /** Thrown on malformed input. The decoders in this folder catch it and return a failure result. */
 export class MalformedError extends Error {}
 
-export function fail(what: string): never {
+export function throwMalformed(what: string): never {
   throw new MalformedError(what)
 }
 
-export function map(value: unknown, what: string): Record<string, unknown> {
-  if (typeof value !== 'object' || value === null) return fail(`${what} is not a map`)
+export function expectMap(value: unknown, what: string): Record<string, unknown> {
+  if (typeof value !== 'object' || value === null) return throwMalformed(`${what} is not a map`)
   // msgpack extensions can decode to dates, sets or errors. Only plain objects are maps.
   return Object.getPrototypeOf(value) === Object.prototype
     ? (value as Record<string, unknown>)
-    : fail(`${what} is not a map`)
+    : throwMalformed(`${what} is not a map`)
 }
 
-export function list<T>(
+export function expectList<T>(
   value: unknown,
   countMax: number,
   what: string,
   item: (value: unknown) => T,
 ): T[] {
-  if (!Array.isArray(value)) return fail(`${what} is not a list`)
-  if (value.length > countMax) return fail(`${what} has more than ${countMax} items`)
+  if (!Array.isArray(value)) return throwMalformed(`${what} is not a list`)
+  if (value.length > countMax) return throwMalformed(`${what} has more than ${countMax} items`)
   return value.map((each) => item(each))
 }
 
 /** Checks for a tuple: an array whose elements the caller validates individually. */
-export const row = (value: unknown, countMax: number, what: string): unknown[] =>
-  list(value, countMax, what, (part) => part)
+export const expectTuple = (value: unknown, countMax: number, what: string): unknown[] =>
+  expectList(value, countMax, what, (part) => part)
 
-export function text(value: unknown, lengthMax: number, what: string): string {
+export function expectString(value: unknown, lengthMax: number, what: string): string {
   return typeof value === 'string' && value.length <= lengthMax
     ? value
-    : fail(`${what} is not a text of at most ${lengthMax} characters`)
+    : throwMalformed(`${what} is not a text of at most ${lengthMax} characters`)
 }
 
 /** Rejects control, format and bidirectional characters, which a terminal would obey or hide. */
-export function printable(value: unknown, lengthMax: number, what: string): string {
-  const checked = text(value, lengthMax, what)
-  return isPrintable(checked) ? checked : fail(`${what} is not printable`)
+export function expectPrintable(value: unknown, lengthMax: number, what: string): string {
+  const checked = expectString(value, lengthMax, what)
+  return isPrintable(checked) ? checked : throwMalformed(`${what} is not printable`)
 }
 
 /**
@@ -53,46 +53,52 @@ export const isPrintable = (value: string): boolean =>
   !/[\p{C}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}\u2800]/u.test(value)
 
 /** Accepts only `/ip4/10.0.1.71/tcp/7871` and its IPv6 form, in canonical spelling. */
-export function dialable(value: unknown, what: string): string {
-  const written = text(value, 64, what)
+export function expectMultiaddr(value: unknown, what: string): string {
+  const written = expectString(value, 64, what)
   const [, family, address, port] =
     /^\/ip([46])\/([0-9a-f.:]+)\/tcp\/([1-9][0-9]{0,4})$/.exec(written) ?? []
   const parsed = address === undefined ? undefined : parseAddress(address)
   const isPlain = parsed?.text === address && parsed?.family === Number(family)
-  return isPlain && Number(port) < 65_536 ? written : fail(`${what} is no address and port`)
+  return isPlain && Number(port) < 65_536
+    ? written
+    : throwMalformed(`${what} is no address and port`)
 }
 
-export function natural(value: unknown, what: string): number {
+export function expectNatural(value: unknown, what: string): number {
   return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
     ? value
-    : fail(`${what} is not a natural number`)
+    : throwMalformed(`${what} is not a natural number`)
 }
 
-export function flag(value: unknown, what: string): boolean {
-  return typeof value === 'boolean' ? value : fail(`${what} is not a boolean`)
+export function expectBoolean(value: unknown, what: string): boolean {
+  return typeof value === 'boolean' ? value : throwMalformed(`${what} is not a boolean`)
 }
 
 /** Checks for binary data and copies it, because msgpackr returns a view of the received buffer. */
-export function bytes(value: unknown, lengthMax: number, what: string): Uint8Array {
-  if (!(value instanceof Uint8Array)) return fail(`${what} is not binary`)
-  return value.length <= lengthMax ? new Uint8Array(value) : fail(`${what} is too long`)
+export function expectBytes(value: unknown, lengthMax: number, what: string): Uint8Array {
+  if (!(value instanceof Uint8Array)) return throwMalformed(`${what} is not binary`)
+  return value.length <= lengthMax ? new Uint8Array(value) : throwMalformed(`${what} is too long`)
 }
 
 export function canonicalPrefix(value: unknown, what: string): Prefix {
-  const parsed = parsePrefix(text(value, 64, what))
-  return parsed && parsed.text === value ? parsed : fail(`${what} is not a canonical prefix`)
+  const parsed = parsePrefix(expectString(value, 64, what))
+  return parsed && parsed.text === value
+    ? parsed
+    : throwMalformed(`${what} is not a canonical prefix`)
 }
 
 export function canonicalAddress(value: unknown, what: string): Address {
-  const parsed = parseAddress(text(value, 64, what))
-  return parsed && parsed.text === value ? parsed : fail(`${what} is not a canonical address`)
+  const parsed = parseAddress(expectString(value, 64, what))
+  return parsed && parsed.text === value
+    ? parsed
+    : throwMalformed(`${what} is not a canonical address`)
 }
 
 /** The size of each cache. A node contributes only a few entries, of about 200 bytes each. */
 const textsMax = 2_048
 
 /** Caches parsed prefixes and addresses, because most stay the same between versions of a node's record. */
-export class Parsed {
+export class AddressParseCache {
   readonly #prefixes = new QuickLRU<unknown, Prefix>({ maxSize: textsMax })
   readonly #addresses = new QuickLRU<unknown, Address>({ maxSize: textsMax })
 
@@ -112,7 +118,7 @@ function keep<T extends { readonly text: string }>(among: QuickLRU<unknown, T>, 
   return parsed
 }
 
-export const bounded = (value: unknown, most: number, what: string): number => {
-  const number = natural(value, what)
-  return number <= most ? number : fail(`${what} is above ${most}`)
+export const expectAtMost = (value: unknown, most: number, what: string): number => {
+  const number = expectNatural(value, what)
+  return number <= most ? number : throwMalformed(`${what} is above ${most}`)
 }

@@ -2,7 +2,7 @@
 
 import { createPrivateKey, createPublicKey, hash, type KeyObject, sign, verify } from 'node:crypto'
 import { base58btc } from 'multiformats/bases/base58'
-import type { Body, Entry, NodeId, Seal } from '../core/records/record.ts'
+import type { Entry, EntryBody, NodeId, SignEntry } from '../core/records/record.ts'
 import { encodeBody, encodeEnvelope } from './body.ts'
 
 export interface KeyPair {
@@ -42,16 +42,16 @@ export function isNodeId(written: string): written is NodeId {
   }
 }
 
-export function sealer(keys: KeyPair): Seal {
-  return <B extends Body>(body: B): Entry<B> => {
+export function createEntrySigner(keys: KeyPair): SignEntry {
+  return <B extends EntryBody>(body: B): Entry<B> => {
     const payload = encodeBody(body)
     const signature = sign(null, payload, keys.privateKey)
     const envelope = encodeEnvelope({ payload, publicKey: keys.publicKey, signature })
-    return { body, envelope, hash: hashOf(envelope) }
+    return { body, envelope, hash: hashEnvelope(envelope) }
   }
 }
 
-export class Author {
+export class SignerIdentity {
   readonly id: NodeId
   readonly publicKey: Uint8Array
   #key: KeyObject | undefined
@@ -75,7 +75,10 @@ export class Author {
   }
 }
 
-export const isSigned = (payload: Uint8Array, author: Author, signature: Uint8Array): boolean =>
-  verify(null, payload, author.key, signature)
+export const verifySignature = (
+  payload: Uint8Array,
+  author: SignerIdentity,
+  signature: Uint8Array,
+): boolean => verify(null, payload, author.key, signature)
 
-export const hashOf = (envelope: Uint8Array): string => hash('sha256', envelope, 'hex')
+export const hashEnvelope = (envelope: Uint8Array): string => hash('sha256', envelope, 'hex')

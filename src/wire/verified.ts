@@ -1,9 +1,9 @@
 /** Caches recently verified entries and authors. In a burst, many peers send the same entry. */
 
 import QuickLRU from 'quick-lru'
-import type { Body, Entry } from '../core/records/record.ts'
-import { Parsed } from './shape.ts'
-import { Author } from './signature.ts'
+import type { Entry, EntryBody } from '../core/records/record.ts'
+import { AddressParseCache } from './shape.ts'
+import { SignerIdentity } from './signature.ts'
 
 /** The cache sizes. Each cached item takes about 1 KiB. */
 const entriesMax = 512
@@ -12,14 +12,14 @@ const authorsMax = 512
 /** The rate limit on signature checks for the peer that sent an entry. */
 export interface SignatureLimit {
   /** Called before verifying `signatures` signatures. Returns false if the peer has exceeded its limit. */
-  mayCheck(body: Body, signatures: number): boolean
+  mayCheck(body: EntryBody, signatures: number): boolean
   noteForgery(): void
 }
 
-export class Verified {
-  readonly parsed = new Parsed()
+export class VerifiedEntryCache {
+  readonly parsed = new AddressParseCache()
   readonly #entries = new QuickLRU<string, Entry>({ maxSize: entriesMax })
-  readonly #authors = new QuickLRU<string, Author>({ maxSize: authorsMax })
+  readonly #authors = new QuickLRU<string, SignerIdentity>({ maxSize: authorsMax })
 
   /** Looks up a verified entry by the hash of its whole envelope, including the signature. */
   entry(hash: string): Entry | undefined {
@@ -27,13 +27,13 @@ export class Verified {
   }
 
   /** Must be called only after the signature was checked. Otherwise forged entries could displace valid ones. */
-  add(entry: Entry, author: Author): void {
+  add(entry: Entry, author: SignerIdentity): void {
     this.#entries.set(entry.hash, entry)
     this.#authors.set(nameOf(author.publicKey), author)
   }
 
-  author(publicKey: Uint8Array): Author {
-    return this.#authors.get(nameOf(publicKey)) ?? new Author(publicKey)
+  author(publicKey: Uint8Array): SignerIdentity {
+    return this.#authors.get(nameOf(publicKey)) ?? new SignerIdentity(publicKey)
   }
 }
 

@@ -5,7 +5,7 @@
 
 import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
 import type { NodeId, ProvenKey } from '../core/records/record.ts'
-import { Author, isSigned, keyPairFromSeed } from './signature.ts'
+import { keyPairFromSeed, SignerIdentity, verifySignature } from './signature.ts'
 
 export interface WireguardKey {
   readonly privateKey: Uint8Array
@@ -17,7 +17,7 @@ const pkcs8Header = Buffer.from('302e020100300506032b656e04220420', 'hex')
 const prime = 2n ** 255n - 19n
 
 /** Derives the key from the secret and the node id, so that two nodes with a cloned secret still get different keys. */
-export function wireguardKeyOf(secret: Uint8Array, node: NodeId): WireguardKey {
+export function deriveWireguardKey(secret: Uint8Array, node: NodeId): WireguardKey {
   const signer = keyPairFromSeed(
     new Uint8Array(hkdfSync('sha256', secret, '', statementOf(node), 32)),
   )
@@ -39,7 +39,7 @@ export function wireguardKeyOf(secret: Uint8Array, node: NodeId): WireguardKey {
 /** Caches verified proofs by object identity, because each record's key is checked again after every kernel dump. */
 const provenFor = new WeakMap<ProvenKey, NodeId>()
 
-export function isProven(key: ProvenKey, node: NodeId): boolean {
+export function verifyKeyProof(key: ProvenKey, node: NodeId): boolean {
   if (provenFor.get(key) === node) return true
   const proof = Buffer.from(key.proof, 'base64')
   const signer = proof.subarray(0, 32)
@@ -47,7 +47,8 @@ export function isProven(key: ProvenKey, node: NodeId): boolean {
   const y = BigInt.asUintN(255, numberOf(signer))
   // RFC 7748, 4.1: both keys are the same point if u = (1 + y) / (1 - y).
   if (u >= prime || (u * (1n - y) - (1n + y)) % prime !== 0n) return false
-  if (!isSigned(statementOf(node), new Author(signer), proof.subarray(32))) return false
+  if (!verifySignature(statementOf(node), new SignerIdentity(signer), proof.subarray(32)))
+    return false
   provenFor.set(key, node)
   return true
 }

@@ -6,10 +6,10 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { until } from '../../simulations/lab/poll.ts'
 import { type ApiClient, type ApiError, connectApi } from '../../src/api/client.ts'
-import { methodOf, operatorServiceWith, serviceNames } from '../../src/api/service.ts'
+import { buildOperatorService, serviceMethod, serviceNames } from '../../src/api/service.ts'
 import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
-import { describeBase } from '../../src/messages/catalogue.ts'
+import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import type { EventMessage } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent, troubledView } from '../cli/fake-agent.ts'
 
@@ -75,7 +75,10 @@ describe('a waiting status', () => {
   test('is dropped when its caller goes away', async () => {
     agent.view = troubledView()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
-    const { requestSerialize, responseDeserialize } = methodOf(operatorServiceWith([]), 'Status')
+    const { requestSerialize, responseDeserialize } = serviceMethod(
+      buildOperatorService([]),
+      'Status',
+    )
     const request = { wait: true, timeoutMs: 60_000 }
     const path = `/${serviceNames.operator}/Status`
     const call = impatient.makeUnaryRequest(
@@ -197,7 +200,7 @@ describe('watching', () => {
     let listener: (note: Note) => void = () => {}
     const stop = streamNotes(
       {
-        describe: describeBase,
+        describe: describeBaseNote,
         operator: {
           view: healthyView,
           command: async () => ({ ok: true, message: '' }),

@@ -13,9 +13,9 @@ import protobuf from 'protobufjs'
 import descriptors from 'protobufjs/ext/descriptor/index.js'
 import { joinedProto } from '../../packaging/proto.ts'
 import { parseProto } from '../../src/api/read-proto.ts'
-import { joinedFile } from '../../src/api/reflection.ts'
-import { descriptorWith, type ProtoFile } from '../../src/api/service.ts'
-import { protosOf } from '../../src/cli/feature.ts'
+import { mergeProtoFiles } from '../../src/api/reflection.ts'
+import { mergeDescriptors, type ProtoFile } from '../../src/api/service.ts'
+import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import baseFiles from '../../src/wire/proto/files.json' with { type: 'json' }
 import { project } from '../tiers.ts'
@@ -48,12 +48,12 @@ for (const [folder, paths] of Map.groupBy(
 
 test('the parts that the agent joins equal the starling.proto that it ships', async () => {
   const text = joinedProto(project)
-  const parts = await protosOf(features)
-  assert.deepEqual(descriptorWith(parts), parseProto(text))
+  const parts = await loadFeatureProtos(features)
+  assert.deepEqual(mergeDescriptors(parts), parseProto(text))
 
   const own = baseFiles.filter(({ name }) => name === 'starling.proto')
-  const reflected = joinedFile([...own, ...parts.flatMap(({ files }) => files)])
-  const shipped = joinedFile(compiled(new Map([['starling.proto', text]])))
+  const reflected = mergeProtoFiles([...own, ...parts.flatMap(({ files }) => files)])
+  const shipped = mergeProtoFiles(compiled(new Map([['starling.proto', text]])))
   assert.deepEqual(decoded(reflected), decoded(shipped))
 })
 

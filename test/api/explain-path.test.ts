@@ -6,11 +6,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
-import { answerForwarded, askHostBy } from '../../src/api/forward.ts'
-import { methodOf, operatorServiceWith } from '../../src/api/service.ts'
+import { createHostQuery, serveForwardedCalls } from '../../src/api/forward.ts'
+import { buildOperatorService, serviceMethod } from '../../src/api/service.ts'
 import type { Clock } from '../../src/ports/clock.ts'
-import type { Operator } from '../../src/ports/operator.ts'
-import type { Remote } from '../../src/ports/remote.ts'
+import type { AgentControl } from '../../src/ports/operator.ts'
+import type { PeerRpc } from '../../src/ports/remote.ts'
 import { addressOf, fakeInspection, healthyView, nodeB } from '../cli/fake-agent.ts'
 
 const from = addressOf('172.16.4.7')
@@ -19,12 +19,12 @@ const to = addressOf('172.16.0.9')
 /** A second agent on the host of `healthyView`, and the questions that wait there. */
 function otherAgent() {
   let answer: (request: Uint8Array) => Promise<Uint8Array> = async () => new Uint8Array()
-  const operator: Operator = {
+  const operator: AgentControl = {
     view: healthyView,
     command: async () => ({ ok: true, message: '' }),
     watch: () => () => undefined,
   }
-  const remote: Remote = {
+  const remote: PeerRpc = {
     call: (_node, _addresses, request) => answer(request),
     answerCalls: (given) => {
       answer = given
@@ -38,13 +38,13 @@ function otherAgent() {
       return () => undefined
     },
   }
-  answerForwarded(remote, [], { operator, inspection: fakeInspection, clock })
-  return { ask: askHostBy(remote), waiting }
+  serveForwardedCalls(remote, [], { operator, inspection: fakeInspection, clock })
+  return { ask: createHostQuery(remote), waiting }
 }
 
 /** Answers every question with the same bytes. */
 const askWho = (answer: Uint8Array) =>
-  askHostBy({ call: async () => answer, answerCalls: () => undefined })
+  createHostQuery({ call: async () => answer, answerCalls: () => undefined })
 
 const record = healthyView().own
 const way = { from, to }
@@ -88,7 +88,7 @@ describe('the path between two addresses', () => {
   })
 
   test('accepts only a limited number of steps from a peer, and only known verdicts', async () => {
-    const { responseSerialize } = methodOf(operatorServiceWith([]), 'Inspect')
+    const { responseSerialize } = serviceMethod(buildOperatorService([]), 'Inspect')
     const step = { code: 'x'.repeat(100), verdict: 'fine', message: 'm'.repeat(9_000), mend: '' }
     const steps = Array.from({ length: 100 }, () => step)
     const bytes = responseSerialize({ there: steps, back: [] })

@@ -8,22 +8,22 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, beforeEach, describe, test } from 'node:test'
 import { connectApi } from '../../src/api/client.ts'
-import { type ApiServer, readSocketOf, serveApi } from '../../src/api/server.ts'
+import { type AgentApiServer, readOnlySocketPath, serveApi } from '../../src/api/server.ts'
 import { SocketError } from '../../src/api/socket.ts'
-import { describeBase } from '../../src/messages/catalogue.ts'
-import type { Operator } from '../../src/ports/operator.ts'
+import { describeBaseNote } from '../../src/messages/catalogue.ts'
+import type { AgentControl } from '../../src/ports/operator.ts'
 import {
   fakeInspection,
   healthyView,
-  noInabilities,
   noRemote,
   realClock,
+  sampleLimitations,
 } from '../cli/fake-agent.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-server-'))
 after(() => rmSync(directory, { recursive: true }))
 
-const operator: Operator = {
+const operator: AgentControl = {
   view: healthyView,
   command: async () => ({ ok: true, message: 'done' }),
   watch: () => () => {},
@@ -38,18 +38,18 @@ beforeEach(() => {
 
 const serve = (
   groups: { readonly group?: string; readonly readGroup?: string } = {},
-): Promise<ApiServer> =>
+): Promise<AgentApiServer> =>
   serveApi({
     ...groups,
     socket,
     remote: noRemote,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
-    inabilities: noInabilities,
+    inabilities: sampleLimitations,
     settings: [],
     features: [],
     offers: {},
-    describe: describeBase,
+    describe: describeBaseNote,
     recent: () => [],
     operator,
     clock: realClock,
@@ -74,7 +74,7 @@ describe('the socket', () => {
 
   test('belongs to the configured group, and a second one to the group that may read', async () => {
     const server = await serve({ group: '4242', readGroup: '4343' })
-    const reading = readSocketOf(socket)
+    const reading = readOnlySocketPath(socket)
     assert.equal(reading, join(socket, '..', 'starling-read.sock'))
     for (const [path, group] of [
       [socket, 4242],
@@ -89,7 +89,7 @@ describe('the socket', () => {
 
   test('for readers answers questions and refuses changes', async () => {
     const server = await serve({ readGroup: '4343' })
-    const api = await connectApi(readSocketOf(socket))
+    const api = await connectApi(readOnlySocketPath(socket))
     try {
       await api.call('Status', { wait: false, timeoutMs: 0 }, 5_000)
       await api.call('Claims', {}, 5_000)

@@ -5,40 +5,47 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
-import { openOperator } from '../../src/cli/operator-key.ts'
+import { loadOperatorKey } from '../../src/cli/operator-key.ts'
 import {
   credentialReader,
-  credentialsIn,
-  parseOperator,
+  parseCredentials,
+  parseOperatorKey,
   parseToken,
 } from '../../src/wire/credential.ts'
 import { nodeOf } from '../core/specimens.ts'
-import { savings } from '../wire/files/savings.ts'
+import { textEncodings } from '../wire/files/savings.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
-import { run } from './run.ts'
+import { runCliProcess } from './run.ts'
 
 const node = nodeOf(1).id
 const directory = mkdtempSync(join(tmpdir(), 'starling-admin-'))
 const office = join(directory, 'office')
 let operatorKey: Uint8Array
 before(async () => {
-  const { code, out, err } = await run(['admin', 'init', '--dir', office, '--cluster', 'blue'])
+  const { code, out, err } = await runCliProcess([
+    'admin',
+    'init',
+    '--dir',
+    office,
+    '--cluster',
+    'blue',
+  ])
   assert.equal(code, 0, err)
   const written = /operatorKey: (\S+)/.exec(out)?.[1] ?? ''
-  const key = parseOperator(written)
+  const key = parseOperatorKey(written)
   assert.ok(key, out)
   operatorKey = key
 })
 after(() => rmSync(directory, { recursive: true }))
 
 async function sign(...words: readonly string[]): Promise<string> {
-  const { code, out, err } = await run(['admin', ...words, '--dir', office])
+  const { code, out, err } = await runCliProcess(['admin', ...words, '--dir', office])
   assert.equal(code, 0, err)
   return out
 }
 
 function readOne(written: string) {
-  const [bytes] = credentialsIn(written) ?? []
+  const [bytes] = parseCredentials(written) ?? []
   assert.ok(bytes)
   const credential = credentialReader([operatorKey])(bytes)
   assert.ok(typeof credential === 'object', String(credential))
@@ -51,7 +58,7 @@ describe('starling admin', () => {
     assert.equal(statSync(file).mode & 0o777, 0o600)
     assert.equal(statSync(office).mode & 0o777, 0o700)
     const kept = readFileSync(file)
-    const again = await run(['admin', 'init', '--dir', office])
+    const again = await runCliProcess(['admin', 'init', '--dir', office])
     assert.equal(again.code, 1)
     assert.match(again.err, /already has an operator key/)
     assert.deepEqual(readFileSync(file), kept)
@@ -105,7 +112,7 @@ describe('starling admin', () => {
       await sign('token'),
     ]
     writeFileSync(file, written.join(''))
-    const { code, out } = await run(['admin', 'show', file])
+    const { code, out } = await runCliProcess(['admin', 'show', file])
     assert.equal(code, 0)
     assert.match(
       out,
@@ -114,8 +121,8 @@ describe('starling admin', () => {
     assert.match(out, /revocation +12D3/)
     assert.match(out, /token +12D3.*\nname +\*/)
     writeFileSync(file, 'nothing\n')
-    assert.equal((await run(['admin', 'show', file])).code, 1)
-    assert.match((await run(['admin', 'show', '/nowhere'])).err, /cannot read/)
+    assert.equal((await runCliProcess(['admin', 'show', file])).code, 1)
+    assert.match((await runCliProcess(['admin', 'show', '/nowhere'])).err, /cannot read/)
   })
 
   it('prints what it wrote as JSON', async () => {
@@ -126,7 +133,9 @@ describe('starling admin', () => {
     ] as const) {
       const file = join(directory, `${kind}.json`)
       await sign(...words, '--json', '--out', file)
-      const { papers: credentials } = JSON.parse((await run(['admin', 'show', file, '--json'])).out)
+      const { papers: credentials } = JSON.parse(
+        (await runCliProcess(['admin', 'show', file, '--json'])).out,
+      )
       const count = kind === 'token' ? 2 : 1
       assert.deepEqual(
         credentials.map((credential: { kind: string }) => credential.kind),
@@ -137,27 +146,27 @@ describe('starling admin', () => {
 
   it('reads keys and certificates, however they were saved', async () => {
     const key = readFileSync(join(office, 'key'), 'utf8')
-    for (const [way, save] of savings) {
+    for (const [way, save] of textEncodings) {
       const copy = mkdtempSync(join(directory, 'copy-'))
       writeFileSync(join(copy, 'key'), save(key.replaceAll('\n', ' \n')))
-      const operator = await openOperator(copy)
+      const operator = await loadOperatorKey(copy)
       assert.ok(typeof operator === 'object', `${way}: ${operator}`)
     }
     const file = join(directory, 'saved')
     const { paper: credential } = JSON.parse(await sign('revoke', node, '--json'))
     for (const text of [`\uFEFF# by Windows\r\n${credential}\r\n`, `"${credential}"\n`]) {
       writeFileSync(file, text, 'utf16le')
-      assert.match((await run(['admin', 'show', file])).out, /revocation +12D3/)
+      assert.match((await runCliProcess(['admin', 'show', file])).out, /revocation +12D3/)
     }
     writeFileSync(file, '')
-    assert.match((await run(['admin', 'show', file])).err, /is empty/)
+    assert.match((await runCliProcess(['admin', 'show', file])).err, /is empty/)
   })
 
   it('overwrites no file, and creates files that only their owner can read', async () => {
     const file = join(directory, 'out')
     await sign('token', '--out', file)
     assert.equal(statSync(file).mode & 0o777, 0o600)
-    const again = await run(['admin', 'token', '--dir', office, '--out', file])
+    const again = await runCliProcess(['admin', 'token', '--dir', office, '--out', file])
     assert.equal(again.code, 1)
   })
 
@@ -178,7 +187,7 @@ describe('starling admin', () => {
     ['a revocation of nobody', ['revoke', 'h7'], /is not the id/],
   ] as const) {
     it(`refuses ${what}`, async () => {
-      const { code, err } = await run(['admin', ...words, '--dir', office])
+      const { code, err } = await runCliProcess(['admin', ...words, '--dir', office])
       assert.equal(code, 2, err)
       assert.match(err, pattern)
     })
@@ -186,7 +195,7 @@ describe('starling admin', () => {
 
   it('says how to create a missing key', async () => {
     const words = ['admin', 'revoke', node, '--dir', join(directory, 'nowhere')]
-    assert.match((await run(words)).err, /starling admin init/)
+    assert.match((await runCliProcess(words)).err, /starling admin init/)
   })
 })
 
@@ -202,19 +211,25 @@ describe('starling admin install', () => {
     const { paper: credential } = JSON.parse(await sign('admit', node, '--name', 'h7', '--json'))
     for (const written of [`${credential}\n`, JSON.stringify({ paper: credential })]) {
       writeFileSync(file, written)
-      const { code, out } = await run(['admin', 'install', file, '--socket', agent.socket])
+      const { code, out } = await runCliProcess([
+        'admin',
+        'install',
+        file,
+        '--socket',
+        agent.socket,
+      ])
       assert.equal(code, 0)
       assert.match(out, /did install/)
       const command = agent.commands.at(-1)
       assert.ok(command?.type === 'install')
-      assert.deepEqual(command.credentials, credentialsIn(credential))
+      assert.deepEqual(command.credentials, parseCredentials(credential))
     }
   })
 
   it('asks no agent about a file without certificates', async () => {
     const file = join(directory, 'none')
     writeFileSync(file, '# nothing\n')
-    const { code, err } = await run(['admin', 'install', file, '--socket', agent.socket])
+    const { code, err } = await runCliProcess(['admin', 'install', file, '--socket', agent.socket])
     assert.equal(code, 2)
     assert.match(err, /holds neither a certificate nor a revocation/)
   })

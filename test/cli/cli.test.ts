@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, before, describe, test } from 'node:test'
 import { type FakeAgent, healthyView, startFakeAgent, troubledView } from './fake-agent.ts'
-import { run, start } from './run.ts'
+import { runCliProcess, startCli } from './run.ts'
 
 let agent: FakeAgent
 before(async () => {
@@ -21,7 +21,7 @@ afterEach(() => {
   agent.commands.length = 0
 })
 
-const cli = (...args: string[]) => run(args, { STARLING_SOCKET: agent.socket })
+const cli = (...args: string[]) => runCliProcess(args, { STARLING_SOCKET: agent.socket })
 
 const width = (text: string): number => Math.max(...text.split('\n').map((line) => line.length))
 
@@ -221,7 +221,7 @@ describe('changes', () => {
 
 describe('watch', () => {
   test('prints events as lines until interrupted, and exits with 0', async () => {
-    const child = start(['watch'], { STARLING_SOCKET: agent.socket, TZ: 'UTC' })
+    const child = startCli(['watch'], { STARLING_SOCKET: agent.socket, TZ: 'UTC' })
     const closed = once(child, 'close')
     await once(child.stderr, 'data')
     agent.note({ code: 'uplink-missing', lack: { type: 'none' } })
@@ -235,7 +235,7 @@ describe('watch', () => {
   })
 
   test('with --json prints one object per line', async () => {
-    const child = start(['watch', '--json'], { STARLING_SOCKET: agent.socket })
+    const child = startCli(['watch', '--json'], { STARLING_SOCKET: agent.socket })
     const closed = once(child, 'close')
     await once(child.stderr, 'data')
     agent.note({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
@@ -251,7 +251,7 @@ describe('watch', () => {
 
   test('exits with 3 when the agent ends', async () => {
     const other = await startFakeAgent()
-    const child = start(['watch'], { STARLING_SOCKET: other.socket })
+    const child = startCli(['watch'], { STARLING_SOCKET: other.socket })
     const closed = once(child, 'close')
     await once(child.stderr, 'data')
     await other.stop()
@@ -264,7 +264,7 @@ describe('without an agent', { concurrency: 2 }, () => {
 
   test('every command says so, and exits with 3', async () => {
     const outcomes = await Promise.all(
-      [['status'], ['evict', 'b']].map((args) => run(args, nowhere)),
+      [['status'], ['evict', 'b']].map((args) => runCliProcess(args, nowhere)),
     )
     for (const { code, out, err } of outcomes) {
       assert.deepEqual([code, out], [3, ''])
@@ -276,7 +276,7 @@ describe('without an agent', { concurrency: 2 }, () => {
     const directory = mkdtempSync(join(tmpdir(), 'starling-cli-'))
     const socket = join(directory, 'starling.sock')
     const former = createServer().listen(socket)
-    const waiting = run(['status', '--wait'], { STARLING_SOCKET: socket })
+    const waiting = runCliProcess(['status', '--wait'], { STARLING_SOCKET: socket })
     const [connection] = (await once(former, 'connection')) as [Socket]
     connection.destroy()
     former.close()
@@ -292,51 +292,54 @@ describe('without an agent', { concurrency: 2 }, () => {
   })
 
   test('status --wait says at its timeout how long it has waited', async () => {
-    const { code, out, err } = await run(['status', '--wait', '--timeout', '0.3'], nowhere)
+    const { code, out, err } = await runCliProcess(
+      ['status', '--wait', '--timeout', '0.3'],
+      nowhere,
+    )
     assert.deepEqual([code, out], [3, ''])
     assert.match(err, /^starling: waited 0\.3 s: no agent listens on \/nowhere\/starling\.sock: /)
   })
 
   test('purge says how to clear the kernel by hand', async () => {
-    const { code, err } = await run(['purge'], nowhere)
+    const { code, err } = await runCliProcess(['purge'], nowhere)
     assert.equal(code, 3)
     assert.match(err, /ip route flush proto 83/)
   })
 
   test('--json reports it as JSON', async () => {
-    const { out } = await run(['status', '--json'], nowhere)
+    const { out } = await runCliProcess(['status', '--json'], nowhere)
     assert.equal((JSON.parse(out) as { error: { code: string } }).error.code, 'unreachable')
   })
 })
 
 describe('usage', { concurrency: 2 }, () => {
   test('an unknown command or option exits with 2 and suggests the nearest', async () => {
-    const command = await run(['statsu'])
+    const command = await runCliProcess(['statsu'])
     assert.deepEqual([command.code, command.out], [2, ''])
     assert.match(command.err, /unknown command 'statsu'\n\(Did you mean status\?\)/)
-    const option = await run(['status', '--jsno'])
+    const option = await runCliProcess(['status', '--jsno'])
     assert.equal(option.code, 2)
     assert.match(option.err, /Did you mean --json\?/)
   })
 
   test('a missing argument, an extra one and a bad number exit with 2', async () => {
     for (const args of [['announce'], ['leave', 'now'], ['status', '--timeout', 'soon']]) {
-      assert.equal((await run(args)).code, 2, args.join(' '))
+      assert.equal((await runCliProcess(args)).code, 2, args.join(' '))
     }
   })
 
   test('help and version exit with 0, and help for agent lists every setting', async () => {
     for (const args of [['--help'], ['--version'], ['help', 'status']]) {
-      assert.equal((await run(args)).code, 0, args.join(' '))
+      assert.equal((await runCliProcess(args)).code, 0, args.join(' '))
     }
-    const { code, out } = await run(['agent', '--help'])
+    const { code, out } = await runCliProcess(['agent', '--help'])
     assert.equal(code, 0)
     assert.match(out, /--prefix-length <bits>/)
     assert.match(out, /--cluster-key-file <path>/)
   })
 
   test('an agent with a wrong configuration does not start, and lists every problem', async () => {
-    const { code, out, err } = await run(['agent', '--sed', 'x', '--port', '0'])
+    const { code, out, err } = await runCliProcess(['agent', '--sed', 'x', '--port', '0'])
     assert.deepEqual([code, out], [2, ''])
     assert.match(err, /^starling: 2 problems in the configuration\n {2}--sed: .*\n {2}--port: /)
   })
@@ -344,7 +347,9 @@ describe('usage', { concurrency: 2 }, () => {
 
 describe('config', { concurrency: 2 }, () => {
   test('prints every setting with its source', async () => {
-    const { code, out } = await run(['config', '--port', '9000'], { STARLING_CLUSTER: 'blue' })
+    const { code, out } = await runCliProcess(['config', '--port', '9000'], {
+      STARLING_CLUSTER: 'blue',
+    })
     assert.equal(code, 0)
     assert.match(out, /^port +9000 +flag --port$/m)
     assert.match(out, /^cluster +blue +environment STARLING_CLUSTER$/m)
@@ -370,13 +375,13 @@ describe('config', { concurrency: 2 }, () => {
 
   test('masks the key', async () => {
     const key = 'c0ffee00'.repeat(8)
-    const { out } = await run(['config', '--json'], { STARLING_CLUSTER_KEY: key })
+    const { out } = await runCliProcess(['config', '--json'], { STARLING_CLUSTER_KEY: key })
     assert.ok(!out.includes(key))
     assert.ok(out.includes('********'))
   })
 
   test('lists problems and exits with 2', async () => {
-    const { code, out } = await run(['config', '--json', '--port', '0'])
+    const { code, out } = await runCliProcess(['config', '--json', '--port', '0'])
     assert.equal(code, 2)
     const { problems } = JSON.parse(out) as { problems: { where: string }[] }
     assert.deepEqual(

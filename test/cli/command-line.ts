@@ -2,7 +2,7 @@
 
 import { type Argument, type Command, CommanderError, type Option } from 'commander'
 import { createProgram } from '../../src/cli/cli.ts'
-import { describeSettings } from '../../src/cli/settings-help.ts'
+import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { features } from '../../src/features/features.ts'
 import { schema } from '../product.ts'
 
@@ -10,15 +10,15 @@ import { schema } from '../product.ts'
  * Parses a shell command line and returns the name of the starling subcommand that would run. Rejects if the line is
  * invalid.
  */
-export async function takerOf(line: string): Promise<string> {
+export async function parseSubcommand(line: string): Promise<string> {
   const [, own = ''] = /\bstarling (.*?)(?: [<>|&;#].*|\).*|$)/.exec(line) ?? []
   const words = own
     .match(/'[^']*'|"[^"]*"|\S+/g)
     ?.map((word) => word.replace(/^(['"])(.*)\1$/, '$2'))
   const program = await createProgram(features)
-  describeSettings(program, schema)
+  addSettingsHelp(program, schema)
   let taken = ''
-  for (const [name, command] of [['', program] as const, ...leaves(program)]) {
+  for (const [name, command] of [['', program] as const, ...leafCommands(program)]) {
     command.exitOverride().configureOutput({ writeOut: () => undefined, writeErr: () => undefined })
     for (const taker of [...command.options, ...command.registeredArguments])
       takePlaceholders(taker)
@@ -36,10 +36,10 @@ export async function takerOf(line: string): Promise<string> {
   return taken
 }
 
-export function* leaves(command: Command, above = ''): Generator<[string, Command]> {
+export function* leafCommands(command: Command, above = ''): Generator<[string, Command]> {
   for (const each of command.commands) {
     const name = `${above}${each.name()}`
-    if (each.commands.length > 0) yield* leaves(each, `${name} `)
+    if (each.commands.length > 0) yield* leafCommands(each, `${name} `)
     else yield [name, each]
   }
 }

@@ -8,12 +8,12 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { createProgram } from '../../src/cli/cli.ts'
-import { wordsFor } from '../../src/cli/completion/complete.ts'
+import { fetchCompletions } from '../../src/cli/completion/complete.ts'
 import { completionScript } from '../../src/cli/completion/completion.ts'
-import type { AgentList } from '../../src/cli/completion/grammar.ts'
+import type { AgentCompletionKind } from '../../src/cli/completion/grammar.ts'
 import { features } from '../../src/features/features.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
-import { run as start } from './run.ts'
+import { runCliProcess as start } from './run.ts'
 
 const run = promisify(execFile)
 
@@ -95,8 +95,8 @@ describe('starling complete', () => {
   })
   after(() => agent.stop())
 
-  const words = (what: AgentList, line = ['starling', '--socket', agent.socket]) =>
-    wordsFor(what, line, 20_000)
+  const words = (what: AgentCompletionKind, line = ['starling', '--socket', agent.socket]) =>
+    fetchCompletions(what, line, 20_000)
 
   test('prints names and prefixes, but nothing that a shell would execute', async () => {
     assert.deepEqual(await words('nodes'), ['b', 'c'])

@@ -10,11 +10,16 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { ownHealth } from '../../src/core/health.ts'
-import { clusterKeyOf, printKeyChange } from '../../src/wire/cluster-key.ts'
+import { buildOwnHealthReport } from '../../src/core/health.ts'
+import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
 import { nodeOf } from '../core/specimens.ts'
-import { type Answered, answers, failure, wrongConfiguration } from '../docs/answers.ts'
-import { type Field, fieldsIn, mismatches, type Shape } from '../docs/shape.ts'
+import {
+  failureShape,
+  invalidConfigShape,
+  type JsonCommandName,
+  jsonOutputShapes,
+} from '../docs/answers.ts'
+import { fieldsIn, findShapeMismatches, type JsonField, type JsonShape } from '../docs/shape.ts'
 import { catalogue } from '../product.ts'
 import {
   type FakeAgent,
@@ -24,8 +29,8 @@ import {
   troubledView,
 } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
-import { run, start } from './run.ts'
-import { firstKey, SettingsPlace } from './settings-place.ts'
+import { runCliProcess, startCli } from './run.ts'
+import { firstKey, SettingsFixture } from './settings-place.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
@@ -43,7 +48,11 @@ before(async () => {
   }
   const own = { ...view.own, wireguard }
   agent = await startFakeAgent({ ...view, names: namesView, services: servicesView, own })
-  const report = { ...ownHealth(view, catalogue.describe, () => []), node: view.self, query: '' }
+  const report = {
+    ...buildOwnHealthReport(view, catalogue.describe, () => []),
+    node: view.self,
+    query: '',
+  }
   const health = [{ node: view.self, name: 'a', software: '0.3.0', report }]
   agent.result = ({ type }) => ({ ok: true, message: `did ${type}`, health })
   engine = await startFakeEngine()
@@ -60,7 +69,7 @@ after(async () => {
 test('every command has a section, and every section is a command', async () => {
   const page = readFileSync(new URL('../../docs/reference/cli.md', import.meta.url), 'utf8')
   const sections = [...page.matchAll(/^## ([a-z]+)$/gm)].map(([, name]) => name)
-  const { out } = await run(['--help'])
+  const { out } = await runCliProcess(['--help'])
   const commands = [...out.matchAll(/^ {2}([a-z]+)(?: |$)/gm)].map(([, name]) => name)
   assert.deepEqual(sections.sort(), commands.sort())
 })
@@ -83,14 +92,14 @@ const newKey = { key: 'ab'.repeat(32), serial: 1, replaces, roster: [], lockedOu
 /** These commands need a settings file. */
 const changes = {
   set: ['set', 'port=7000'],
-  'key switch': ['key', 'switch', printKeyChange(newKey)],
+  'key switch': ['key', 'switch', encodeKeyChange(newKey)],
   'key show': ['key', 'show'],
   'key rotate': ['key', 'rotate', '--dry-run'],
 }
 
 /** The order gives each command what it needs. */
 const lines: Readonly<
-  Record<Exclude<Answered, 'watch' | keyof typeof changes>, readonly string[]>
+  Record<Exclude<JsonCommandName, 'watch' | keyof typeof changes>, readonly string[]>
 > = {
   up: ['up', '--dry-run', '--config', join(directory, 'up.yaml'), ...state],
   down: ['down', '--dry-run'],
@@ -133,51 +142,51 @@ const lines: Readonly<
   'admin install': ['admin', 'install', credential],
 }
 
-const seen = new Set<Field>()
+const seen = new Set<JsonField>()
 
 for (const [name, words] of Object.entries(lines)) {
   test(`${name} prints the documented JSON`, async () => {
     if (name === 'admin show') await writePaper()
-    assertDocumented(answers[name as Answered], await json(words))
+    assertDocumented(jsonOutputShapes[name as JsonCommandName], await json(words))
   })
 }
 
 test('set and key print the documented JSON', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   for (const [name, words] of Object.entries(changes)) {
     if (name === 'key rotate') await place.startAgent()
     const { out } = await place.run([...words, '--json'])
-    assertDocumented(answers[name as Answered], JSON.parse(out))
+    assertDocumented(jsonOutputShapes[name as JsonCommandName], JSON.parse(out))
   }
 })
 
 test('explain prints the documented JSON of an announced address', async () => {
-  assertDocumented(answers['explain ADDRESS'], await json(['explain', '10.9.0.1']))
+  assertDocumented(jsonOutputShapes['explain ADDRESS'], await json(['explain', '10.9.0.1']))
 })
 
 test('watch prints the documented JSON', async () => {
-  const child = start(['watch', '--json'], { STARLING_SOCKET: agent.socket })
+  const child = startCli(['watch', '--json'], { STARLING_SOCKET: agent.socket })
   await once(child.stderr, 'data')
   agent.note({ code: 'kernel-forbidden' })
   const [line] = (await once(child.stdout, 'data')) as [Buffer]
   child.kill('SIGTERM')
   await once(child, 'close')
-  assertDocumented(answers.watch, JSON.parse(line.toString()))
+  assertDocumented(jsonOutputShapes.watch, JSON.parse(line.toString()))
 })
 
 test('a failure prints the documented JSON, and so does a wrong configuration', async () => {
   writeFileSync(join(directory, 'identity'), 'damaged')
   const dryRun = ['agent', '--dry-run', '--state-dir', directory]
   for (const words of [['explain', '10.0.0.1/8'], dryRun]) {
-    assertDocumented(failure, await json(words))
+    assertDocumented(failureShape, await json(words))
   }
   for (const words of [['config'], ['agent', '--dry-run']]) {
-    assertDocumented(wrongConfiguration, await json([...words, '--port', 'x']))
+    assertDocumented(invalidConfigShape, await json([...words, '--port', 'x']))
   }
 })
 
 test('every documented field occurs in an answer', () => {
-  const unseen = Object.entries(answers).flatMap(([name, shape]) =>
+  const unseen = Object.entries(jsonOutputShapes).flatMap(([name, shape]) =>
     [...fieldsIn(shape)]
       .filter((field) => !seen.has(field))
       .map((field) => `${name}: ${field.name}`),
@@ -185,19 +194,19 @@ test('every documented field occurs in an answer', () => {
   assert.deepEqual(unseen, [])
 })
 
-const assertDocumented = (shape: Shape, value: unknown): void =>
-  assert.deepEqual(mismatches(shape, value, seen), [])
+const assertDocumented = (shape: JsonShape, value: unknown): void =>
+  assert.deepEqual(findShapeMismatches(shape, value, seen), [])
 
 async function json(words: readonly string[]): Promise<unknown> {
   // A podman of this machine must not be asked.
   const path = ['podman', 'down'].includes(words[0] ?? '') ? { PATH: directory } : {}
   const env = { STARLING_SOCKET: agent.socket, DOCKER_HOST: engine.host, ...path }
-  const { out, err } = await run([...words, '--json'], env)
+  const { out, err } = await runCliProcess([...words, '--json'], env)
   assert.notEqual(out, '', err)
   return JSON.parse(out)
 }
 
 async function writePaper(): Promise<void> {
   const words = ['--name', 'b', '--prefix', '172.16.4.0/22', '--announce', '10.9.0.0/16']
-  await run(['admin', 'admit', nodeId, ...words, ...operator, '--out', credential])
+  await runCliProcess(['admin', 'admit', nodeId, ...words, ...operator, '--out', credential])
 }

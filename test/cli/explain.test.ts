@@ -13,7 +13,7 @@ import {
   startFakeAgent,
   troubledView,
 } from './fake-agent.ts'
-import { run } from './run.ts'
+import { runCliProcess } from './run.ts'
 
 let agent: FakeAgent
 before(async () => {
@@ -22,7 +22,7 @@ before(async () => {
 after(() => agent.stop())
 
 const explain = (...words: string[]) =>
-  run(['explain', ...words], { STARLING_SOCKET: agent.socket })
+  runCliProcess(['explain', ...words], { STARLING_SOCKET: agent.socket })
 
 describe('explain', { concurrency: false }, () => {
   test('of an address shows who else claimed it, which step decided, and what the kernel does', async () => {

@@ -3,12 +3,12 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type ApiServer, serveApi } from '../../src/api/server.ts'
+import { type AgentApiServer, serveApi } from '../../src/api/server.ts'
 import type { FeatureService } from '../../src/api/service.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
 import { type Address, parseAddress } from '../../src/core/ip/address.ts'
-import { holds, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
+import { containsAddress, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { Note, Problem } from '../../src/core/note.ts'
 import type { PathView } from '../../src/core/paths/findings.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
@@ -16,11 +16,11 @@ import type { AgentView, RouteView } from '../../src/core/view.ts'
 import { features } from '../../src/features/features.ts'
 import type { NamesView, ServicesView } from '../../src/features/offers.ts'
 import type { Clock } from '../../src/ports/clock.ts'
-import type { Inspection } from '../../src/ports/inspection.ts'
-import type { Offers } from '../../src/ports/offers.ts'
-import type { Operator } from '../../src/ports/operator.ts'
-import type { Remote } from '../../src/ports/remote.ts'
-import type { Noted } from '../../src/ports/telemetry.ts'
+import type { HostInspector } from '../../src/ports/inspection.ts'
+import type { FeatureOffers } from '../../src/ports/offers.ts'
+import type { AgentControl } from '../../src/ports/operator.ts'
+import type { PeerRpc } from '../../src/ports/remote.ts'
+import type { TimestampedNote } from '../../src/ports/telemetry.ts'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { catalogue } from '../product.ts'
 
@@ -56,10 +56,10 @@ export interface FakeAgent {
   result: (command: Command) => CommandResult
   note(note: Note): void
   /** The past events that the API returns to clients. */
-  recent: Noted[]
+  recent: TimestampedNote[]
   /** How many clients are watching. */
   readonly watching: () => number
-  readonly server: ApiServer
+  readonly server: AgentApiServer
   stop(): Promise<void>
 }
 
@@ -80,13 +80,13 @@ const policy = {
 export async function startFakeAgent(
   view: AgentView = healthyView(),
   directory: string = mkdtempSync(join(tmpdir(), 'starling-api-')),
-  servicesOf: (operator: Operator) => FeatureService[] = () => [],
+  servicesOf: (operator: AgentControl) => FeatureService[] = () => [],
   settings: readonly SettingMessage[] = fakeSettings,
 ): Promise<FakeAgent> {
   const socket = join(directory, 'starling.sock')
   const listeners = new Set<(note: Note) => void>()
   const commands: Command[] = []
-  const operator: Operator = {
+  const operator: AgentControl = {
     view: () => agent.view,
     command: async (command) => {
       commands.push(command)
@@ -99,14 +99,14 @@ export async function startFakeAgent(
   }
   const server = await serveApi({
     features: await Promise.all(features.flatMap((feature) => feature.api?.() ?? [])),
-    offers: { policy } as Offers,
+    offers: { policy } as FeatureOffers,
     describe: catalogue.describe,
     socket,
     services: servicesOf(operator),
     remote: noRemote,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
-    inabilities: noInabilities,
+    inabilities: sampleLimitations,
     settings,
     recent: (count) => (count === 0 ? [] : agent.recent.slice(-count)),
     operator,
@@ -177,7 +177,7 @@ export const pathTo = (endpoint: Address): PathView => ({
 
 const answeredAtMs = Date.now() - 2_000
 
-export function installed(index: number, origin: NodeId, name: string): RouteView {
+export function installedRouteView(index: number, origin: NodeId, name: string): RouteView {
   const key = { prefix: prefixOf(`172.16.${4 * index}.0/22`), metric: 0 }
   const target = { type: 'via', nextHop: addressOf(`10.0.1.${70 + index}`), ifindex: 1 } as const
   return {
@@ -197,7 +197,7 @@ export function installed(index: number, origin: NodeId, name: string): RouteVie
 }
 
 /** Returns one sample limitation, of the kind that an agent in a container reports. */
-export const noInabilities = async () => [
+export const sampleLimitations = async () => [
   { code: 'see-processes', message: 'containers of ctr are not noticed', mend: 'use --pid host' },
 ]
 
@@ -211,7 +211,7 @@ export const fakeSettings = [
 ]
 
 /** A stub for calls to other agents, which always fail. */
-export const noRemote: Remote = {
+export const noRemote: PeerRpc = {
   call: () => Promise.reject(new Error('no answer')),
   answerCalls: () => undefined,
 }
@@ -220,10 +220,10 @@ export const noRemote: Remote = {
  * Fake network lookups that match `healthyView`. The host's subnet is on its bridge, everything else is routed over the
  * uplink, and all neighbours respond.
  */
-export const fakeInspection: Inspection = {
+export const fakeInspection: HostInspector = {
   lookUp: async (to) => {
     const found = { isOwned: true, isDown: false, error: '' }
-    return holds(prefixOf('172.16.0.0/22'), to)
+    return containsAddress(prefixOf('172.16.0.0/22'), to)
       ? {
           ...found,
           type: 'link',
@@ -241,7 +241,7 @@ export const fakeInspection: Inspection = {
           nextHop: addressOf('10.0.1.71'),
         }
   },
-  comeIn: async () => ({ ok: true }),
+  lookUpIncoming: async () => ({ ok: true }),
   neighbour: async () => 'answers',
   answers: async () => true,
   forwarding: async () => 'on',
@@ -311,7 +311,7 @@ export function healthyView(): AgentView {
         own: origin === nodeA,
       })),
     ),
-    routes: [installed(1, nodeB, 'b'), installed(2, nodeC, 'c')],
+    routes: [installedRouteView(1, nodeB, 'b'), installedRouteView(2, nodeC, 'c')],
     nodes: records.map((each) => ({
       record: each,
       self: each.origin === nodeA,
@@ -402,7 +402,7 @@ export function troubledView(): AgentView {
     ...healthy,
     own: { ...healthy.own, extras: [prefixOf('10.8.0.0/16')] },
     routes: [
-      installed(1, nodeB, 'b'),
+      installedRouteView(1, nodeB, 'b'),
       {
         ...base,
         prefix: extra.prefix,

@@ -5,25 +5,25 @@ import { readFile } from 'node:fs/promises'
 import { after, before, describe, mock, test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { grammarOf } from '../../src/cli/completion/grammar.ts'
-import { examplesWith } from '../../src/cli/examples.ts'
-import { commandsOf } from '../../src/cli/feature.ts'
+import { parseExamples } from '../../src/cli/examples.ts'
+import { loadFeatureCommands } from '../../src/cli/feature.ts'
 import { codeNames, help } from '../../src/cli/help.ts'
-import { describeSettings } from '../../src/cli/settings-help.ts'
+import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { flagOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
 import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
 import { catalogue, failures, messages, schema } from '../product.ts'
-import { leaves, takerOf } from './command-line.ts'
+import { leafCommands, parseSubcommand } from './command-line.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
-import { run } from './run.ts'
+import { runCliProcess } from './run.ts'
 
 const program = await createProgram(features)
-const examples = examplesWith(await commandsOf(features))
+const examples = parseExamples(await loadFeatureCommands(features))
 
 describe('the examples in the help of commands', () => {
   test('exist for every command, and for no other', () => {
-    const names = [...leaves(program)].map(([name]) => name)
+    const names = [...leafCommands(program)].map(([name]) => name)
     assert.deepEqual(
       [...examples.keys()].sort(),
       names.filter((name) => !['complete', 'limit-forwarding'].includes(name)).sort(),
@@ -32,13 +32,13 @@ describe('the examples in the help of commands', () => {
 
   test('are valid command lines', async () => {
     for (const [name, own] of examples)
-      for (const { line } of own) assert.equal(await takerOf(line), name, line)
+      for (const { line } of own) assert.equal(await parseSubcommand(line), name, line)
   })
 
   test("appear in the command's help, and the first of each in that of its group", async () => {
     const [command, group] = await Promise.all([
-      run(['ip', 'release', '--help']),
-      run(['help', 'ip']),
+      runCliProcess(['ip', 'release', '--help']),
+      runCliProcess(['help', 'ip']),
     ])
     for (const { out } of [command, group]) {
       assert.match(
@@ -52,9 +52,9 @@ describe('the examples in the help of commands', () => {
 
 describe('the help of commands', async () => {
   const described = await createProgram(features)
-  describeSettings(described, schema)
+  addSettingsHelp(described, schema)
   const texts = new Map(
-    [['', described] as const, ...leaves(described)].map(([name, command]) => {
+    [['', described] as const, ...leafCommands(described)].map(([name, command]) => {
       let text = ''
       const writeOut = (part: string) => {
         text += part
@@ -127,7 +127,7 @@ describe('starling help CODE', () => {
   })
 
   test('suggests the nearest code or command for an unknown one', async () => {
-    assert.deepEqual(await run(['help', 'route-aleins']), {
+    assert.deepEqual(await runCliProcess(['help', 'route-aleins']), {
       code: 2,
       out: '',
       err: 'starling: there is no command and no code route-aleins\n(Did you mean route-alien?)\n',
@@ -145,7 +145,7 @@ describe('starling alone', () => {
   test('says how to start an agent, or what to look at if one runs', async () => {
     const [without, beside] = await Promise.all(
       ['/nowhere/starling.sock', agent.socket].map((socket) =>
-        run([], { STARLING_SOCKET: socket }),
+        runCliProcess([], { STARLING_SOCKET: socket }),
       ),
     )
     assert.match(without?.out ?? '', /^ {2}starling agent --seed A,B /m)

@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { statSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { clusterKeyOf, printKeyChange } from '../../src/wire/cluster-key.ts'
-import { firstKey, SettingsPlace } from './settings-place.ts'
+import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
+import { firstKey, SettingsFixture } from './settings-place.ts'
 
 const keyOf = (serial: number): string => `${serial}`.padStart(64, 'a')
 
 const wordOf = (serial: number, former = firstKey): string =>
-  printKeyChange({
+  encodeKeyChange({
     key: keyOf(serial),
     serial,
     replaces: [clusterKeyOf(former).id],
@@ -17,10 +17,10 @@ const wordOf = (serial: number, former = firstKey): string =>
     lockedOut: [],
   })
 
-const switchTo = (place: SettingsPlace, word: string) => place.run(['key', 'switch', word])
+const switchTo = (place: SettingsFixture, word: string) => place.run(['key', 'switch', word])
 
 test('a line works without an agent, also twice and broken by a mail', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   const word = wordOf(1)
   await place.run(['key', 'switch', word, '--dry-run'])
   assert.equal(place.key, firstKey)
@@ -33,7 +33,7 @@ test('a line works without an agent, also twice and broken by a mail', async (t)
 })
 
 test('a line that would split the cluster is refused with the cause', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   await switchTo(place, wordOf(5))
   await switchTo(place, wordOf(7, keyOf(5)))
   for (const [word, code, cause] of [
@@ -52,7 +52,7 @@ test('a line that would split the cluster is refused with the cause', async (t) 
 })
 
 test('after a crash between its two writes, a host has the old key and takes the line again', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   await switchTo(place, wordOf(1))
   writeFileSync(place.keyFile, firstKey)
   assert.match((await place.run(['key', 'show'])).err, /does not come from a rotation/)
@@ -61,7 +61,7 @@ test('after a crash between its two writes, a host has the old key and takes the
 })
 
 test('rotate needs an agent, and names only other nodes that exist', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   assert.match((await place.run(['key', 'rotate'])).err, /only a running agent/)
   await place.startAgent()
   const without = (node: string) => place.run(['key', 'rotate', '--dry-run', '--without', node])
@@ -72,7 +72,7 @@ test('rotate needs an agent, and names only other nodes that exist', async (t) =
 })
 
 test('rotate changes nothing if a variable gives the agent its key', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   const where = 'STARLING_CLUSTER_KEY'
   await place.startAgent([{ key: 'clusterKey', values: ['********'], from: 'environment', where }])
   const { code, err } = await place.run(['key', 'rotate'])

@@ -5,13 +5,13 @@ import type { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 
-export interface Outcome {
+export interface CliResult {
   readonly code: number | null
   readonly out: string
   readonly err: string
 }
 
-export type Running = ChildProcessByStdio<null, Readable, Readable>
+export type CliProcess = ChildProcessByStdio<null, Readable, Readable>
 
 /** The program under test: the TypeScript sources, unless LAB_PROGRAM points to a build. */
 export const executable =
@@ -24,18 +24,18 @@ export const executable =
 const { PATH, NODE_COMPILE_CACHE } = process.env
 const inherited = { PATH, ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }) }
 
-export function start(args: readonly string[], env: Record<string, string> = {}): Running {
+export function startCli(args: readonly string[], env: Record<string, string> = {}): CliProcess {
   return spawn(process.execPath, [executable, ...args], {
     env: { ...inherited, ...env },
     stdio: ['ignore', 'pipe', 'pipe'],
   })
 }
 
-export async function run(
+export async function runCliProcess(
   args: readonly string[],
   env: Record<string, string> = {},
-): Promise<Outcome> {
-  const child = start(args, env)
+): Promise<CliResult> {
+  const child = startCli(args, env)
   const code = new Promise<number | null>((resolve) => child.once('close', resolve))
   const [out, err] = await Promise.all([text(child.stdout), text(child.stderr)])
   return { code: await code, out, err }

@@ -4,16 +4,16 @@ import assert from 'node:assert/strict'
 import { lstatSync, renameSync, statSync, symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { catalogue } from '../product.ts'
-import { SettingsPlace } from './settings-place.ts'
+import { SettingsFixture } from './settings-place.ts'
 
 /** Returns the values that a start would take. */
-async function effective(place: SettingsPlace, key: string): Promise<unknown> {
+async function effective(place: SettingsFixture, key: string): Promise<unknown> {
   const { settings } = JSON.parse((await place.run(['config', '--json'])).out)
   return settings.find((each: { key: string }) => each.key === key).value
 }
 
 test('only the values that would cut hosts off are staged, and only while they stay', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   await place.run(['set', 'encrypt=required', 'isolate=projects', 'port=7000'])
   assert.deepEqual(await effective(place, 'staged'), ['encrypt', 'isolate'])
   await place.run(['set', 'encrypt=on'])
@@ -23,14 +23,14 @@ test('only the values that would cut hosts off are staged, and only while they s
 })
 
 test('a value that has its full effect in the file is not weakened by staging', async (t) => {
-  const place = new SettingsPlace(t, 'encrypt: required\n')
+  const place = new SettingsFixture(t, 'encrypt: required\n')
   const before = place.text
   assert.match((await place.run(['set', 'encrypt=required'])).out, /already has encrypt=required/)
   assert.equal(place.text, before)
 })
 
 test('a dry run and a wrong value change nothing', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   const before = place.text
   assert.match((await place.run(['set', 'port=7000', '--dry-run'])).out, /would write port=7000/)
   for (const [words, message] of [
@@ -49,7 +49,7 @@ test('a dry run and a wrong value change nothing', async (t) => {
 })
 
 test('the advice about a full pool keeps the pool of the other family', async (t) => {
-  const place = new SettingsPlace(t, 'pool: [10.48.0.0/12, fd00:5::/48]\n')
+  const place = new SettingsFixture(t, 'pool: [10.48.0.0/12, fd00:5::/48]\n')
   const { fix } = catalogue.describe({
     code: 'pool-full',
     pool: 'fd00:5::/48 divided into /64',
@@ -63,7 +63,7 @@ test('the advice about a full pool keeps the pool of the other family', async (t
 })
 
 test('the file keeps its mode, and a symbolic link stays one', async (t) => {
-  const place = new SettingsPlace(t)
+  const place = new SettingsFixture(t)
   const { mode } = statSync(place.file)
   renameSync(place.file, `${place.file}.real`)
   symlinkSync(`${place.file}.real`, place.file)
@@ -74,7 +74,7 @@ test('the file keeps its mode, and a symbolic link stays one', async (t) => {
 })
 
 test('a mistyped setting, with which no agent starts, can be removed', async (t) => {
-  const place = new SettingsPlace(t, 'prot: 7000\n')
+  const place = new SettingsFixture(t, 'prot: 7000\n')
   assert.equal((await place.run(['set', '--unset', 'prot', 'port=7000'])).code, 0)
   assert.deepEqual(await effective(place, 'port'), 7000)
 })
@@ -88,7 +88,7 @@ for (const [setting, advice] of [
   ],
 ] as const) {
   test(`with ${setting.where}, it changes nothing and says where the setting belongs`, async (t) => {
-    const place = new SettingsPlace(t)
+    const place = new SettingsFixture(t)
     const before = place.text
     await place.startAgent([{ ...setting, values: [setting.key === 'encrypt' ? 'on' : 'true'] }])
     const { code, err } = await place.run(['set', 'encrypt=required'])

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
-import { type Outcome, run } from './run.ts'
+import { type CliResult, runCliProcess } from './run.ts'
 
 export const firstKey = '12'.repeat(32)
 
-export class SettingsPlace {
+export class SettingsFixture {
   readonly directory = mkdtempSync(join(tmpdir(), 'starling-settings-'))
   readonly file = join(this.directory, 'starling.yaml')
   readonly keyFile = join(this.directory, 'cluster.key')
@@ -41,8 +41,8 @@ export class SettingsPlace {
     return agent
   }
 
-  run(args: readonly string[], env: Record<string, string> = {}): Promise<Outcome> {
+  run(args: readonly string[], env: Record<string, string> = {}): Promise<CliResult> {
     const socket = join(this.directory, 'starling.sock')
-    return run(args, { STARLING_CONFIG: this.file, STARLING_SOCKET: socket, ...env })
+    return runCliProcess(args, { STARLING_CONFIG: this.file, STARLING_SOCKET: socket, ...env })
   }
 }

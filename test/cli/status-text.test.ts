@@ -3,17 +3,17 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { statusMessage } from '../../src/api/views.ts'
-import { statusText } from '../../src/cli/status-text.ts'
+import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { catalogue } from '../product.ts'
-import { healthyView, nodeC, noInabilities, troubledView } from './fake-agent.ts'
+import { healthyView, nodeC, sampleLimitations, troubledView } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
-  statusText(
+  formatStatus(
     {
       ...statusMessage(view, 60_000, new Map([[1, 'eth0']]), catalogue.describe),
-      inabilities: await noInabilities(),
+      inabilities: await sampleLimitations(),
     },
     [],
   )

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { type FakeAgent, healthyView, startFakeAgent, troubledView } from './fake-agent.ts'
-import { executable, run } from './run.ts'
+import { executable, runCliProcess } from './run.ts'
 
 const entered = '\x1b[?1049h'
 const restored = '\x1b[?7h\x1b[?25h\x1b[?1049l'
@@ -107,7 +107,7 @@ describe('top', { concurrency: false }, () => {
   })
 
   test('on a pipe prints one frame and ends', async () => {
-    const { code, out } = await run(['top'], { STARLING_SOCKET: agent.socket })
+    const { code, out } = await runCliProcess(['top'], { STARLING_SOCKET: agent.socket })
     assert.equal(code, 0)
     assert.match(out, /^OK {2}a has/)
     assert.ok(!out.includes('\x1b'))

@@ -6,23 +6,23 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { peerMessage } from '../../src/api/views.ts'
-import { livingSeeds } from '../../src/cli/up/invitation.ts'
-import { commandToSet, type Plan, planSettings, type Request } from '../../src/cli/up/plan.ts'
-import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
-import type { Values } from '../../src/config/source.ts'
+import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
+import { commandToSet, planSettings, type UpPlan, type UpRequest } from '../../src/cli/up/plan.ts'
+import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
+import type { RawSettingValues } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import { schema } from '../product.ts'
 import { addressOf, healthyView } from './fake-agent.ts'
-import { run } from './run.ts'
+import { runCliProcess } from './run.ts'
 
 const key = '12'.repeat(32)
-const invitation: Values = new Map([
+const invitation: RawSettingValues = new Map([
   ['clusterKey', [key]],
   ['pool', ['10.200.0.0/14', 'fd00:5::/48']],
   ['prefixLength', ['24', '64']],
   ['seed', ['10.0.1.71']],
 ])
-const word = printInvitation(invitation)
+const word = encodeInvitation(invitation)
 
 let directory: string
 beforeEach(() => {
@@ -35,7 +35,7 @@ const places = () => ({
   STARLING_STATE_DIR: directory,
   STARLING_SOCKET: join(directory, 'none.sock'),
 })
-const plan = (request: Partial<Request> = {}): Plan =>
+const plan = (request: Partial<UpRequest> = {}): UpPlan =>
   planSettings({
     schema,
     args: [],
@@ -46,9 +46,9 @@ const plan = (request: Partial<Request> = {}): Plan =>
     ...request,
     serviceEnv: { ...places(), ...request.serviceEnv },
   })
-const poolOf = ({ config }: Plan) => config.pools[0]?.prefix.text
+const poolOf = ({ config }: UpPlan) => config.pools[0]?.prefix.text
 
-function applied(request?: Partial<Request>): Plan {
+function applied(request?: Partial<UpRequest>): UpPlan {
   const made = plan(request)
   for (const [path, text] of made.files) writeFileSync(path, text, { mode: 0o600 })
   return made
@@ -79,18 +79,18 @@ describe('an invitation', () => {
     assert.ok(self && second && down)
     const nodes = [self, second, down].map(peerMessage)
     const kept = ['10.0.1.72:7871', '10.0.1.70']
-    assert.deepEqual(await livingSeeds(kept, nodes), kept)
-    assert.deepEqual(await livingSeeds([], nodes), [])
+    assert.deepEqual(await replaceDeadSeeds(kept, nodes), kept)
+    assert.deepEqual(await replaceDeadSeeds([], nodes), [])
     const left = ['10.0.1.8', '10.0.1.9']
-    assert.deepEqual(await livingSeeds(left, nodes), ['10.0.1.71'])
+    assert.deepEqual(await replaceDeadSeeds(left, nodes), ['10.0.1.71'])
     const nat = { outside: addressOf('203.0.113.7'), site: 1 }
     const hidden = peerMessage({ ...second, record: { ...second.record, nat } })
-    assert.deepEqual(await livingSeeds(left, [hidden]), [])
+    assert.deepEqual(await replaceDeadSeeds(left, [hidden]), [])
   })
 
   it('cannot set paths or listeners', () => {
     assert.match(
-      String(parseInvitation(schema, printInvitation(new Map([['stateDir', ['/etc']]])))),
+      String(parseInvitation(schema, encodeInvitation(new Map([['stateDir', ['/etc']]])))),
       /does not share/,
     )
   })
@@ -103,7 +103,7 @@ describe('an invitation', () => {
       [['--join-file', file], {}],
       [[], { STARLING_JOIN: word }],
     ] as const) {
-      const { out, err } = await run(['up', '--dry-run', ...args], {
+      const { out, err } = await runCliProcess(['up', '--dry-run', ...args], {
         ...places(),
         ...env,
         PATH: '',
@@ -122,7 +122,7 @@ describe('an invitation', () => {
     ['in a missing file', ['--join-file', '/nonexistent'], /cannot read/],
   ] as const) {
     it(`gets one line without the secret if it is ${what}`, async () => {
-      const { code, out, err } = await run(['up', '--dry-run', ...args], places())
+      const { code, out, err } = await runCliProcess(['up', '--dry-run', ...args], places())
       assert.deepEqual([code, out, err.split('\n').length], [2, '', 2])
       assert.match(err, line)
       assert.ok(!err.includes(word.slice(30, 60)))
@@ -233,9 +233,12 @@ describe('the settings', () => {
     it(`can be changed with the printed command after up ${args.join(' ')}`, async () => {
       const serviceEnv = { STARLING_CONFIG: join(directory, "the host's.yaml") }
       const command = commandToSet(applied({ invitation, args, serviceEnv }), 'encrypt', 'required')
-      const { code, err } = await run(command.split(' ').slice(1), { ...places(), ...serviceEnv })
+      const { code, err } = await runCliProcess(command.split(' ').slice(1), {
+        ...places(),
+        ...serviceEnv,
+      })
       assert.equal(code, 0, err)
-      const newer: Values = new Map([...invitation, ['encrypt', ['required']]])
+      const newer: RawSettingValues = new Map([...invitation, ['encrypt', ['required']]])
       for (const again of [invitation, newer])
         assert.equal(plan({ invitation: again, serviceEnv }).config.encryption?.isRequired, true)
     })

@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { type ConfigResult, loadConfig, printProblems } from '../../src/config/config.ts'
-import { type Config, crampedPools } from '../../src/config/derived.ts'
+import { type Config, poolsWithUndersizedSubnets } from '../../src/config/derived.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { schema } from '../product.ts'
-import { savings } from '../wire/files/savings.ts'
+import { textEncodings } from '../wire/files/savings.ts'
 import { configOf } from './configured.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))
@@ -269,7 +269,7 @@ describe('sources', () => {
 describe('a file that a person wrote', () => {
   const key = 'ab'.repeat(32)
 
-  for (const [way, save] of savings) {
+  for (const [way, save] of textEncodings) {
     test(`may be saved ${way}`, () => {
       const settings = file(save('# Größe\nport: 1\nseed:\n  - a\n  - b\n'))
       const [first, second] = [save(`"${key}" \n`), save(`${key}\n\n${'cd'.repeat(32)}\n`)].map(
@@ -608,7 +608,7 @@ test('only tiny subnets that nobody asked for are cramped, not those of a planne
   const isCramped = (subnetLength: number, ...args: readonly string[]) => {
     const config = configOf('--pool', '10.48.0.0/12', ...args)
     const pools = config.pools.map((pool) => ({ ...pool, subnetLength }))
-    return crampedPools({ ...config, pools }).length > 0
+    return poolsWithUndersizedSubnets({ ...config, pools }).length > 0
   }
   assert.deepEqual(
     [isCramped(27), isCramped(28), isCramped(28, '--prefix-length', '28')],

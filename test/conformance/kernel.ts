@@ -12,14 +12,14 @@ import type {
   RouteKey,
   RouteTarget,
 } from '../../src/core/kernel/route.ts'
-import { noAnswers } from '../../src/core/kernel/route.ts'
+import { noNeighbourProxy } from '../../src/core/kernel/route.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import { EventLog } from './event-log.ts'
 
 /** Changes the kernel's state as another program would, bypassing the adapter under test. */
-export interface Hand {
-  addRoute(route: HandRoute): Promise<void>
-  removeRoute(route: HandRoute): Promise<void>
+export interface ExternalChanges {
+  addRoute(route: ExternalRoute): Promise<void>
+  removeRoute(route: ExternalRoute): Promise<void>
   setLink(name: string, state: 'up' | 'down'): Promise<void>
   /** Adds an address, given in CIDR form such as 10.0.1.70/24. */
   addAddress(link: string, text: string): Promise<void>
@@ -34,7 +34,7 @@ export interface Hand {
   switchForwardingOff(): Promise<void>
 }
 
-export interface HandRoute {
+export interface ExternalRoute {
   readonly prefix: string
   readonly via: string
   readonly metric?: number
@@ -44,19 +44,19 @@ export interface HandRoute {
   readonly table?: number
 }
 
-export interface Host {
+export interface ConformanceHost {
   /** The adapter under test, not yet started. It manages table 254 and watches 172.16.0.0/12. */
   readonly kernel: Kernel
-  readonly hand: Hand
+  readonly hand: ExternalChanges
   /** The only link apart from loopback. It is up and has 10.0.1.70/24. The watched prefix initially has no routes. */
   readonly link: string
   /** Stops the kernel and removes the host. */
   stop(): Promise<void>
 }
 
-export function kernelConformance(name: string, make: () => Promise<Host>): void {
+export function kernelConformance(name: string, make: () => Promise<ConformanceHost>): void {
   describe(`kernel conformance: ${name}`, () => {
-    let host: Host
+    let host: ConformanceHost
     let log: EventLog
     let ifindex: number
 
@@ -102,7 +102,11 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
      * arrived by then.
      */
     const fence = async () => {
-      const route: HandRoute = { prefix: '172.31.255.0/24', via: '10.0.1.99', protocol: 'alien' }
+      const route: ExternalRoute = {
+        prefix: '172.31.255.0/24',
+        via: '10.0.1.99',
+        protocol: 'alien',
+      }
       await host.hand.addRoute(route)
       await log.change('the fence', isRoute('route-added', route.prefix))
       await host.hand.removeRoute(route)
@@ -327,7 +331,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
     })
 
     test('an alien found in the way outside the interest is reported until it is gone', async () => {
-      const alien: HandRoute = { prefix: '192.168.7.0/24', via: '10.0.1.80', protocol: 'alien' }
+      const alien: ExternalRoute = { prefix: '192.168.7.0/24', via: '10.0.1.80', protocol: 'alien' }
       await host.hand.addRoute(alien)
       assert.deepEqual(await outcomes(add('192.168.7.0/24', '10.0.1.71')), ['exists'])
       await host.hand.removeRoute(alien)
@@ -337,7 +341,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
     })
 
     test('after several changes of one route, the last one delivered is the truth', async () => {
-      const route: HandRoute = { prefix: '172.20.0.0/22', via: '10.0.1.80', protocol: 'alien' }
+      const route: ExternalRoute = { prefix: '172.20.0.0/22', via: '10.0.1.80', protocol: 'alien' }
       for (let round = 0; round < 5; round += 1) {
         await host.hand.addRoute(route)
         await host.hand.removeRoute(route)
@@ -403,7 +407,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
           name: 'starling0',
           addresses: addresses.map((text) => ({ address: addressOf(text), length: 22 })),
           former,
-          answers: noAnswers,
+          answers: noNeighbourProxy,
         })
       const held = async () => {
         const { links, addresses } = await host.kernel.dump()
@@ -438,7 +442,7 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
         name: host.link,
         addresses: [{ address: addressOf('172.16.4.1'), length: 22 }],
         former: [],
-        answers: noAnswers,
+        answers: noNeighbourProxy,
       })
       assert.match(error ?? '', /not a bridge/)
     })
@@ -531,7 +535,11 @@ export function kernelConformance(name: string, make: () => Promise<Host>): void
     })
 
     test('routes that concern no pool are only counted', async () => {
-      const foreign: HandRoute = { prefix: '192.168.7.0/24', via: '10.0.1.80', protocol: 'alien' }
+      const foreign: ExternalRoute = {
+        prefix: '192.168.7.0/24',
+        via: '10.0.1.80',
+        protocol: 'alien',
+      }
       await host.hand.addRoute(foreign)
       const counted = await log.change(
         'the count',

@@ -2,18 +2,18 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { OwnState, StoredLists } from '../../src/core/effect.ts'
+import type { OwnNodeState, StoredLists } from '../../src/core/effect.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import { emptyList, withLines } from '../../src/core/lists/pages.ts'
+import { emptyList, replaceLines } from '../../src/core/lists/pages.ts'
 import type { Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
-import type { Carried } from '../../src/core/sync-message.ts'
+import type { EntryWithTtl } from '../../src/core/sync-message.ts'
 import type { Store } from '../../src/ports/store.ts'
 import { hashText } from '../../src/wire/lists.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 
-export interface StoreBench {
+export interface StoreFixture {
   /** The store under test. */
   readonly store: Store
   /** Simulates a crash and reopens the store. */
@@ -28,8 +28,8 @@ export function keysOf(index: number): KeyPair {
 }
 
 /** Registers the conformance tests. `open` must return an empty store for the node with `selfKeys`. */
-export function storeConformance(name: string, open: () => Promise<StoreBench>): void {
-  const within = (check: (bench: StoreBench) => Promise<void>) => async () => {
+export function storeConformance(name: string, open: () => Promise<StoreFixture>): void {
+  const within = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()
     try {
       await check(bench)
@@ -61,7 +61,7 @@ export function storeConformance(name: string, open: () => Promise<StoreBench>):
       within(async ({ store, crash }) => {
         const listsOf = (index: number, line: string): StoredLists => ({
           node: keysOf(index).id,
-          lists: [['names', withLines(emptyList, [line, 'größe 1'], hashText)]],
+          lists: [['names', replaceLines(emptyList, [line, 'größe 1'], hashText)]],
         })
         for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
         await store.persistLists(listsOf(2, 'new line'))
@@ -74,7 +74,7 @@ export function storeConformance(name: string, open: () => Promise<StoreBench>):
     it(
       'keeps an own state without a record',
       within(async ({ store, crash }) => {
-        const own: OwnState = { entry: undefined, incarnation: 3, announced: [], gateways: [] }
+        const own: OwnNodeState = { entry: undefined, incarnation: 3, announced: [], gateways: [] }
         await store.persistOwn(own)
         assert.deepEqual(await ownAfter(crash), plainOwn(own))
       }),
@@ -83,7 +83,7 @@ export function storeConformance(name: string, open: () => Promise<StoreBench>):
     it(
       'keeps a tombstone as the own entry',
       within(async ({ store, crash }) => {
-        const own: OwnState = {
+        const own: OwnNodeState = {
           entry: tombstone(selfKeys),
           incarnation: 4,
           announced: [],
@@ -157,20 +157,23 @@ export function storeConformance(name: string, open: () => Promise<StoreBench>):
   })
 }
 
-const ownAfter = async (crash: StoreBench['crash']): Promise<OwnState> =>
+const ownAfter = async (crash: StoreFixture['crash']): Promise<OwnNodeState> =>
   plainOwn((await (await crash()).load()).own)
 
-const plainOwn = (own: OwnState): OwnState =>
+const plainOwn = (own: OwnNodeState): OwnNodeState =>
   own.entry ? { ...own, entry: plainEntry(own.entry) } : own
 
-const plain = ({ entry, remainMs }: Carried): Carried => ({ entry: plainEntry(entry), remainMs })
+const plain = ({ entry, remainMs }: EntryWithTtl): EntryWithTtl => ({
+  entry: plainEntry(entry),
+  remainMs,
+})
 
 // Copies an entry for deep comparison. The copy lacks the property that the codec attaches to the bytes it has decoded.
 const plainEntry = (entry: Entry): Entry => ({ ...entry, envelope: new Uint8Array(entry.envelope) })
 
-const hashes = (known: readonly Carried[]): string[] => known.map(({ entry }) => entry.hash)
+const hashes = (known: readonly EntryWithTtl[]): string[] => known.map(({ entry }) => entry.hash)
 
-export function ownState(incarnation: number): OwnState {
+export function ownState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
@@ -184,7 +187,7 @@ export function ownState(incarnation: number): OwnState {
 export function record(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
   const hop = parseAddress('10.0.1.70')
   const pool = { prefix: prefix('172.16.0.0/12'), subnetLength: 22 }
-  return sealer(keys)({
+  return createEntrySigner(keys)({
     kind: 'record',
     origin: keys.id,
     cluster: 'test',
@@ -215,10 +218,10 @@ export function record(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
 }
 
 function tombstone(keys: KeyPair): Entry<Tombstone> {
-  return sealer(keys)(tombstoneOf(record(keys, 5), { reason: 'left', author: keys.id }))
+  return createEntrySigner(keys)(tombstoneOf(record(keys, 5), { reason: 'left', author: keys.id }))
 }
 
-const knownEntries: readonly Carried[] = [
+const knownEntries: readonly EntryWithTtl[] = [
   { entry: record(keysOf(2), 1), remainMs: Number.POSITIVE_INFINITY },
   { entry: tombstone(keysOf(3)), remainMs: 86_400_000 },
   { entry: tombstone(keysOf(4)), remainMs: 0 },

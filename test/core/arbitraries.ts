@@ -1,11 +1,11 @@
 /** Generates values of the core for property tests. */
 
-import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
+import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { Claim, Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
-import { defaultPool, nodeOf, nodeWith, prefixOf, recordOf } from './specimens.ts'
+import { defaultPool, findNodeFixture, nodeOf, prefixOf, recordOf } from './specimens.ts'
 
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
@@ -13,12 +13,12 @@ import { defaultPool, nodeOf, nodeWith, prefixOf, recordOf } from './specimens.t
 export const plainRecord = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
   fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
 
-export const family = fc.constantFrom<Family>(4, 6)
+export const anyFamily = fc.constantFrom<Family>(4, 6)
 
 export const addressIn = (of: Family): fc.Arbitrary<Address> =>
   fc
     .oneof(
-      fc.bigInt(0n, (1n << BigInt(bitsOf(of))) - 1n),
+      fc.bigInt(0n, (1n << BigInt(addressBits(of))) - 1n),
       // Runs of zeros are the difficult part of printing addresses.
       fc
         .array(fc.constantFrom<bigint[]>(0n, 0n, 0n, 1n, 0x80n, 0xffn, 0xffffn), {
@@ -29,30 +29,30 @@ export const addressIn = (of: Family): fc.Arbitrary<Address> =>
     )
     .map((value) => address(of, value))
 
-export const anyAddress = family.chain(addressIn)
+export const anyAddress = anyFamily.chain(addressIn)
 
 /** Generates prefixes that often nest and collide: few values, all lengths. */
-export const crowdedPrefix: fc.Arbitrary<Prefix> = family.chain((of) =>
+export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
   fc
-    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: bitsOf(of) }))
-    .map(([value, length]) => prefix(of, BigInt(value) << BigInt(bitsOf(of) - 8), length)),
+    .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 0, max: addressBits(of) }))
+    .map(([value, length]) => prefix(of, BigInt(value) << BigInt(addressBits(of) - 8), length)),
 )
 
-export const anyPrefix: fc.Arbitrary<Prefix> = family.chain((of) =>
+export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
   fc
-    .tuple(addressIn(of), fc.integer({ min: 0, max: bitsOf(of) }))
+    .tuple(addressIn(of), fc.integer({ min: 0, max: addressBits(of) }))
     .map(([{ value }, length]) => prefix(of, value, length)),
 )
 
 /** Generates subnets of different lengths within 172.16.0.0/18, so that they overlap. */
-export const crowdedSubnet: fc.Arbitrary<Prefix> = fc
+export const anyOverlappingSubnet: fc.Arbitrary<Prefix> = fc
   .tuple(fc.integer({ min: 0, max: 63 }), fc.constantFrom(19, 20, 22, 22, 22, 24))
   .map(([index, length]) =>
     prefix(4, prefixOf('172.16.0.0/18').first + (BigInt(index) << 8n), length),
   )
 
 export const anyClaim: fc.Arbitrary<Claim> = plainRecord({
-  prefix: crowdedSubnet,
+  prefix: anyOverlappingSubnet,
   fence: fc.integer({ min: 0, max: 3 }),
   state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
   used: fc.boolean(),
@@ -88,7 +88,7 @@ export const tombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainRecord({
   author: origin,
   isLeave: fc.boolean(),
 }).map(({ ended, author, isLeave }) => {
-  const writer = isLeave ? nodeWith(ended.body.origin) : author
+  const writer = isLeave ? findNodeFixture(ended.body.origin) : author
   const reason = isLeave ? ('left' as const) : ('evicted' as const)
   return writer.seal(tombstoneOf(ended, { reason, author: writer.id }))
 })

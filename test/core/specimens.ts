@@ -6,20 +6,20 @@ import { type Address, parseAddress } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type {
-  Body,
   Claim,
   Entry,
+  EntryBody,
   NodeId,
   NodeRecord,
   Tombstone,
 } from '../../src/core/records/record.ts'
 import { tombstoneOf as endOf } from '../../src/core/records/record.ts'
-import { describeBase } from '../../src/messages/catalogue.ts'
+import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import { healthCodec } from '../../src/wire/health.ts'
 import { hashText } from '../../src/wire/lists.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../../src/wire/signature.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 
-export const cluster = 'specimens'
+export const testClusterName = 'specimens'
 
 export function prefixOf(text: string): Prefix {
   const parsed = parsePrefix(text)
@@ -41,47 +41,47 @@ export const poolOf = (text: string, subnetLength: number): Pool => ({
 export const defaultPool = poolOf('172.16.0.0/12', 22)
 
 /** A test node. Its keys and its 10.0.x.y address are derived deterministically from its number. */
-export interface Specimen {
+export interface NodeFixture {
   readonly keys: KeyPair
   readonly id: NodeId
   readonly name: string
   readonly nextHop: Address
-  seal<B extends Body>(body: B): Entry<B>
+  seal<B extends EntryBody>(body: B): Entry<B>
 }
 
-const specimens = new Map<number, Specimen>()
+const fixtures = new Map<number, NodeFixture>()
 
-export function nodeOf(number: number): Specimen {
-  const known = specimens.get(number)
+export function nodeOf(number: number): NodeFixture {
+  const known = fixtures.get(number)
   if (known) return known
   const seed = new Uint8Array(32)
   new DataView(seed.buffer).setUint32(0, number)
   const keys = keyPairFromSeed(seed)
-  const made: Specimen = {
+  const made: NodeFixture = {
     keys,
     id: keys.id,
     name: `node-${number}`,
     nextHop: addressOf(`10.0.${(number >>> 8) + 1}.${number & 255}`),
-    seal: sealer(keys),
+    seal: createEntrySigner(keys),
   }
-  specimens.set(number, made)
+  fixtures.set(number, made)
   return made
 }
 
 /** Returns nodes 1 to `count`, sorted by id. */
-export const nodesInOrder = (count: number): Specimen[] =>
+export const nodesInOrder = (count: number): NodeFixture[] =>
   Array.from({ length: count }, (_, index) => nodeOf(index + 1)).sort((a, b) =>
     a.id < b.id ? -1 : 1,
   )
 
-export const configOf = (node: Specimen): CoreConfig => ({
+export const configOf = (node: NodeFixture): CoreConfig => ({
   self: node.id,
   name: node.name,
-  cluster,
+  cluster: testClusterName,
   software: 'test',
   seal: node.seal,
   hash: hashText,
-  health: healthCodec(node.keys, describeBase),
+  health: healthCodec(node.keys, describeBaseNote),
   wallOffsetMs: 1_700_000_000_000,
   pools: [defaultPool],
   accept: ['172.16.0.0/12', '10.0.0.0/8', '192.168.0.0/16', 'fd00::/8'].map(prefixOf),
@@ -105,10 +105,10 @@ export const claimOf = (prefix: string, more: Partial<Claim> = {}): Claim => ({
   ...more,
 })
 
-export const recordOf = (node: Specimen, more: Partial<NodeRecord> = {}): NodeRecord => ({
+export const recordOf = (node: NodeFixture, more: Partial<NodeRecord> = {}): NodeRecord => ({
   kind: 'record',
   origin: node.id,
-  cluster,
+  cluster: testClusterName,
   version: { incarnation: 1, seqno: 1 },
   name: node.name,
   bootedAtMs: 1_600_000_000_500,
@@ -129,14 +129,14 @@ export const recordOf = (node: Specimen, more: Partial<NodeRecord> = {}): NodeRe
 
 /** Returns a tombstone for `record`: an eviction if `author` is given, otherwise a leave. */
 export const tombstoneOf = (record: NodeRecord, author?: NodeId): Tombstone =>
-  endOf(nodeWith(record.origin).seal(record), {
+  endOf(findNodeFixture(record.origin).seal(record), {
     reason: author ? 'evicted' : 'left',
     author: author ?? record.origin,
   })
 
 /** Finds a node that was created before. */
-export function nodeWith(id: NodeId): Specimen {
-  const found = [...specimens.values()].find((known) => known.id === id)
+export function findNodeFixture(id: NodeId): NodeFixture {
+  const found = [...fixtures.values()].find((known) => known.id === id)
   if (!found) throw new Error(`no specimen ${id}`)
   return found
 }

@@ -9,7 +9,7 @@ import { existsSync } from 'node:fs'
 import { cp, mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import type { Outcome } from '../../simulations/lab/programs.ts'
+import type { LabProgramResult } from '../../simulations/lab/programs.ts'
 
 const run = promisify(execFile)
 
@@ -88,7 +88,7 @@ export class BareDebian {
   }
 
   /** Runs a command in the chroot. Resolves even if the command fails. */
-  run(...words: readonly string[]): Promise<Outcome> {
+  run(...words: readonly string[]): Promise<LabProgramResult> {
     return outcomeOf(this.command(words))
   }
 
@@ -127,7 +127,7 @@ export class BareDebian {
 }
 
 /** Runs a command and resolves with its exit code and output, even if it fails. */
-export function outcomeOf(command: readonly [string, ...string[]]): Promise<Outcome> {
+export function outcomeOf(command: readonly [string, ...string[]]): Promise<LabProgramResult> {
   const [program, ...words] = command
   return new Promise((resolve) => {
     execFile(program, words, { env: environment, timeout: 120_000 }, (error, stdout, stderr) => {

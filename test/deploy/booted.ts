@@ -5,8 +5,8 @@ import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { until } from '../../simulations/lab/poll.ts'
-import type { Outcome } from '../../simulations/lab/programs.ts'
-import { removeControlGroups, removeRemains } from '../../simulations/lab/remains.ts'
+import type { LabProgramResult } from '../../simulations/lab/programs.ts'
+import { removeControlGroups, removeLeftovers } from '../../simulations/lab/remains.ts'
 import { type BareDebian, outcomeOf } from './bare-debian.ts'
 
 /**
@@ -15,7 +15,7 @@ import { type BareDebian, outcomeOf } from './bare-debian.ts'
 const wants = ['sysinit', 'sockets', 'timers', 'multi-user', 'graphical', 'local-fs', 'getty']
 const units = '/usr/lib/systemd/system'
 
-export class Booted {
+export class BootedSystem {
   readonly #host: LabHost
   readonly #debian: BareDebian
   readonly #process: ChildProcess
@@ -27,7 +27,7 @@ export class Booted {
     this.#process = process
   }
 
-  static async boot(host: LabHost, debian: BareDebian): Promise<Booted> {
+  static async boot(host: LabHost, debian: BareDebian): Promise<BootedSystem> {
     for (const name of wants)
       await rm(join(debian.root, units, `${name}.target.wants`), { recursive: true, force: true })
     const release = await present(join(debian.root, 'usr/lib/os-release'))
@@ -36,7 +36,7 @@ export class Booted {
     const script = scriptOf(host.namespace, debian.root, groups)
     const words = [`--net=/run/netns/${host.namespace}`, 'sh', '-c', script]
     const child = spawn('nsenter', words, { stdio: ['ignore', 'inherit', 'inherit'] })
-    const booted = new Booted(host, debian, child)
+    const booted = new BootedSystem(host, debian, child)
     try {
       await booted.#ready()
       return booted
@@ -63,7 +63,7 @@ export class Booted {
   }
 
   /** Runs a command in the booted system. Resolves even if the command fails. */
-  run(...words: readonly string[]): Promise<Outcome> {
+  run(...words: readonly string[]): Promise<LabProgramResult> {
     const namespaces = ['--mount', '--net', '--pid', '--uts', '--ipc', '--cgroup', '--root', '--wd']
     return outcomeOf(['nsenter', '--target', String(this.#pid), ...namespaces, ...words])
   }
@@ -86,7 +86,7 @@ export class Booted {
   /** Kills the system and removes its root directory and the host's network namespace. */
   async remove(): Promise<void> {
     this.#process.kill('SIGKILL')
-    await removeRemains({ namespace: this.#host.namespace, directory: this.#debian.root })
+    await removeLeftovers({ namespace: this.#host.namespace, directory: this.#debian.root })
   }
 }
 

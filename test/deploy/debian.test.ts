@@ -13,11 +13,11 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
-import { printInvitation } from '../../src/config/invitation.ts'
-import { converged, ready, statusOf, until } from '../e2e/lab.ts'
-import { blockOf } from '../runtimes/guide.ts'
+import { encodeInvitation } from '../../src/config/invitation.ts'
+import { statusOf, until, waitForConvergence, waitUntilReady } from '../e2e/lab.ts'
+import { guideCodeBlock } from '../runtimes/guide.ts'
 import { BareDebian, environment } from './bare-debian.ts'
-import { Booted } from './booted.ts'
+import { BootedSystem } from './booted.ts'
 
 const run = promisify(execFile)
 const project = join(import.meta.dirname, '../..')
@@ -46,13 +46,13 @@ describe('the Debian package', () => {
     const depends = stdout.split(',').map((part) => part.trim().replace(/ .*/, ''))
     debian = await BareDebian.make(join(lab.directory, 'debian'), depends)
     for (const each of [file, later]) await cp(each, join(debian.root, 'mnt', basename(each)))
-    await ready([seed])
+    await waitUntilReady([seed])
   })
   after(() => lab.down())
 
   const deb = (which: string): string => `/mnt/starling_${which}_amd64.deb`
   /** Rejects if the command fails. */
-  const done = async (words: readonly string[], on: BareDebian | Booted = debian) => {
+  const done = async (words: readonly string[], on: BareDebian | BootedSystem = debian) => {
     const { exitCode, stdout, stderr } = await on.run(...words)
     assert.equal(exitCode, 0, `${words.join(' ')}:\n${stdout}${stderr}`)
     return stdout
@@ -63,7 +63,7 @@ describe('the Debian package', () => {
     await done(['dpkg', '--install', deb(version)])
     assert.equal(await done(['starling', '--version']), `${version}\n`)
     await withAgent(['--seed', seed.address], async () => {
-      await converged(seed)
+      await waitForConvergence(seed)
       await until('the agent converges', async () => {
         const { exitCode } = await debian.run('starling', 'status', '--wait')
         return exitCode === 0
@@ -114,13 +114,13 @@ describe('the Debian package', () => {
   }
 
   describe('under systemd', () => {
-    let machine: Booted
+    let machine: BootedSystem
     /** The log is a file, because these hosts have no journal. */
     const log = '/var/log/starling'
 
     before(async () => {
       await debian.add(['systemd', 'nftables', 'iptables', 'iproute2'])
-      machine = await Booted.boot(host, debian)
+      machine = await BootedSystem.boot(host, debian)
     })
     after(() => machine?.remove())
 
@@ -301,10 +301,14 @@ describe('the Debian package', () => {
         ['clusterKey', [clusterKey]],
         ['pool', ['10.200.0.0/14']],
       ] as const)
-      const words = ['starling', 'up', '--join', printInvitation(values)]
+      const words = ['starling', 'up', '--join', encodeInvitation(values)]
       assert.match((await machine.run(...words)).stderr, /differs in clusterKey and pool/)
       await done(
-        ['sh', '-ec', blockOf('docs/guides/operations.md', 'Move a host to another cluster')],
+        [
+          'sh',
+          '-ec',
+          guideCodeBlock('docs/guides/operations.md', 'Move a host to another cluster'),
+        ],
         machine,
       )
       assert.match(await done(words, machine), / 1 of 1 path passed the test/)
@@ -314,10 +318,17 @@ describe('the Debian package', () => {
     it("encrypts within the unit's restrictions, also by wireguard-go", async () => {
       await debian.add(['wireguard-go'])
       await done(
-        ['sh', '-ec', blockOf('docs/guides/operations.md', 'Move a host to another cluster')],
+        [
+          'sh',
+          '-ec',
+          guideCodeBlock('docs/guides/operations.md', 'Move a host to another cluster'),
+        ],
         machine,
       )
-      await done(['sh', '-ec', blockOf('docs/guides/encryption.md', 'Encryption and NAT')], machine)
+      await done(
+        ['sh', '-ec', guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')],
+        machine,
+      )
       const other = await lab.addHost()
       const key = (await done(['cat', '/etc/starling/cluster.key'])).trim()
       await other.startAgent([
@@ -331,7 +342,10 @@ describe('the Debian package', () => {
           await done(['starling', 'status', '--wait', '--json'], machine),
         )?.[1]
       const before = await keyOf()
-      await done(['sh', '-ec', blockOf('docs/guides/encryption.md', 'Replace a key')], machine)
+      await done(
+        ['sh', '-ec', guideCodeBlock('docs/guides/encryption.md', 'Replace a key')],
+        machine,
+      )
       assert.notEqual(await keyOf(), before)
       await until('packets pass', works)
     })

@@ -13,22 +13,25 @@ import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
 import { statusOf, until } from '../e2e/lab.ts'
-import { blockOf } from '../runtimes/guide.ts'
+import { guideCodeBlock } from '../runtimes/guide.ts'
 import { project } from '../tiers.ts'
 import { BareDebian } from './bare-debian.ts'
-import { Booted } from './booted.ts'
+import { BootedSystem } from './booted.ts'
 
 const { architecture } = platformNamed(ownPlatform)
 const unpacked = `starling-${version}-linux-${architecture}`
 const unit = '/etc/systemd/system/starling.service'
 const sysctls = '/etc/sysctl.d/50-starling.conf'
 const guide = (index: number): string =>
-  blockOf('docs/guides/install.md', 'Other distributions', index).replaceAll('amd64', architecture)
+  guideCodeBlock('docs/guides/install.md', 'Other distributions', index).replaceAll(
+    'amd64',
+    architecture,
+  )
 
 describe('the tarball', () => {
   const lab = new Lab({ name: 'starling-tarball' })
   let host: LabHost
-  let machine: Booted
+  let machine: BootedSystem
 
   before(async () => {
     requireLabMachine()
@@ -42,7 +45,7 @@ describe('the tarball', () => {
     const node = await nodeFor(project, ownPlatform)
     await makeTarball({ project, destination, platform: ownPlatform, node })
     await mkdir(join(debian.root, 'usr/local/bin'), { recursive: true })
-    machine = await Booted.boot(host, debian)
+    machine = await BootedSystem.boot(host, debian)
   })
   after(async () => {
     await machine?.remove()

@@ -1,7 +1,7 @@
 /** Maps every CLI command to the structure of its JSON output. */
 
 import { messageShape } from './proto-shapes.ts'
-import type { Shape } from './shape.ts'
+import type { JsonShape } from './shape.ts'
 import { printedShape } from './type-shapes.ts'
 
 const event = messageShape('Event')
@@ -10,7 +10,7 @@ const leases = messageShape('LeaseResponse')
 const network = printedShape('src/cli/network-place.ts', 'printNetwork')
 const removed = printedShape('src/features/cni/cli/install.ts', 'printRemoved')
 
-export const answers = {
+export const jsonOutputShapes = {
   up: printedShape('src/cli/up/up.ts', 'up'),
   down: printedShape('src/cli/down/down.ts', 'down'),
   'agent --dry-run': printedShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
@@ -61,10 +61,10 @@ export const answers = {
   'admin revoke': printedShape('src/cli/admin.ts', 'revoke'),
   'admin token': printedShape('src/cli/admin.ts', 'token'),
   'admin show': printedShape('src/cli/admin.ts', 'show'),
-} satisfies Readonly<Record<string, Shape>>
+} satisfies Readonly<Record<string, JsonShape>>
 
-export type Answered = keyof typeof answers
+export type JsonCommandName = keyof typeof jsonOutputShapes
 
 /** The JSON of a failed command, and of a wrong configuration. */
-export const failure = printedShape('src/cli/session.ts', 'fail')
-export const wrongConfiguration = printedShape('src/cli/config.ts', 'loadOrReport')
+export const failureShape = printedShape('src/cli/session.ts', 'reportFailure')
+export const invalidConfigShape = printedShape('src/cli/config.ts', 'loadConfigOrReport')

@@ -4,22 +4,26 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { features } from '../../src/features/features.ts'
-import { leaves } from '../cli/command-line.ts'
-import { answers, failure, wrongConfiguration } from './answers.ts'
+import { leafCommands } from '../cli/command-line.ts'
+import { failureShape, invalidConfigShape, jsonOutputShapes } from './answers.ts'
 import { assertGenerated } from './generated.ts'
-import { type Field, fieldsIn, type Shape } from './shape.ts'
+import { fieldsIn, type JsonField, type JsonShape } from './shape.ts'
 
-const all: readonly Shape[] = [...Object.values(answers), failure, wrongConfiguration]
+const all: readonly JsonShape[] = [
+  ...Object.values(jsonOutputShapes),
+  failureShape,
+  invalidConfigShape,
+]
 
 test('docs/reference/api.md equals what starling.proto and the types generate', () => {
   assertGenerated(new URL('../../docs/reference/api.md', import.meta.url), `\n${reference()}\n`)
 })
 
 test('every command with --json has a table, and no other', async () => {
-  const withJson = [...leaves(await createProgram(features))]
+  const withJson = [...leafCommands(await createProgram(features))]
     .filter(([, command]) => command.options.some(({ long }) => long === '--json'))
     .map(([name]) => name)
-  const documented = Object.keys(answers).map((name) => name.replace(/ (--|[A-Z]).*/, ''))
+  const documented = Object.keys(jsonOutputShapes).map((name) => name.replace(/ (--|[A-Z]).*/, ''))
   assert.deepEqual([...new Set(documented)].sort(), withJson.sort())
 })
 
@@ -33,7 +37,10 @@ test('every field has a meaning, except for objects that their own fields explai
 })
 
 function reference(): string {
-  const names = Map.groupBy(Object.entries(answers), ([, shape]: [string, Shape]) => shape)
+  const names = Map.groupBy(
+    Object.entries(jsonOutputShapes),
+    ([, shape]: [string, JsonShape]) => shape,
+  )
   const shared = sharedShapes()
   return [
     '## Commands',
@@ -44,9 +51,9 @@ function reference(): string {
     }),
     '## Failures',
     'A command that fails prints this. [codes.md](codes.md#failures) lists the codes. There is no JSON if the options or arguments are wrong.',
-    table(failure, shared),
+    table(failureShape, shared),
     'If the configuration is wrong, `agent --dry-run`, `config` and `doctor` print this:',
-    table(wrongConfiguration, shared),
+    table(invalidConfigShape, shared),
     '## Objects',
     'Objects that occur in several answers:',
     ...[...shared].map((shape) => `### ${shape.name}\n\n${table(shape, shared)}`),
@@ -54,14 +61,14 @@ function reference(): string {
 }
 
 /** Objects that several fields share. */
-function sharedShapes(): ReadonlySet<Shape> {
+function sharedShapes(): ReadonlySet<JsonShape> {
   const fields = new Set(all.flatMap((shape) => [...fieldsIn(shape)]))
   const uses = Map.groupBy(fields, ({ shape }) => shape)
   const shared = [...uses].flatMap(([shape, users]) => (shape && users.length > 1 ? [shape] : []))
   return new Set(shared.sort((a, b) => (a.name < b.name ? -1 : 1)))
 }
 
-function table(shape: Shape, shared: ReadonlySet<Shape>): string {
+function table(shape: JsonShape, shared: ReadonlySet<JsonShape>): string {
   const lines: string[] = []
   let silent: string[] = []
   for (const { path, type, meaning } of rows(shape, shared, '')) {
@@ -100,10 +107,10 @@ const usualText = Object.entries(usual)
   .map(([name, [, meaning]]) => `\`${name}\` is ${meaning}`)
   .join('; ')
 
-const isUsual = ({ name, meaning }: Field): boolean =>
+const isUsual = ({ name, meaning }: JsonField): boolean =>
   Object.entries(usual).some(([each, [start]]) => each === name && start.test(meaning))
 
-const rows = (shape: Shape, shared: ReadonlySet<Shape>, above: string): readonly Row[] =>
+const rows = (shape: JsonShape, shared: ReadonlySet<JsonShape>, above: string): readonly Row[] =>
   shape.fields.flatMap((field) => {
     const path = `${above}${field.name}${field.isList ? '[]' : ''}`
     const inner = field.shape && !shared.has(field.shape) ? field.shape : undefined
@@ -116,7 +123,7 @@ const rows = (shape: Shape, shared: ReadonlySet<Shape>, above: string): readonly
   })
 
 function typeText(
-  { type, shape, isNullable, isOptional }: Field,
+  { type, shape, isNullable, isOptional }: JsonField,
   isExplainedElsewhere: boolean,
 ): string {
   const isLinked = shape !== undefined && isExplainedElsewhere

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Message, ProblemMessage } from '../../src/core/codes/code.ts'
-import { factsOf, isProblem, levelsOf } from '../../src/messages/catalogue.ts'
+import type { EventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
+import { fieldNamesOf, isProblem, levelsOf } from '../../src/messages/catalogue.ts'
 import { failures, topics } from '../product.ts'
 import { assertGenerated } from './generated.ts'
 
@@ -16,7 +16,7 @@ const reference = (): string =>
     '\n\n',
   )
 
-function topic(title: string, messages: readonly (readonly [string, Message])[]): string {
+function topic(title: string, messages: readonly (readonly [string, EventDefinition])[]): string {
   const problems = messages.flatMap(([code, message]) =>
     isProblem(message) ? [problem(code, message)] : [],
   )
@@ -33,7 +33,7 @@ function topic(title: string, messages: readonly (readonly [string, Message])[])
   return [`## ${title}`, ...problems, ...(others.length > 0 ? [events] : [])].join('\n\n')
 }
 
-const problem = (code: string, message: ProblemMessage): string =>
+const problem = (code: string, message: ProblemDefinition): string =>
   [
     `### \`${code}\``,
     message.meaning,
@@ -42,12 +42,12 @@ const problem = (code: string, message: ProblemMessage): string =>
       ...(levelsOf(message).includes('error') ? ['- Level: error'] : []),
       `- Check: ${message.check}`,
       `- Fix: ${message.fix ?? fixOf(message)}`,
-      ...(factsOf(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
+      ...(fieldNamesOf(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),
     ].join('\n'),
   ].join('\n\n')
 
 /** Returns the message's own advice, as a sentence about any node. */
-function fixOf(message: ProblemMessage): string {
+function fixOf(message: ProblemDefinition): string {
   const fixes = new Set(message.examples.map((note) => message.describe(note).fix))
   const [fix = ''] = fixes
   assert.equal(fixes.size, 1, `${fix}: one of several, so the problem needs a fix of its own`)
@@ -56,8 +56,8 @@ function fixOf(message: ProblemMessage): string {
   return `${isCommand ? text : text.charAt(0).toUpperCase() + text.slice(1)}.`
 }
 
-const factsIn = (message: Message): string =>
-  factsOf(message)
+const factsIn = (message: EventDefinition): string =>
+  fieldNamesOf(message)
     .map((fact) => `\`${fact}\``)
     .join(', ')
 

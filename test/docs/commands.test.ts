@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
 import { codeNames } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
-import { leaves, takerOf } from '../cli/command-line.ts'
+import { leafCommands, parseSubcommand } from '../cli/command-line.ts'
 import { catalogue } from '../product.ts'
 import { anchorsIn, commandsIn, linksIn, scriptsIn } from './markdown.ts'
 
@@ -17,7 +17,7 @@ const pages = paths.map((path) => ({ path, text: readFileSync(join(root, path), 
 
 /** A sentence may name a command or a group of commands without arguments. */
 const names = new Set(
-  [...leaves(await createProgram(features))].flatMap(([name]) => [
+  [...leafCommands(await createProgram(features))].flatMap(([name]) => [
     `starling ${name}`,
     `starling ${name.replace(/ .*/, '')}`,
   ]),
@@ -63,7 +63,7 @@ test('the README links to every page', () => {
 /** Returns why no command takes `line`, or an empty string. Brackets and dots mark optional parts. */
 async function faultOf(line: string): Promise<string> {
   try {
-    await takerOf(line.replace(/[[\]]|\.\.\./g, ''))
+    await parseSubcommand(line.replace(/[[\]]|\.\.\./g, ''))
     const [, topic = ''] = /^starling help ([a-z][a-z -]*[a-z])/.exec(line) ?? []
     const isKnown =
       topic === '' || codeNames(catalogue).includes(topic) || names.has(`starling ${topic}`)

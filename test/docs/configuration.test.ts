@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { defaultOf } from '../../src/config/field.ts'
+import { defaultValuesOf } from '../../src/config/field.ts'
 import { flagOf, variableOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
 import { assertGenerated } from './generated.ts'
@@ -38,7 +38,7 @@ function reference(): string {
 
 function entry(key: string): string[] {
   const { about, trade = '', bounds, unit = '', list, defaultText } = schema.fieldOf(key)
-  const written = defaultOf(schema.fieldOf(key), { hostname: '' }).join(', ')
+  const written = defaultValuesOf(schema.fieldOf(key), { hostname: '' }).join(', ')
   const usual = defaultText || (written === '' ? '' : `\`${written}\``)
   // The page describes these once for all.
   const isOnOff = bounds === 'true or false'

@@ -1,12 +1,12 @@
 /** Checks that docs/reference/doctor.md lists every line of the doctor as the table of checks does. */
 
 import { test } from 'node:test'
-import { checksWith, groups } from '../../src/cli/doctor/checks.ts'
-import { checksOf } from '../../src/cli/feature.ts'
+import { allChecks, checkGroups } from '../../src/cli/doctor/checks.ts'
+import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { assertGenerated } from './generated.ts'
 
-const checks = checksWith(await checksOf(features))
+const checks = allChecks(await loadFeatureChecks(features))
 
 const path = new URL('../../docs/reference/doctor.md', import.meta.url)
 
@@ -15,7 +15,7 @@ test('docs/reference/doctor.md equals what the table of checks generates', () =>
 })
 
 function tables(): string {
-  return groups
+  return checkGroups
     .map((group) => {
       const rows = checks
         .filter((check) => check.group === group)

@@ -3,13 +3,13 @@
 import protobuf from 'protobufjs'
 import { joinedProto } from '../../packaging/proto.ts'
 import { project } from '../tiers.ts'
-import type { Field, Shape } from './shape.ts'
+import type { JsonField, JsonShape } from './shape.ts'
 
 const { root } = protobuf.parse(joinedProto(project), { alternateCommentMode: true })
-const made = new Map<string, Shape>()
+const made = new Map<string, JsonShape>()
 
 /** Returns a message's JSON structure. Results are cached, so that shared messages can be recognised by identity. */
-export function messageShape(name: string): Shape {
+export function messageShape(name: string): JsonShape {
   const known = made.get(name)
   if (known) return known
   const { fieldsArray } = root.lookupType(`starling.v1.${name}`)
@@ -18,7 +18,7 @@ export function messageShape(name: string): Shape {
   return shape
 }
 
-function fieldOf({ name, type, repeated, comment }: protobuf.Field): Field {
+function fieldOf({ name, type, repeated, comment }: protobuf.Field): JsonField {
   const scalar = scalars.get(type)
   const text = (comment ?? '').replace(/\s+/g, ' ')
   return {

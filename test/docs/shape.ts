@@ -1,11 +1,11 @@
 /** Describes the fields of a JSON object: names, types and meanings. */
 
-export interface Shape {
+export interface JsonShape {
   readonly name: string
-  readonly fields: readonly Field[]
+  readonly fields: readonly JsonField[]
 }
 
-export interface Field {
+export interface JsonField {
   readonly name: string
   /** The type as shown in the docs, such as `string` or `number or list`. */
   readonly type: string
@@ -16,11 +16,16 @@ export interface Field {
   readonly isOptional: boolean
   readonly meaning: string
   /** The fields of the object, or of each object in the list. */
-  readonly shape?: Shape
+  readonly shape?: JsonShape
 }
 
 /** Returns the differences between `value` and `shape`. Adds each field of `value` to `seen`. */
-export function mismatches(shape: Shape, value: unknown, seen: Set<Field>, at = ''): string[] {
+export function findShapeMismatches(
+  shape: JsonShape,
+  value: unknown,
+  seen: Set<JsonField>,
+  at = '',
+): string[] {
   if (typeof value !== 'object' || value === null) return [`${at} is not an object`]
   const names = new Set(shape.fields.map(({ name }) => name))
   const unknown = Object.keys(value).filter((name) => !names.has(name))
@@ -37,7 +42,7 @@ export function mismatches(shape: Shape, value: unknown, seen: Set<Field>, at = 
       }
       const each: readonly unknown[] = field.isList && Array.isArray(own) ? own : [own]
       return each.flatMap((one) => {
-        if (field.shape) return mismatches(field.shape, one, seen, path)
+        if (field.shape) return findShapeMismatches(field.shape, one, seen, path)
         const type = Array.isArray(one) ? 'list' : typeof one
         return field.type.includes(type) ? [] : [`${path} is a ${type}, not ${field.type}`]
       })
@@ -46,7 +51,7 @@ export function mismatches(shape: Shape, value: unknown, seen: Set<Field>, at = 
 }
 
 /** Returns every field of `shape`, including nested ones. */
-export function* fieldsIn(shape: Shape): Generator<Field> {
+export function* fieldsIn(shape: JsonShape): Generator<JsonField> {
   for (const field of shape.fields) {
     yield field
     if (field.shape) yield* fieldsIn(field.shape)

@@ -4,7 +4,7 @@
  */
 
 import ts from 'typescript'
-import type { Field, Shape } from './shape.ts'
+import type { JsonField, JsonShape } from './shape.ts'
 
 const directory = new URL('../../', import.meta.url).pathname
 const files = [
@@ -26,7 +26,7 @@ const program = programOf(files.map((file) => `${directory}${file}`))
 const checker = program.getTypeChecker()
 
 /** Returns the structure of the last JSON value that the function `name` in `file` prints. */
-export function printedShape(file: (typeof files)[number], name: string): Shape {
+export function printedShape(file: (typeof files)[number], name: string): JsonShape {
   const source = program.getSourceFile(`${directory}${file}`)
   const body = source?.statements.find((statement) => declares(statement, name))
   const printed = body ? [...printedIn(body)] : []
@@ -76,12 +76,12 @@ function* printedIn(node: ts.Node): Generator<ts.Expression> {
   for (const child of inner) yield* printedIn(child)
 }
 
-const shapeOf = (type: ts.Type, name: string): Shape => ({
+const shapeOf = (type: ts.Type, name: string): JsonShape => ({
   name,
   fields: checker.getPropertiesOfType(type).map(fieldOf),
 })
 
-function fieldOf(symbol: ts.Symbol): Field {
+function fieldOf(symbol: ts.Symbol): JsonField {
   const { name } = symbol
   const members = membersOf(checker.getTypeOfSymbol(symbol))
   const has = (flag: ts.TypeFlags): boolean => members.some(({ flags }) => (flags & flag) !== 0)

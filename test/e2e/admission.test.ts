@@ -10,15 +10,15 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import {
-  converged,
-  destinations,
   ownSubnets,
   peerNames,
   problems,
+  routeDestinations,
   startHosts,
   statusOf,
   subnetOf,
   until,
+  waitForConvergence,
   withLab,
 } from './lab.ts'
 
@@ -75,7 +75,7 @@ async function admitted(
     await install(host, await office.sign('admit', await idOf(host), '--name', host.name, ...more))
     await host.note('claim-confirmed')
   }
-  await converged(...hosts)
+  await waitForConvergence(...hosts)
   return { hosts, options }
 }
 
@@ -115,9 +115,9 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     await install(h4, await office.sign('admit', id, '--name', 'h4'))
     await h4.note('claim-confirmed', { timeoutMs: 20_000 })
     assert.ok(performance.now() - installedAt < 15_000, 'within seconds')
-    await converged(...hosts, h4)
+    await waitForConvergence(...hosts, h4)
     const subnet = await subnetOf(h4)
-    for (const host of hosts) assert.ok((await destinations(host)).includes(subnet), host.name)
+    for (const host of hosts) assert.ok((await routeDestinations(host)).includes(subnet), host.name)
 
     // Announcements outside its certificate are refused, with its name.
     const beforeMs = Date.now()
@@ -126,7 +126,7 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     assert.match(announced.stderr, /certificate does not allow 192\.168\.7\.0\/24/)
     assert.equal((await h2.cli('announce', '192.168.7.0/24')).exitCode, 0)
     await until('an allowed one is installed', async () =>
-      (await destinations(h1)).includes('192.168.7.0/24'),
+      (await routeDestinations(h1)).includes('192.168.7.0/24'),
     )
 
     // The node is out everywhere, even for an agent that was down meanwhile and still had it stored.
@@ -141,14 +141,14 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     for (const host of [h1, h2]) {
       await until(
         `${host.name} drops the route`,
-        async () => !(await destinations(host)).includes(subnet),
+        async () => !(await routeDestinations(host)).includes(subnet),
       )
     }
     await h4.note('not-admitted', { after: before })
     await h3.startAgent(options)
     await h3.note('node-expelled')
-    await until('h3 drops the route', async () => !(await destinations(h3)).includes(subnet))
-    await converged(h1, h2, h3)
+    await until('h3 drops the route', async () => !(await routeDestinations(h3)).includes(subnet))
+    await waitForConvergence(h1, h2, h3)
     await until(
       'h3 knows the others alone',
       async () => (await peerNames(h3)).join() === 'h1,h2,h3',
@@ -157,12 +157,12 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     const { length: after } = h1.lines
     await h1.startAgent(options)
     await h1.note('in-sync', { after })
-    await converged(h1, h2, h3)
+    await waitForConvergence(h1, h2, h3)
     await until('it stays over a restart', async () => (await peerNames(h1)).join() === 'h1,h2,h3')
 
     // A certificate signed after the revocation admits the node again.
     await install(h4, await office.sign('admit', id, '--name', 'h4'))
-    await converged(...hosts, h4)
+    await waitForConvergence(...hosts, h4)
   }))
 
 test('a node with another name than its certificate is refused, and both sides say so', () =>
@@ -203,7 +203,7 @@ test('a node with another name than its certificate is refused, and both sides s
     await until('the announced prefix is told', async () =>
       /announces a prefix/.test((await problems(h1)).get('record-refused') ?? ''),
     )
-    assert.deepEqual(await destinations(h1), [])
+    assert.deepEqual(await routeDestinations(h1), [])
   }))
 
 test('three hosts join by one script with tokens, and a used token admits nobody else', () =>
@@ -220,7 +220,7 @@ test('three hosts join by one script with tokens, and a used token admits nobody
       await host.startAgent([...options, '--join-token', tokens[index] ?? ''])
     }
     for (const host of hosts) await host.note('claim-confirmed')
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
     assert.equal((await h1.routes()).length, 2)
 
     const thief = await lab.addHost()
@@ -245,7 +245,7 @@ test('a cluster changes its key in three steps during a ping, and loses no route
     const [h1, h2] = hosts
     assert.ok(h1 && h2)
     for (const host of hosts) await host.note('claim-confirmed')
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
     const containers = []
     for (const host of [h1, h2]) {
       const base = (await subnetOf(host)).split('/')[0]?.split('.').slice(0, 3).join('.')
@@ -275,5 +275,5 @@ test('a cluster changes its key in three steps during a ping, and loses no route
     assert.ok(sent > 100)
     assert.equal(received, sent)
     for (const monitor of monitors) assert.deepEqual(await monitor.stop(), [])
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
   }))

@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 import { attackAgents } from '../../simulations/hostile/arena.ts'
-import { byArena, type Case, cases } from '../../simulations/hostile/cases.ts'
+import { type AttackCase, attackCases, groupByArena } from '../../simulations/hostile/cases.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
 
 /**
  * Registers tests for the attacks that the component `fixes` defends against, and for other attacks that share a
  * cluster with them.
  */
-export function testAttacks(fixes: Case['fixes']): void {
+export function testAttacks(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {
     requireLabMachine()
 
-    for (const together of byArena(cases).filter(([first]) => first.fixes === fixes)) {
+    for (const together of groupByArena(attackCases).filter(([first]) => first.fixes === fixes)) {
       // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.
       let outcomes: ReturnType<typeof attackAgents> | undefined
       for (const [index, one] of together.entries()) {

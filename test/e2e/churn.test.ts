@@ -8,7 +8,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { converged, destinations, startHosts, subnetOf, until, withLab } from './lab.ts'
+import {
+  routeDestinations,
+  startHosts,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 const run = promisify(execFile)
 /**
@@ -25,7 +32,7 @@ test('a flood of 20,000 foreign routes during a pause of agent or reader loses n
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const second = await subnetOf(h2)
     const batch = await writeBatch(h1, second)
     const agent = h1.agentPid ?? 0
@@ -49,18 +56,18 @@ test('a flood of 20,000 foreign routes during a pause of agent or reader loses n
           process.kill(agent, 'SIGSTOP')
           await run('ip', ['-n', h1.namespace, 'route', 'flush', second, 'proto', '83'])
         }
-        assert.deepEqual(await destinations(h1), [], 'the flood ended with our route deleted')
+        assert.deepEqual(await routeDestinations(h1), [], 'the flood ended with our route deleted')
         for (const pid of [agent, ...stopped]) process.kill(pid, 'SIGCONT')
         const resumed = performance.now()
         await until(
           'our route is back',
-          async () => (await destinations(h1)).includes(second),
+          async () => (await routeDestinations(h1)).includes(second),
           repairMs,
         )
         t.diagnostic(`${what}: right again after ${Math.round(performance.now() - resumed)} ms`)
         assert.equal(h1.agentPid, agent, 'the agent goes on')
-        await converged(h1)
-        assert.deepEqual(await destinations(h1), [second])
+        await waitForConvergence(h1)
+        assert.deepEqual(await routeDestinations(h1), [second])
         assert.ok(residentMb(agent) - before < growthMbMax, 'memory stays bounded')
       })
     }

@@ -4,7 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LogLine } from '../../simulations/lab/host.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
-import { converged, destinations, startHosts, subnetOf, until, withLab } from './lab.ts'
+import {
+  routeDestinations,
+  startHosts,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 const count = 16
 const quietMs = 10_000
@@ -20,13 +27,13 @@ test('sixteen hosts that start at once get distinct subnets and complete routes,
         60_000,
       )
     }
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
 
     const subnets = await Promise.all(hosts.map(subnetOf))
     assert.equal(new Set(subnets).size, count)
     for (const [index, host] of hosts.entries()) {
       const others = subnets.filter((_, at) => at !== index).sort()
-      assert.deepEqual(await destinations(host), others)
+      assert.deepEqual(await routeDestinations(host), others)
     }
 
     // Only waiting for the whole promised time can show that nothing happens.

@@ -6,17 +6,17 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { readIdentity } from '../../src/adapters/store/identity.ts'
-import { readStored } from '../../src/adapters/store/store.ts'
+import { readStoredState } from '../../src/adapters/store/store.ts'
 import { recordIn } from '../../src/core/records/record.ts'
 import {
-  converged,
-  isWell,
+  isHealthy,
   problems,
-  ready,
   shell,
   startHosts,
   subnetOf,
   until,
+  waitForConvergence,
+  waitUntilReady,
   withLab,
 } from './lab.ts'
 
@@ -41,7 +41,7 @@ const reports = (host: LabHost, code: string, ...places: readonly LabHost[]): Pr
 test('a clone takes nothing from the original, however often it starts, and every status names both addresses', () =>
   withLab('clone', async (lab) => {
     const [witness, original] = (await startHosts(lab, 2)) as [LabHost, LabHost]
-    await converged(witness, original)
+    await waitForConvergence(witness, original)
     const subnet = await subnetOf(original)
     const clone = await lab.addHost()
     await copyDisk(original, clone)
@@ -59,13 +59,13 @@ test('a clone takes nothing from the original, however often it starts, and ever
     assert.deepEqual([...gateways], [original.address])
     assert.equal(await subnetOf(original), subnet)
     await until('the copy is forgotten', async () => !(await problems(witness)).has('node-twice'))
-    await converged(witness, original)
+    await waitForConvergence(witness, original)
   }))
 
 test('a clone that started first gives way to the original, which keeps its identity', () =>
   withLab('clone-first', async (lab) => {
     const [witness, original] = (await startHosts(lab, 2)) as [LabHost, LabHost]
-    await converged(witness, original)
+    await waitForConvergence(witness, original)
     const subnet = await subnetOf(original)
     await original.stopAgent('SIGKILL')
     const clone = await lab.addHost()
@@ -89,12 +89,12 @@ test('a clone that started first gives way to the original, which keeps its iden
     await rm(join(clone.directory, 'state'), { recursive: true })
     await clone.startAgent(options)
     await clone.note('claim-confirmed')
-    await converged(witness, original, clone)
+    await waitForConvergence(witness, original, clone)
   }))
 
 test('a host that restarts on another interface does not take itself for a clone', () =>
   withLab('two-nics', async (lab) => {
-    const [witness, host] = (await ready(await startHosts(lab, 2))) as [LabHost, LabHost]
+    const [witness, host] = (await waitUntilReady(await startHosts(lab, 2))) as [LabHost, LabHost]
     const subnet = await subnetOf(host)
     await shell(host, `ip link add eth1 type veth peer name eth1 netns ${witness.namespace}`)
     await shell(host, 'ip addr add 10.5.0.2/24 dev eth1; ip link set eth1 up')
@@ -102,7 +102,7 @@ test('a host that restarts on another interface does not take itself for a clone
     await host.stopAgent()
     await host.startAgent(['--seed', witness.address, '--interface', 'eth1'])
     await until('the route follows', async () => (await gatewayOf(witness, subnet)) === '10.5.0.2')
-    await until('all is well', () => isWell(host))
+    await until('all is well', () => isHealthy(host))
     assert.ok(!host.lines.some(({ code }) => code === 'duplicate-identity'))
   }))
 
@@ -121,14 +121,17 @@ test('a host whose public address is its seed does not take itself for a clone',
     )
     await host.startAgent(['--seed', outer])
     assert.match((await host.note('in-sync')).msg, /seeds-are-self/)
-    await ready([host])
+    await waitUntilReady([host])
     assert.deepEqual([...(await problems(host)).keys()], [])
   }))
 
 test('a template that boots takes nothing from a clone that has long been the node', () =>
   withLab('template', async (lab) => {
     const quick = ['--tenure-ms', '100']
-    const [witness, template] = (await ready(await startHosts(lab, 2, quick))) as [LabHost, LabHost]
+    const [witness, template] = (await waitUntilReady(await startHosts(lab, 2, quick))) as [
+      LabHost,
+      LabHost,
+    ]
     const subnet = await subnetOf(template)
     await template.stopAgent()
     const clone = await lab.addHost()
@@ -140,11 +143,11 @@ test('a template that boots takes nothing from a clone that has long been the no
     assert.ok(keys)
     await until(
       'the clone has settled',
-      async () => recordIn((await readStored(state, keys.id)).own.entry)?.moves === 1,
+      async () => recordIn((await readStoredState(state, keys.id)).own.entry)?.moves === 1,
     )
     await clone.stopAgent()
     await clone.startAgent(options)
-    await converged(witness, clone)
+    await waitForConvergence(witness, clone)
     const after = witness.lines.length
     await template.startAgent(options)
     await reports(template, 'duplicate-identity', template, clone)

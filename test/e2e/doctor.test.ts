@@ -8,19 +8,19 @@ import { test } from 'node:test'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import type { GatewayProbe, Line, Verdict } from '../../src/cli/doctor/check.ts'
-import { checksWith } from '../../src/cli/doctor/checks.ts'
-import { checksOf } from '../../src/cli/feature.ts'
+import type { CheckVerdict, GatewayProbe, ReportLine } from '../../src/cli/doctor/check.ts'
+import { allChecks } from '../../src/cli/doctor/checks.ts'
+import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import { project } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
-import { converged, programOfVersion, shell, subnetOf, withLab } from './lab.ts'
+import { programOfVersion, shell, subnetOf, waitForConvergence, withLab } from './lab.ts'
 
-const checks = checksWith(await checksOf(features))
+const checks = allChecks(await loadFeatureChecks(features))
 
 interface Report {
-  readonly verdict: Verdict
-  readonly lines: readonly Line[]
+  readonly verdict: CheckVerdict
+  readonly lines: readonly ReportLine[]
   readonly reachability: readonly GatewayProbe[]
 }
 
@@ -58,7 +58,7 @@ async function doctor(host: LabHost, run: Run = {}): Promise<Report & { exitCode
 /** Checks that each of these lines is there, with its code, verdict and text. */
 function reports(
   report: Report,
-  expected: Readonly<Record<string, readonly [Verdict, RegExp]>>,
+  expected: Readonly<Record<string, readonly [CheckVerdict, RegExp]>>,
 ): void {
   for (const [code, [verdict, what]] of Object.entries(expected)) {
     const lines = report.lines.filter((line) => line.code === code)
@@ -265,7 +265,7 @@ test('with agents: peers, clocks and the way to other gateways, and a bundle wit
     await h1.note('claim-confirmed')
     await h2.startAgent(['--seed', h1.address, ...keys], await strangeProgram(lab))
     await h2.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     await h1.note('clock-skew')
     const gateway = (await subnetOf(h2)).replace(/0\/22$/, '1')
 

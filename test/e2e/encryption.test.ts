@@ -4,34 +4,43 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { executable } from '../../simulations/lab/agent-host.ts'
+import { starlingExecutable } from '../../simulations/lab/agent-host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { execute } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
 import { problems, shell, statusOf, until, withLab } from './lab.ts'
-import { capture, converse } from './markers.ts'
-import { allWell, listen, pools, reaches, type Side, send, startPair } from './pair.ts'
+import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import {
+  type HostWithContainer,
+  listen,
+  pools,
+  reaches,
+  send,
+  startPair,
+  waitUntilAllHealthy,
+} from './pair.ts'
 
 /** Agents then use it, and not wireguard-go. */
 const hasKernelDevice =
   (await execute(['unshare', '--net', 'ip', 'link', 'add', 'type', 'wireguard'])).exitCode === 0
 const required = ['--encrypt', 'required']
 
-async function restart({ host }: Side, mode: string, program?: string): Promise<void> {
+async function restart({ host }: HostWithContainer, mode: string, program?: string): Promise<void> {
   await host.stopAgent('SIGKILL')
   await host.startAgent(['--seed', '10.1.0.71', ...pools, '--encrypt', mode], program)
 }
 
-const secretOf = ({ host }: Side): string => join(host.directory, 'state/wireguard-secret')
+const secretOf = ({ host }: HostWithContainer): string =>
+  join(host.directory, 'state/wireguard-secret')
 
-const hasProblem = ({ host }: Side, code: string) =>
+const hasProblem = ({ host }: HostWithContainer, code: string) =>
   until(`${host.name} reports ${code}`, async () =>
     (await statusOf(host))?.problems.find((one) => one.code === code),
   )
 
 /** Resolves once the host has dropped more plaintext, which shows that containers have sent some meanwhile. */
-async function dropsMore({ host }: Side, set: 'covered' | 'pools'): Promise<void> {
+async function dropsMore({ host }: HostWithContainer, set: 'covered' | 'pools'): Promise<void> {
   const counter = new RegExp(`(?<=^\\s*ip.*daddr @${set}.* packets )\\d+`, 'gm')
   const counts = async () =>
     (await shell(host, 'nft list table inet starling-encrypt')).match(counter) ?? []
@@ -48,7 +57,7 @@ describe('encryption', { concurrency: 2 }, () => {
       withLab(`rolling${lan}`, async (lab) => {
         const sides = await startPair(lab, { lan })
         const [near, far] = sides
-        await using talk = await converse(near, far)
+        await using talk = await startMarkerTraffic(near, far)
         for (const [mode, ...isPlain] of [
           ['on', true, false],
           ['required', false, false],
@@ -57,9 +66,9 @@ describe('encryption', { concurrency: 2 }, () => {
         ] as const) {
           for (const [at, side] of sides.entries()) {
             await restart(side, mode)
-            await allWell(lab)
-            await using captured = await capture(lab)
-            await talk.goesOn()
+            await waitUntilAllHealthy(lab)
+            await using captured = await startMarkerCapture(lab)
+            await talk.waitForEchoes()
             if (isPlain[at]) await until('plaintext shows', async () => captured.sightings > 0)
             else assert.equal(captured.sightings, 0)
             if (mode !== 'on' || !isPlain[at]) continue
@@ -76,10 +85,10 @@ describe('encryption', { concurrency: 2 }, () => {
   test('leaks nothing through restarts, a lost device, a purge, a new key, a boot and a leave', () =>
     withLab('leaks-nothing', async (lab) => {
       const [near, far] = await startPair(lab, { options: required })
-      await using captured = await capture(lab)
-      await using talk = await converse(near, far)
+      await using captured = await startMarkerCapture(lab)
+      await using talk = await startMarkerTraffic(near, far)
       const recovers = async () => {
-        await allWell(lab)
+        await waitUntilAllHealthy(lab)
         await until('packets pass', () => reaches(near, far))
         assert.equal(captured.sightings, 0)
       }
@@ -113,7 +122,7 @@ describe('encryption', { concurrency: 2 }, () => {
       const newKey = (await near.host.ask('Status')).encryption?.publicKey
       assert.notEqual(newKey, oldKey)
       assert.equal(await wg(far.host, 'show starling-w peers'), newKey)
-      await talk.goesOn()
+      await talk.waitForEchoes()
 
       // The container is faster than the agent, and no peer answers.
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
@@ -132,7 +141,7 @@ describe('encryption', { concurrency: 2 }, () => {
       await far.host.ask('AllocateLease', { id: 'c1' })
       assert.match((await far.host.cli('leave', '--force')).stdout, /kill switch stays/)
       await dropsMore(near, 'pools')
-      await using _back = await converse(far, near)
+      await using _back = await startMarkerTraffic(far, near)
       await dropsMore(far, 'covered')
       assert.equal(captured.sightings, 0)
     }))
@@ -275,7 +284,7 @@ describe('encryption', { concurrency: 2 }, () => {
         // Only this run of the agent sees a link that leads to itself.
         await writeFile(
           program,
-          `#!/bin/sh -e\nmount -t tmpfs none /run/wireguard\nln -s starling-w.sock /run/wireguard\nexec ${executable} "$@"`,
+          `#!/bin/sh -e\nmount -t tmpfs none /run/wireguard\nln -s starling-w.sock /run/wireguard\nexec ${starlingExecutable} "$@"`,
           { mode: 0o755 },
         )
         await restart(near, 'required', program)
@@ -291,14 +300,14 @@ describe('encryption', { concurrency: 2 }, () => {
     () =>
       withLab('no-wireguard', async (lab) => {
         const [near, far] = await startPair(lab, { options: ['--encrypt', 'on'] })
-        await using captured = await capture(lab)
-        await using _talk = await converse(near, far)
+        await using captured = await startMarkerCapture(lab)
+        await using _talk = await startMarkerTraffic(near, far)
         const bin = join(lab.directory, 'bin')
         const program = join(lab.directory, 'agent')
         await mkdir(bin)
         await writeFile(
           program,
-          `#!/bin/sh\nPATH=${bin} exec ${process.execPath} ${executable} "$@"`,
+          `#!/bin/sh\nPATH=${bin} exec ${process.execPath} ${starlingExecutable} "$@"`,
           { mode: 0o755 },
         )
         await near.host.stopAgent()
@@ -325,7 +334,7 @@ describe('encryption', { concurrency: 2 }, () => {
         )
         await squatter.stop()
         await until('packets pass', () => reaches(near, far), 60_000)
-        await allWell(lab)
+        await waitUntilAllHealthy(lab)
         assert.equal(captured.sightings, 0)
       }),
   )

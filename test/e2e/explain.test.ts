@@ -6,7 +6,15 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { converged, ready, shell, startHosts, subnetOf, until, withLab } from './lab.ts'
+import {
+  shell,
+  startHosts,
+  subnetOf,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
 
 /** Starts a container with an address from the agent. */
 async function attach(host: LabHost, id: string): Promise<Container> {
@@ -18,14 +26,14 @@ async function attach(host: LabHost, id: string): Promise<Container> {
 
 test('explain shows the whole path, and names the first thing that is wrong', () =>
   withLab('explain', async (lab) => {
-    const [h1, h2, h3] = (await ready(
+    const [h1, h2, h3] = (await waitUntilReady(
       await startHosts(lab, 3, ['--pool', '172.16.0.0/12', '--prefix-length', '22']),
     )) as [LabHost, LabHost, LabHost]
     const a = await attach(h1, 'web')
     const b = await attach(h2, 'db')
     assert.notEqual((await a.ping(b)).received, 0)
     // Their first leases change the records of the nodes.
-    await converged(h1, h2, h3)
+    await waitForConvergence(h1, h2, h3)
 
     const explain = async (host: LabHost, ...words: string[]) => {
       const { stdout, stderr, exitCode } = await host.cli('explain', ...words)

@@ -5,17 +5,17 @@
 import { after, before, describe, it } from 'node:test'
 import { failureScenarios } from '../../simulations/lab/failure-scenarios.ts'
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
-import { Stage } from '../../simulations/lab/stage.ts'
+import { ScenarioCluster } from '../../simulations/lab/stage.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 
 describe('four hosts with failures', () => {
   const lab = new Lab({ name: 'starling-staged' })
-  let stage: Stage | undefined
+  let stage: ScenarioCluster | undefined
 
   before(async () => {
     requireLabMachine()
     await lab.up()
-    stage = await Stage.set(lab, 4)
+    stage = await ScenarioCluster.set(lab, 4)
   })
   after(() => lab.down())
 

@@ -6,7 +6,7 @@ import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { firewalldTable } from './firewalld.ts'
-import { converged, problems, shell, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { problems, shell, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
 
 /** Adds a host without an agent to the LAN, which knows no route to containers. */
 async function addOutsider(lab: Lab): Promise<{ host: LabHost; echo: Container }> {
@@ -50,7 +50,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     const outsider = await addOutsider(lab)
     await shell(h1, 'nft "table ip theirs { chain a { type filter hook input priority 0; }; }"')
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
     await until('the table stands', stands(h1))
@@ -77,7 +77,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     h2.containers.push(ext)
     assert.equal((await h2.cli('announce', '192.168.77.0/24')).exitCode, 0)
     await until('the set follows', async () => (await table(h1)).includes('192.168.77.0/24'))
-    await converged(h1)
+    await waitForConvergence(h1)
     assert.equal((await here.ping(ext)).received, 3)
     assert.equal(await inside(here.address), 3, 'it is the cluster: the address stays')
     assert.equal(await inside(h1.address), 0)
@@ -94,7 +94,7 @@ test('outsiders see the host, the cluster sees the container, and the table is r
     from = h1.lines.length
     await h1.startAgent(['--seed', h2.address, '--masquerade'])
     await h1.note('in-sync', { after: from })
-    await converged(h1)
+    await waitForConvergence(h1)
     await until('it is taken over', async () => (await table(h1)) === written)
 
     assert.equal((await h1.cli('purge')).exitCode, 0)
@@ -127,7 +127,7 @@ test('containers reach a LAN inside the pool, like the default network on AWS', 
       assert.ok(h1 && h2)
       const outsider = await addOutsider(lab)
       for (const host of [h1, h2]) await host.note('claim-confirmed')
-      await converged(h1, h2)
+      await waitForConvergence(h1, h2)
       const here = await containerOn(h1)
       const subnets = await Promise.all([h1, h2].map(subnetOf))
       const gateway = new Container(
@@ -159,7 +159,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     const before = await shell(h1, 'iptables -S')
     for (const host of hosts) await host.startAgent(['--seed', h1.address])
     for (const host of hosts) await host.note('bridge-configured')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
     assert.equal((await there.ping(here)).received, 0, 'it drops')
@@ -167,7 +167,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
 
     await h1.stopAgent()
     await h1.startAgent(['--seed', h2.address, '--open-forward'])
-    await converged(h1)
+    await waitForConvergence(h1)
     await until('the rule is there', async () =>
       (await shell(h1, 'iptables -S FORWARD')).includes('--comment starling -j STARLING'),
     )
@@ -188,7 +188,7 @@ test('packets that firewalld rejects are allowed too, without further advice', (
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const here = await containerOn(h1)
     const there = await containerOn(h2)
     await shell(h1, `nft '${firewalldTable()}'`)

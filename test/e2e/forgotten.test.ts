@@ -8,7 +8,7 @@ import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { converged, leases, ready, startHosts, until, withLab } from './lab.ts'
+import { leases, startHosts, until, waitForConvergence, waitUntilReady, withLab } from './lab.ts'
 
 /** With few addresses, an agent that forgot one would soon grant it again. */
 const small = ['--pool', '10.200.0.0/16', '--prefix-length', '28']
@@ -38,7 +38,7 @@ async function restarted(host: LabHost, options: readonly string[]): Promise<voi
 test('after an old copy of the state is restored, no address of a running container is granted again', () =>
   withLab('restored', async (lab) => {
     const [witness, host] = (await startHosts(lab, 2, small)) as [LabHost, LabHost]
-    await converged(witness, host)
+    await waitForConvergence(witness, host)
     const options = ['--seed', witness.address, ...small]
     const state = join(host.directory, 'state')
     const backup = join(host.directory, 'backup')
@@ -46,14 +46,14 @@ test('after an old copy of the state is restored, no address of a running contai
     await host.stopAgent()
     await cp(state, backup, { recursive: true })
     await host.startAgent(options)
-    await converged(witness, host)
+    await waitForConvergence(witness, host)
     const later = [await attached(host, 'second'), await attached(host, 'third')]
     await host.stopAgent('SIGKILL')
     await rm(state, { recursive: true })
     await cp(backup, state, { recursive: true })
     await host.startAgent(options)
     for (const code of ['leases-sought', 'leases-found']) await host.note(code)
-    await converged(witness, host)
+    await waitForConvergence(witness, host)
     const running = new Set([first, ...later].map(({ address }) => address))
     const held = (await leases(host)).map(({ address }) => address)
     assert.deepEqual(new Set(held), running)
@@ -71,7 +71,7 @@ test('after an old copy of the state is restored, no address of a running contai
 test('after the state is lost, running containers are reachable again under their addresses', () =>
   withLab('lost', async (lab) => {
     const [witness, host] = (await startHosts(lab, 2, small)) as [LabHost, LabHost]
-    await converged(witness, host)
+    await waitForConvergence(witness, host)
     const far = await attached(witness, 'far')
     const near = await attached(host, 'near')
     assert.ok(await reaches(far, near))
@@ -99,7 +99,7 @@ test('after the state is lost, running containers are reachable again under thei
 
 test('after the state is lost, the address of an ended container is freed', () =>
   withLab('ended', async (lab) => {
-    const [host] = (await ready(await startHosts(lab, 1, small))) as [LabHost]
+    const [host] = (await waitUntilReady(await startHosts(lab, 1, small))) as [LabHost]
     const runtime = new CniRuntime(host)
     await runtime.install()
     const name = `${host.namespace}-ends`

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isWell, problems, shell, until, withLab } from './lab.ts'
-import { pools, reaches, type Side, startPair } from './pair.ts'
+import { isHealthy, problems, shell, until, withLab } from './lab.ts'
+import { type HostWithContainer, pools, reaches, startPair } from './pair.ts'
 
-async function reported({ host }: Side): Promise<string> {
+async function reported({ host }: HostWithContainer): Promise<string> {
   await until('it is a problem', async () => (await problems(host)).has('forward-dropped'), 30_000)
   return (await host.cli('status')).stdout
 }
@@ -28,14 +28,14 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
       assert.match(await reported(near), /starling0 and eth0.*--open-forward/s)
       assert.equal(await reaches(near, far, family), false)
       await shell(host, open)
-      await until('the problem ends', () => isWell(host), 30_000)
+      await until('the problem ends', () => isHealthy(host), 30_000)
       assert.ok(await reaches(near, far, family))
     }
     await host.stopAgent()
     await shell(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
     const after = host.lines.length
     await host.startAgent([...pools, '--open-forward'])
-    await until('all is well', async () => (await isWell(host)) && reaches(near, far))
+    await until('all is well', async () => (await isHealthy(host)) && reaches(near, far))
     assert.doesNotMatch(JSON.stringify(host.lines.slice(after)), /forward-dropped/)
   }))
 
@@ -46,7 +46,7 @@ test('behind a router the tunnel device counts, and without other hosts nothing 
     await shell(host, chain('iifname "eth0" drop; iifname "starling-x" drop'))
     assert.match(await reported(near), /starling0 and starling-x/)
     await shell(host, 'nft insert rule inet own c iifname starling-x accept')
-    await until('the problem ends', () => isWell(host))
+    await until('the problem ends', () => isHealthy(host))
     assert.ok(await reaches(near, far))
     await shell(host, 'iptables -t mangle -P FORWARD DROP')
     assert.doesNotMatch(await reported(near), /--open-forward/)

@@ -4,19 +4,26 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { Disk } from './disk.ts'
-import { converged, destinations, startHosts, subnetOf, until, withLab } from './lab.ts'
+import { LoopDisk } from './disk.ts'
+import {
+  routeDestinations,
+  startHosts,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 test('an agent that keeps restarting on a full disk keeps its subnet, and gets routes to new nodes', () =>
   withLab('full-disk', async (lab) => {
     const [first] = (await startHosts(lab, 1)) as [LabHost]
     const host = await lab.addHost()
-    const disk = await Disk.mount(join(host.directory, 'state'))
+    const disk = await LoopDisk.mount(join(host.directory, 'state'))
     try {
       const options = ['--seed', first.address]
       await host.startAgent(options)
       await host.note('claim-confirmed')
-      await converged(first, host)
+      await waitForConvergence(first, host)
       const subnet = await subnetOf(host)
       for (let start = 0; start < 3; start += 1) {
         await host.stopAgent('SIGKILL')
@@ -25,24 +32,26 @@ test('an agent that keeps restarting on a full disk keeps its subnet, and gets r
         const newcomer = await lab.addHost()
         await newcomer.startAgent(options)
         await newcomer.note('claim-confirmed')
-        await converged(first, newcomer)
+        await waitForConvergence(first, newcomer)
         const theirs = await subnetOf(newcomer)
         await until('the newcomer has a route', async () =>
-          (await destinations(host)).includes(theirs),
+          (await routeDestinations(host)).includes(theirs),
         )
         assert.equal(await subnetOf(host), subnet)
         await disk.fill()
         const announced = await host.cli('announce', `10.70.${start}.0/24`)
         assert.equal(announced.exitCode, 0, announced.stderr)
         for (const other of [first, newcomer]) {
-          assert.ok((await destinations(other)).includes(subnet))
+          assert.ok((await routeDestinations(other)).includes(subnet))
         }
       }
       await host.stopAgent('SIGKILL')
       await disk.empty()
       await host.startAgent(options)
-      await converged(first, host)
-      const announced = (await destinations(first)).filter((prefix) => prefix.startsWith('10.70.'))
+      await waitForConvergence(first, host)
+      const announced = (await routeDestinations(first)).filter((prefix) =>
+        prefix.startsWith('10.70.'),
+      )
       assert.deepEqual(announced, ['10.70.0.0/24', '10.70.1.0/24', '10.70.2.0/24'])
       await host.stopAgent()
     } finally {

@@ -5,7 +5,15 @@ import { test } from 'node:test'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { converged, destinations, isWell, problems, subnetOf, until, withLab } from './lab.ts'
+import {
+  isHealthy,
+  problems,
+  routeDestinations,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 const pools = [
   ...['--pool', '172.16.0.0/12', '--prefix-length', '22'],
@@ -50,7 +58,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
       const lost = host.lines.findIndex(({ code }) => code === 'claim-lost')
       await host.note('claim-confirmed', { after: lost, timeoutMs: 60_000 })
     }
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
     const subnets = await Promise.all(hosts.map(subnetOf))
     assert.equal(new Set(subnets).size, 4)
     assert.deepEqual(
@@ -61,7 +69,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
     for (const [index, host] of hosts.entries()) {
       const others = subnets.filter((_, at) => at !== index)
       const single = [kept, beside].map(({ address }) => address)
-      assert.deepEqual(await destinations(host), [...others, ...single].sort())
+      assert.deepEqual(await routeDestinations(host), [...others, ...single].sort())
       assert.deepEqual(await winners(host), await winners(a1))
     }
 
@@ -119,17 +127,17 @@ test('two halves with the same subnets converge to distinct ones, and containers
 
     // When the last container ends, its host gives up the old subnet, and all others drop the route.
     for (const id of ['kept', 'beside', 'doubled']) await b1.cli('ip', 'release', id)
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
     for (const [index, host] of hosts.entries()) {
       const others = subnets.filter((_, at) => at !== index).sort()
       await until(
         `${host.name} has subnets alone`,
-        async () => (await destinations(host)).join() === others.join(),
+        async () => (await routeDestinations(host)).join() === others.join(),
       )
     }
     const bridge = await ip(`-n ${b1.namespace} -o addr show dev starling0`)
     assert.doesNotMatch(bridge, /172\.16\.0\.1\//)
-    await until('all is well', () => isWell(b1))
+    await until('all is well', () => isHealthy(b1))
   }))
 
 /** Starts a container with an address of each family. */

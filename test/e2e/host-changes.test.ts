@@ -3,7 +3,15 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { converged, ownSubnets, routeStates, shell, startHosts, until, withLab } from './lab.ts'
+import {
+  ownSubnets,
+  routeStates,
+  shell,
+  startHosts,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 /**
  * Far below the resync interval, so that only events can have helped. An idle machine needs a tenth of it. The test
@@ -318,10 +326,10 @@ test('every change of a host is noticed, and then corrected or reported', async 
     const [h1, h2] = await startHosts(lab, 2, [...pools, '--tunnel', 'never'])
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const names = await namesOf(h1, h2)
     for (const row of rows) await t.test(row.what, (inner) => play(inner, h1, names, row))
-    await t.test('the other host is right again, too', () => converged(h2))
+    await t.test('the other host is right again, too', () => waitForConvergence(h2))
   })
 })
 

@@ -4,7 +4,7 @@
  */
 
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { sawCode } from '../../simulations/lab/seen-codes.ts'
+import { recordSeenCode } from '../../simulations/lab/seen-codes.ts'
 import { type ApiClient, connectApi } from '../../src/api/client.ts'
 import type { Calls } from '../../src/wire/proto/starling.ts'
 
@@ -22,7 +22,7 @@ const keptMs = 1_000
 const spares = new Map<number, Spare>()
 
 /** Makes an API call like `host.ask`, but reuses the connection. */
-export async function inquire<Name extends Reading>(
+export async function queryAgent<Name extends Reading>(
   host: LabHost,
   name: Name,
   request: Partial<Calls[Name][0]> = {},
@@ -33,7 +33,7 @@ export async function inquire<Name extends Reading>(
   const api = take(pid) ?? (await connectApi(host.socket))
   try {
     const answer = await api.call(name, request as Calls[Name][0], timeoutMs)
-    if ('problems' in answer) for (const { code } of answer.problems) sawCode(code)
+    if ('problems' in answer) for (const { code } of answer.problems) recordSeenCode(code)
     take(pid)?.close()
     spares.set(pid, { api, closing: setTimeout(() => take(pid)?.close(), keptMs).unref() })
     return answer

@@ -6,23 +6,23 @@
 import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import type { Connection } from '@libp2p/interface'
-import { Member } from '../../simulations/hostile/member.ts'
-import { Forge, forged } from '../../simulations/insider/forge.ts'
+import { HostileMember } from '../../simulations/hostile/member.ts'
+import { badlySignedRecord, EntryForger } from '../../simulations/insider/forge.ts'
 import { prefixOf } from '../../simulations/literal.ts'
-import { clockSetMs } from '../../src/core/claims/ownership.ts'
+import { earliestValidClockMs } from '../../src/core/claims/ownership.ts'
 import type { Entry, NodeRecord } from '../../src/core/records/record.ts'
 import { pack } from '../../src/wire/packing.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 
 /** The settings, passed as JSON in the program's first argument. */
-export interface Place {
+export interface InsiderSettings {
   readonly address: string
   readonly pool: string
   readonly subnetLength: number
 }
 
 /** One command on stdin. The program prints a line when it has carried it out. */
-export interface Line {
+export interface InsiderCommand {
   /** What to publish. `farewell` makes all fake nodes leave. */
   readonly publish: keyof typeof publications | 'forgeries' | 'farewell'
   readonly to: string
@@ -32,9 +32,9 @@ export interface Line {
 
 type Publication = (victim: NodeRecord | undefined) => Entry[]
 
-const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as Place
+const { address, pool, subnetLength } = JSON.parse(process.argv[2] ?? '') as InsiderSettings
 const ground = { prefix: prefixOf(pool), subnetLength }
-const member = await Member.start({
+const member = await HostileMember.start({
   attack: '',
   cluster: 'starling',
   port: 7_871,
@@ -43,7 +43,7 @@ const member = await Member.start({
   addresses: [address],
   victims: [],
 })
-const forge = new Forge({
+const forge = new EntryForger({
   cluster: 'starling',
   port: 7_871,
   address,
@@ -61,7 +61,7 @@ function madeUp(more: Partial<NodeRecord> = {}, keys = forge.newKeys()): Entry<N
 const publications = {
   'it held another subnet first': (victim) => {
     const [claim] = victim?.claims ?? []
-    const earlier = claim && { ...claim, confirmedAtMs: clockSetMs + 1, used: true }
+    const earlier = claim && { ...claim, confirmedAtMs: earliestValidClockMs + 1, used: true }
     return [madeUp({ claims: earlier ? [earlier] : [] })]
   },
   'it is evicted itself': () => {
@@ -84,16 +84,16 @@ const publications = {
 const connections = new Map<string, Connection>()
 
 createInterface({ input: process.stdin })
-  .on('line', (line) => void obey(JSON.parse(line) as Line))
+  .on('line', (line) => void obey(JSON.parse(line) as InsiderCommand))
   .once('close', () => process.exit(0))
 
-async function obey({ publish, to, of }: Line): Promise<void> {
+async function obey({ publish, to, of }: InsiderCommand): Promise<void> {
   const connection = connections.get(to) ?? (await member.connect(to))
   connections.set(to, connection)
   switch (publish) {
     case 'forgeries': {
       const envelopes = Array.from({ length: 8 }, (_, at) => [
-        forged(forge, forge.newKeys(), at),
+        badlySignedRecord(forge, forge.newKeys(), at),
         null,
       ])
       await member.send(connection, pack(['delta', envelopes, [], true]))

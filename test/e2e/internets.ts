@@ -8,13 +8,18 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addServer, addSite } from './internet.ts'
 import { shell, until } from './lab.ts'
-import { capture, converse } from './markers.ts'
-import { allWell, reaches, sideOf, transfer } from './pair.ts'
-import { encrypted, required, type Scene, type Underlay } from './underlays.ts'
+import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { addContainerTo, reaches, transfer, waitUntilAllHealthy } from './pair.ts'
+import {
+  encryptedRoutePattern,
+  requireEncryptionFlags,
+  type Underlay,
+  type UnderlayScene,
+} from './underlays.ts'
 
 const seed = '198.18.1.2'
 const keyed = ['--cluster-key', '5a'.repeat(32)]
-const options = [...keyed, ...required]
+const options = [...keyed, ...requireEncryptionFlags]
 const routerOf = ({ name }: Lab, number: number) => ({ namespace: `${name}-router${number}` })
 
 async function serverAndHome(lab: Lab): Promise<void> {
@@ -107,10 +112,10 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
 /**
  * Diverts all of a host's traffic to its router, as another VPN's exit node would, and checks that no plaintext leaks.
  */
-async function startExitNode({ lab, near, far }: Scene): Promise<void> {
-  await using captured = await capture(lab)
-  await using talk = await converse(near, far)
-  await talk.goesOn()
+async function startExitNode({ lab, near, far }: UnderlayScene): Promise<void> {
+  await using captured = await startMarkerCapture(lab)
+  await using talk = await startMarkerTraffic(near, far)
+  await talk.waitForEchoes()
   await shell(
     far.host,
     `set -e; ip route add default via 192.168.1.1 table 52; ip -6 route add default dev eth0 table 52
@@ -130,7 +135,7 @@ async function startExitNode({ lab, near, far }: Scene): Promise<void> {
   })
 }
 
-export const internets: readonly Underlay[] = [
+export const internetUnderlays: readonly Underlay[] = [
   {
     name: 'a host behind NAT that is set up anew',
     lan: serverAndHome,
@@ -143,11 +148,11 @@ export const internets: readonly Underlay[] = [
       const after = host.lines.length
       await start(host)
       await host.seen('both gateways', ({ msg }) => /starling0 has .*,/.test(msg), { after })
-      return sideOf(host)
+      return addContainerTo(host)
     },
     advice: /\[node-down\].* (starling evict \w+)/,
     advisers: [0],
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: "another VPN's exit node",
@@ -157,7 +162,7 @@ export const internets: readonly Underlay[] = [
     event: startExitNode,
     advice: /\[route-shadowed\].*: (ip (?:-6 )?rule add .*)/,
     advisers: [1],
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: 'an announced home LAN, and a server that gets new networks',
@@ -180,9 +185,9 @@ export const internets: readonly Underlay[] = [
       )
       assert.match(await near.host.ip('route'), /192\.168\.1\.0\/24 dev starling-w/)
       await far.host.cli('withdraw', '192.168.1.0/24')
-      await allWell(lab)
+      await waitUntilAllHealthy(lab)
     },
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: "a public address that changes, and a seed's name that follows",
@@ -199,7 +204,7 @@ export const internets: readonly Underlay[] = [
       await nameSeed(lab, '198.18.1.3')
       assert.ok(!(await reaches(far, near)))
     },
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: 'two networks behind one outside address, until they are linked',
@@ -215,7 +220,7 @@ export const internets: readonly Underlay[] = [
       await shell(routerOf(lab, 2), 'iptables -F FORWARD')
       await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: 'an IPv6-only server and an IPv4-only home',
@@ -223,7 +228,7 @@ export const internets: readonly Underlay[] = [
     seed: 'seed.test',
     options,
     firstOptions: [],
-    route: encrypted(),
+    route: encryptedRoutePattern(),
     relay: 'h1',
   },
   {

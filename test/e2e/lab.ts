@@ -11,7 +11,7 @@ import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/api/client.ts'
 import { version } from '../../src/config/version.ts'
 import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
-import { inquire } from './inquiry.ts'
+import { queryAgent } from './inquiry.ts'
 
 /**
  * Polls until a condition holds, backing off to 500 ms. Many checks start a process, and ten a second would use much of
@@ -52,7 +52,7 @@ export async function startHosts(
   return hosts
 }
 
-export async function converged(...hosts: readonly LabHost[]): Promise<void> {
+export async function waitForConvergence(...hosts: readonly LabHost[]): Promise<void> {
   const check = async (host: LabHost) => {
     const isOver = async () => {
       const status = await statusOf(host, { wait: true, timeoutMs: 60_000 })
@@ -64,9 +64,9 @@ export async function converged(...hosts: readonly LabHost[]): Promise<void> {
 }
 
 /** Resolves when each host has a subnet, and routes to those of the others. */
-export async function ready(hosts: readonly LabHost[]): Promise<readonly LabHost[]> {
+export async function waitUntilReady(hosts: readonly LabHost[]): Promise<readonly LabHost[]> {
   for (const host of hosts) await host.note('claim-confirmed')
-  await converged(...hosts)
+  await waitForConvergence(...hosts)
   return hosts
 }
 
@@ -76,7 +76,7 @@ export async function statusOf(
   asked: Partial<StatusRequest> = {},
 ): Promise<StatusResponse | undefined> {
   try {
-    return await inquire(host, 'Status', asked, (asked.timeoutMs ?? 0) + 10_000)
+    return await queryAgent(host, 'Status', asked, (asked.timeoutMs ?? 0) + 10_000)
   } catch (error) {
     if (error instanceof ApiError && error.isAbsence) return undefined
     throw error
@@ -84,13 +84,13 @@ export async function statusOf(
 }
 
 /** Returns true if `starling status` would exit with 0. */
-export const isWell = async (host: LabHost): Promise<boolean> => {
+export const isHealthy = async (host: LabHost): Promise<boolean> => {
   const status = await statusOf(host)
   return status?.convergence.converged === true && status.problems.length === 0
 }
 
 export const leases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
-  (await inquire(host, 'Leases')).leases
+  (await queryAgent(host, 'Leases')).leases
 
 export const leasedTo = async (host: LabHost, id: string): Promise<string[]> =>
   (await leases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
@@ -114,7 +114,7 @@ export async function subnetOf(host: LabHost): Promise<string> {
 
 /** Returns the subnets that the host has claimed, IPv4 first. */
 export async function ownSubnets(host: LabHost): Promise<string[]> {
-  const { claims } = await inquire(host, 'Claims')
+  const { claims } = await queryAgent(host, 'Claims')
   return claims.filter(({ own }) => own).map(({ prefix }) => prefix)
 }
 
@@ -126,19 +126,19 @@ export async function shell(host: Pick<LabHost, 'namespace'>, command: string): 
 }
 
 /** The destinations of the owned routes in a host's kernel, in ascending order. */
-export async function destinations(host: LabHost): Promise<string[]> {
+export async function routeDestinations(host: LabHost): Promise<string[]> {
   return (await host.routes()).map(({ dst }) => dst).sort()
 }
 
 /** The states of a host's routes, by prefix. */
 export async function routeStates(host: LabHost): Promise<Map<string, string>> {
-  const { routes } = await inquire(host, 'Routes')
+  const { routes } = await queryAgent(host, 'Routes')
   return new Map(routes.map(({ prefix, state }) => [prefix, state]))
 }
 
 /** The messages of a host's problems, by code. */
 export async function problems(host: LabHost): Promise<Map<string, string>> {
-  const status = await inquire(host, 'Status')
+  const status = await queryAgent(host, 'Status')
   return new Map(status.problems.map(({ code, message }) => [code, message]))
 }
 
@@ -155,6 +155,6 @@ export async function programOfVersion(lab: Lab, other: string): Promise<string>
 
 /** Names of all nodes that the host's agent knows. */
 export async function peerNames(host: LabHost): Promise<string[]> {
-  const { peers } = await inquire(host, 'Peers')
+  const { peers } = await queryAgent(host, 'Peers')
   return peers.map(({ name }) => name).sort()
 }

@@ -10,8 +10,15 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import { Random } from '../../simulations/sim/random.ts'
 import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
 import { seed } from '../seed.ts'
-import { Disk } from './disk.ts'
-import { converged, destinations, problems, startHosts, until, withLab } from './lab.ts'
+import { LoopDisk } from './disk.ts'
+import {
+  problems,
+  routeDestinations,
+  startHosts,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 /** What a client knows about one id. Undefined: it does not know whether its last call succeeded. */
 type Answer = { readonly address: string } | 'released' | undefined
@@ -113,11 +120,11 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
   withLab('disks', async (lab) => {
     const [h1, h2] = (await startHosts(lab, 2)) as [LabHost, LabHost]
     const h3 = await lab.addHost()
-    const disk = await Disk.mount(join(h3.directory, 'state'))
+    const disk = await LoopDisk.mount(join(h3.directory, 'state'))
     try {
       await h3.startAgent(['--seed', h1.address])
       await h3.note('claim-confirmed')
-      await converged(h1, h2, h3)
+      await waitForConvergence(h1, h2, h3)
       const client = await connected(h3)
       const runtime = new CniRuntime(h3)
       await runtime.install()
@@ -134,7 +141,9 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
           announced += 1
           const prefix = `10.70.${announced}.0/24`
           assert.equal((await h2.cli('announce', prefix)).exitCode, 0)
-          await until('the route is there', async () => (await destinations(h3)).includes(prefix))
+          await until('the route is there', async () =>
+            (await routeDestinations(h3)).includes(prefix),
+          )
           assert.equal(await allocate(client, 'kept'), kept)
         }
         /** The refusal comes while the fault lasts. ipam.test.ts checks its two seconds on a stepped clock. */

@@ -6,9 +6,9 @@ import { chmod, readdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import { takerOf } from '../cli/command-line.ts'
+import { parseSubcommand } from '../cli/command-line.ts'
 import { commandsIn } from '../docs/markdown.ts'
-import { ready, startHosts, withLab } from './lab.ts'
+import { startHosts, waitUntilReady, withLab } from './lab.ts'
 
 /** All commands, except those that end the agent, need another machine or never end. */
 const commands: ReadonlySet<string> = new Set([
@@ -18,7 +18,7 @@ const commands: ReadonlySet<string> = new Set([
 
 test('the commands of the manual run as written', () =>
   withLab('manual', async (lab) => {
-    const [host] = await ready(await startHosts(lab, 3))
+    const [host] = await waitUntilReady(await startHosts(lab, 3))
     assert.ok(host)
     const program = join(lab.directory, 'starling')
     await writeFile(program, `#!/bin/sh\nexec '${process.execPath}' '${executable}' "$@"\n`)
@@ -46,7 +46,7 @@ async function commandLines(): Promise<readonly string[]> {
       // A reader may find one inside `$( )`.
       const [command = ''] = line.split(')')
       if (/\b[A-Z]+\b|\.\.\.|[<>[\]]|--socket|--bundle/.test(command)) continue
-      if (commands.has(await takerOf(command).catch(() => ''))) found.add(command)
+      if (commands.has(await parseSubcommand(command).catch(() => ''))) found.add(command)
     }
   }
   return [...found]

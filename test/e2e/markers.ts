@@ -3,20 +3,20 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
-import { end } from '../../simulations/lab/programs.ts'
+import { stopProcess } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { until } from './lab.ts'
-import type { Side } from './pair.ts'
+import type { HostWithContainer } from './pair.ts'
 
 export const marker = 'a-secret-of-the-containers'
 
-export interface Capture extends AsyncDisposable {
+export interface MarkerCapture extends AsyncDisposable {
   /** How often the marker has appeared in captured packets. */
   readonly sightings: number
 }
 
 /** Captures on all ports of the lab's switch, which is also its router. */
-export async function capture({ hosts }: Lab): Promise<Capture> {
+export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture> {
   const words = [
     'netns',
     'exec',
@@ -35,7 +35,7 @@ export async function capture({ hosts }: Lab): Promise<Capture> {
     sightings: 0,
     async [Symbol.asyncDispose]() {
       assert.equal(child.exitCode, null, 'the capture ran to the end')
-      await end(child, 'SIGKILL')
+      await stopProcess(child, 'SIGKILL')
     },
   }
   child.stdout.on('data', (bytes: Buffer) => {
@@ -49,17 +49,24 @@ export async function capture({ hosts }: Lab): Promise<Capture> {
   return found
 }
 
-export interface Conversation extends AsyncDisposable {
+export interface MarkerTraffic extends AsyncDisposable {
   /** Resolves once both TCP connections have echoed new data. */
-  goesOn(): Promise<void>
+  waitForEchoes(): Promise<void>
 }
 
 /**
  * Sends the marker continuously over IPv4 and IPv6. It uses a TCP connection per family, and also UDP, which keeps
  * sending without replies.
  */
-export async function converse(from: Side, to: Side): Promise<Conversation> {
-  const run = ({ container }: Side, script: string, read?: (words: readonly string[]) => void) =>
+export async function startMarkerTraffic(
+  from: HostWithContainer,
+  to: HostWithContainer,
+): Promise<MarkerTraffic> {
+  const run = (
+    { container }: HostWithContainer,
+    script: string,
+    read?: (words: readonly string[]) => void,
+  ) =>
     LineProgram.startIn(
       container.namespace,
       [process.execPath, '-e', `process.stdin.on('end', process.exit).resume(); ${script}`],
@@ -80,7 +87,7 @@ export async function converse(from: Side, to: Side): Promise<Conversation> {
     ([host = '']) => echoes.set(host, 1 + (echoes.get(host) ?? 0)),
   )
   return {
-    async goesOn() {
+    async waitForEchoes() {
       echoes.clear()
       await until(
         'both connections carry data',

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { execute, type Outcome } from '../../simulations/lab/programs.ts'
+import { execute, type LabProgramResult } from '../../simulations/lab/programs.ts'
 
 const source = new URL('../../simulations/lab/memory-directory.ts', import.meta.url).href
 
 /** `/mnt` is no tmpfs, and `/dev/shm` is one with these options. In the script, `run` prints its choice. */
-function onMachine(options: string, script: string): Promise<Outcome> {
+function onMachine(options: string, script: string): Promise<LabProgramResult> {
   const program = `
     const { keepTemporaryFilesInMemory } = await import('${source}')
     if (process.env.AS_USER) process.setuid(65534)

@@ -7,13 +7,13 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
-  converged,
-  destinations,
   problems,
+  routeDestinations,
   routeStates,
   startHosts,
   subnetOf,
   until,
+  waitForConvergence,
   withLab,
 } from './lab.ts'
 
@@ -38,8 +38,8 @@ test('local networks inside the pool, a default route and a broad route', () =>
       await h2.startAgent(['--seed', h1.address])
       await h2.note('claim-confirmed')
       assert.equal(await subnetOf(h2), '172.18.4.0/22', 'exclusions of others are heeded')
-      await converged(h1, h2)
-      assert.deepEqual(await destinations(h1), ['172.18.4.0/22'])
+      await waitForConvergence(h1, h2)
+      assert.deepEqual(await routeDestinations(h1), ['172.18.4.0/22'])
     },
     { lan: '172.16.0' },
   ))
@@ -61,13 +61,13 @@ test('a next hop off the link, an announced default route and different pools', 
       async () => (await routeStates(h1)).get(second) === 'not-on-link',
     )
     assert.match((await problems(h1)).get('route-off-link') ?? '', /192\.0\.2\.9 is not on-link/)
-    assert.ok(!(await destinations(h1)).includes(second))
+    assert.ok(!(await routeDestinations(h1)).includes(second))
 
     const third = await subnetOf(h3)
     assert.equal(third, '10.128.0.0/20')
     assert.match((await problems(h1)).get('pool-mismatch') ?? '', /h3 uses pool 10\.128\.0\.0\/9/)
     await until('pools that do not overlap work', async () =>
-      (await destinations(h1)).includes(third),
+      (await routeDestinations(h1)).includes(third),
     )
 
     const announced = await h3.cli('announce', '0.0.0.0/0')
@@ -78,10 +78,13 @@ test('a next hop off the link, an announced default route and different pools', 
 
     assert.equal((await h3.cli('announce', '192.168.77.0/24')).exitCode, 0)
     await until('an accepted one is installed', async () =>
-      (await destinations(h1)).includes('192.168.77.0/24'),
+      (await routeDestinations(h1)).includes('192.168.77.0/24'),
     )
     assert.equal((await h3.cli('withdraw', '192.168.77.0/24')).exitCode, 0)
-    await until('and withdrawn', async () => !(await destinations(h1)).includes('192.168.77.0/24'))
+    await until(
+      'and withdrawn',
+      async () => !(await routeDestinations(h1)).includes('192.168.77.0/24'),
+    )
   }))
 
 test('in a full pool, the third of three is told so, and takes the first free subnet; the advised pool has room for all', () =>
@@ -99,14 +102,14 @@ test('in a full pool, the third of three is told so, and takes the first free su
     assert.equal((await h2.cli('leave')).exitCode, 0)
     await h3.note('claim-confirmed')
     assert.equal(await subnetOf(h3), freed)
-    await converged(h1, h3)
+    await waitForConvergence(h1, h3)
 
     const [, wider = '', length = ''] =
       /starling set pool=(\S+) prefixLength=(\d+)/.exec(JSON.stringify(line)) ?? []
     for (const host of [h1, h3, h2]) {
       await host.stopAgent()
       await host.startAgent(['--seed', h1.address, '--pool', wider, '--prefix-length', length])
-      await converged(host)
+      await waitForConvergence(host)
     }
     assert.deepEqual([await subnetOf(h3), await subnetOf(h2)], [freed, '10.200.2.0/24'])
   }))

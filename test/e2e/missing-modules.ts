@@ -11,8 +11,8 @@ import { test } from 'node:test'
 import { LabHost } from '../../simulations/lab/host.ts'
 import { addNamespace, ip, runIn } from '../../simulations/lab/iproute.ts'
 import { run } from '../../simulations/lab/programs.ts'
-import type { Line } from '../../src/cli/doctor/check.ts'
-import { lackIn } from '../../src/core/text/kernel-modules.ts'
+import type { ReportLine } from '../../src/cli/doctor/check.ts'
+import { parseMissingModules } from '../../src/core/text/kernel-modules.ts'
 import { statusOf, until } from './lab.ts'
 
 const directory = `/lib/modules/${release()}`
@@ -92,8 +92,8 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   const { lines } = JSON.parse(
     (await h1.cliInside('doctor', '--json', '--name', h1.name, ...options, ...encrypt)).stdout,
   )
-  const faults = (lines as Line[]).filter(({ code }) => code === 'kernel')
-  const named = new Set(faults.flatMap(({ message }) => lackIn(message)?.modules))
+  const faults = (lines as ReportLine[]).filter(({ code }) => code === 'kernel')
+  const named = new Set(faults.flatMap(({ message }) => parseMissingModules(message)?.modules))
   // nf_tables depends on nfnetlink, and comes in the same package.
   assert.deepEqual(named.add('nfnetlink'), new Set(all))
   for (const { mend } of faults)

@@ -7,8 +7,15 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { addServer, addSite } from './internet.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
-import { capture, converse } from './markers.ts'
-import { allWell, pools, reaches, type Side, sideOf, transfer } from './pair.ts'
+import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import {
+  addContainerTo,
+  type HostWithContainer,
+  pools,
+  reaches,
+  transfer,
+  waitUntilAllHealthy,
+} from './pair.ts'
 
 const encrypted = [
   '--seed',
@@ -39,7 +46,7 @@ const advises = (host: LabHost, code: string, fix: RegExp) =>
     60_000,
   )
 
-async function allReach(sides: readonly Side[]): Promise<void> {
+async function allReach(sides: readonly HostWithContainer[]): Promise<void> {
   for (const [at, from] of sides.entries())
     for (const to of sides.slice(at + 1))
       for (const family of [4, 6] as const)
@@ -57,11 +64,15 @@ describe('behind NAT', () => {
       await addSite(lab, 3, 2)
       await addSite(lab, 4, 1)
       await addSite(lab, 5, 1, '10.0.0')
-      await using captured = await capture(lab)
+      await using captured = await startMarkerCapture(lab)
       for (const host of lab.hosts) await host.startAgent(encrypted)
-      await allWell(lab)
-      const sides = await Promise.all(lab.hosts.map(sideOf))
-      const [home, neighbour, twin] = sides.slice(2) as [Side, Side, Side]
+      await waitUntilAllHealthy(lab)
+      const sides = await Promise.all(lab.hosts.map(addContainerTo))
+      const [home, neighbour, twin] = sides.slice(2) as [
+        HostWithContainer,
+        HostWithContainer,
+        HostWithContainer,
+      ]
       await allReach(sides)
       await transfer(home.container, twin.container, twin.at(4, 9))
       assert.equal((await seenBy(home.host, neighbour.host))?.paths[0]?.endpoint, '192.168.1.11')
@@ -69,8 +80,8 @@ describe('behind NAT', () => {
         (await home.host.cli('status')).stdout,
         /a relay sees plaintext.*behind NAT at 198\.18\.3\.2/s,
       )
-      await using talk = await converse(home, twin)
-      await talk.goesOn()
+      await using talk = await startMarkerTraffic(home, twin)
+      await talk.waitForEchoes()
       assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
 
       const name = (await seenBy(home.host, twin.host))?.paths[0]?.relay
@@ -80,7 +91,7 @@ describe('behind NAT', () => {
       const from = performance.now()
       await until('packets pass again', () => reaches(home, twin), 15_000)
       t.diagnostic(`changed the relay in ${Math.round(performance.now() - from)} ms`)
-      await talk.goesOn()
+      await talk.waitForEchoes()
       assert.equal(captured.sightings, 0)
     }))
 
@@ -102,8 +113,11 @@ describe('behind NAT', () => {
         await advises(server, 'forward-dropped', /--open-forward/)
         await server.stopAgent()
         await server.startAgent([...encrypted, '--open-forward'])
-        await allWell(lab)
-        const [near, far] = (await Promise.all(hidden.map(sideOf))) as [Side, Side]
+        await waitUntilAllHealthy(lab)
+        const [near, far] = (await Promise.all(hidden.map(addContainerTo))) as [
+          HostWithContainer,
+          HostWithContainer,
+        ]
         assert.ok(await reaches(near, far))
       }))
 
@@ -125,8 +139,8 @@ describe('behind NAT', () => {
         await remote.note('nat-changed')
         await follower.startAgent(local)
         for (const host of [beside, follower]) await host.note('nat-changed')
-        await allWell(lab)
-        await allReach(await Promise.all(lab.hosts.map(sideOf)))
+        await waitUntilAllHealthy(lab)
+        await allReach(await Promise.all(lab.hosts.map(addContainerTo)))
         assert.deepEqual(logged(lab, /node-down|missed-by-others/), [])
       }))
 

@@ -6,11 +6,11 @@ import { promisify } from 'node:util'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { end } from '../../simulations/lab/programs.ts'
+import { stopProcess } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { ownSubnets, ready, statusOf, until } from './lab.ts'
+import { ownSubnets, statusOf, until, waitUntilReady } from './lab.ts'
 
-export interface Side {
+export interface HostWithContainer {
   readonly host: LabHost
   readonly container: Container
   /** Returns address number `last` of the host's subnet. 1 is the gateway and 9 the container. */
@@ -26,7 +26,7 @@ export const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
 export async function startPair(
   lab: Lab,
   { lan = 2, underlay = 4, options = [] as readonly string[] } = {},
-): Promise<[Side, Side]> {
+): Promise<[HostWithContainer, HostWithContainer]> {
   for (const each of new Set([1, lan])) await lab.addLan(each)
   const hosts = [await lab.addHost(), await lab.addHost()] as const
   const seed = underlay === 4 ? '10.1.0.71' : 'fd00:1::71'
@@ -35,18 +35,21 @@ export async function startPair(
     if (underlay === 6) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
     await host.startAgent(['--seed', seed, ...pools, ...options])
   }
-  await ready(hosts)
-  const near = await sideOf(hosts[0])
-  const far = await sideOf(hosts[1])
+  await waitUntilReady(hosts)
+  const near = await addContainerTo(hosts[0])
+  const far = await addContainerTo(hosts[1])
   for (const family of [4, 6] as const)
     await until('packets pass', () => reaches(near, far, family))
   return [near, far]
 }
 
-export const reaches = async (from: Side, to: Side, family: 4 | 6 = 4): Promise<boolean> =>
-  (await from.container.ping(to.at(family, 9), 1)).received === 1
+export const reaches = async (
+  from: HostWithContainer,
+  to: HostWithContainer,
+  family: 4 | 6 = 4,
+): Promise<boolean> => (await from.container.ping(to.at(family, 9), 1)).received === 1
 
-export async function sideOf(host: LabHost): Promise<Side> {
+export async function addContainerTo(host: LabHost): Promise<HostWithContainer> {
   const [four = '', six = ''] = await ownSubnets(host)
   const at = (family: 4 | 6, last: number) =>
     (family === 4 ? four : six).replace(/0?\/\d+$/, `${last}`)
@@ -123,12 +126,12 @@ export async function transfer(from: Place, to: Place, address: string): Promise
       `${take}; process.exitCode = 1; take(net.connect(9001, '${address}'), () => process.exit(0)).write(data)`,
     )
   } finally {
-    await end(server, 'SIGKILL')
+    await stopProcess(server, 'SIGKILL')
   }
 }
 
 /** Resolves when `status` is OK on all hosts, with routes of both families to all others. */
-export function allWell({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
+export function waitUntilAllHealthy({ hosts }: Pick<Lab, 'hosts'>): Promise<unknown> {
   let faults: string[] = []
   const faultsOf = async (host: LabHost): Promise<string[]> => {
     const status = await statusOf(host)

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { storedPools } from '../../src/adapters/store/store.ts'
-import { converged, problems, startHosts, subnetOf, until, withLab } from './lab.ts'
-import { allWell, reaches, sideOf, startPair } from './pair.ts'
+import { readStoredPools } from '../../src/adapters/store/store.ts'
+import { problems, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
+import { addContainerTo, reaches, startPair, waitUntilAllHealthy } from './pair.ts'
 
 const pools = [
   ...['--pool', '10.64.0.0/10', '--prefix-length', '20'],
@@ -23,7 +23,7 @@ test('IPv4 and IPv6 beside each other, on a LAN that has only IPv4 addresses', (
       await host.startAgent(['--seed', h1.address, ...pools])
       await host.note('claim-confirmed')
     }
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const { claims } = await h2.ask('Status')
     assert.deepEqual(claims.map(({ prefix, gateway }) => `${prefix} ${gateway}`).sort(), [
       '10.64.16.0/20 10.64.16.1',
@@ -48,7 +48,7 @@ test('without a bridge only routes are created, and a dead host is evicted and i
     const [h1, h2, h3] = await startHosts(lab, 3, ['--bridge', 'none', '--tenure-ms', '2s'])
     assert.ok(h1 && h2 && h3)
     for (const host of [h1, h2, h3]) await host.note('claim-confirmed')
-    await converged(h1, h2, h3)
+    await waitForConvergence(h1, h2, h3)
     assert.doesNotMatch(await ip(`-n ${h1.namespace} -o link show`), /starling0/)
 
     const alive = await h1.cli('evict', 'h3')
@@ -78,7 +78,7 @@ test('without a bridge only routes are created, and a dead host is evicted and i
     const after = h3.lines.length
     await h3.startAgent(['--seed', h1.address, '--bridge', 'none'])
     await h3.note('claim-confirmed', { after })
-    await converged(h1, h2, h3, h4)
+    await waitForConvergence(h1, h2, h3, h4)
     assert.notEqual(await subnetOf(h3), freed)
     assert.equal(await subnetOf(h4), freed)
   }))
@@ -95,9 +95,9 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
     for (const { host } of [near, far, near]) {
       await host.stopAgent()
       await host.startAgent(wider)
-      await converged(near.host, far.host)
+      await waitForConvergence(near.host, far.host)
     }
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
     for (const stop of streams) {
       const { sent, received } = await stop()
       assert.equal(received, sent)
@@ -106,8 +106,8 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
     const host = await lab.addHost()
     await lab.move(host, 1)
     await host.startAgent([...wider, '--prefix-length', '22,58'])
-    await allWell(lab)
-    const added = await sideOf(host)
+    await waitUntilAllHealthy(lab)
+    const added = await addContainerTo(host)
     assert.deepEqual([added.at(4, 9), added.at(6, 9)], ['172.0.0.9', 'fd00::9'])
     for (const from of [near, far])
       for (const family of [4, 6] as const)
@@ -128,7 +128,9 @@ test('a corrected pool keeps the subnet length of the typo only for containers o
     await h2.cli('ip', 'allocate', 'web')
     await start(h4, '10.48.0.0/21', '--seed', h3.address)
     await until('the claim is used and the peer stored', async () =>
-      [storedPools(stateOf(h2)), storedPools(stateOf(h3))].every(({ length }) => length === 1),
+      [readStoredPools(stateOf(h2)), readStoredPools(stateOf(h3))].every(
+        ({ length }) => length === 1,
+      ),
     )
     await h4.stopAgent()
     const outcomeOf = async (host: LabHost, ...options: string[]) => {

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
-import { clockLibrary } from '../../simulations/chaos/clock-library.ts'
+import { findLibfaketime } from '../../simulations/chaos/clock-library.ts'
 import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
@@ -20,12 +20,12 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import type { ProblemCode } from '../../src/core/note.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import { credentialText, operatorText, signCertificate } from '../../src/wire/credential.ts'
+import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
-import type { Line, Place } from './insider.ts'
-import { isWell, ready, shell, startHosts, statusOf, until, withLab } from './lab.ts'
-import { refusing } from './refusing.ts'
+import type { InsiderCommand, InsiderSettings } from './insider.ts'
+import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
+import { injectNetlinkFailures } from './refusing.ts'
 
 const run = promisify(execFile)
 
@@ -115,16 +115,21 @@ async function alone(t: TestContext, lab: Lab): Promise<void> {
         operator,
       )
     const file = join(host.directory, 'paper')
-    await writeFile(file, credentialText(sign(1, [], Date.now() + 100 * 3_600_000)))
+    await writeFile(file, formatCredential(sign(1, [], Date.now() + 100 * 3_600_000)))
     await host.stopAgent()
-    const signed = ['--operator-key', operatorText(operator.publicKey), '--certificate-file', file]
+    const signed = [
+      '--operator-key',
+      formatOperatorKey(operator.publicKey),
+      '--certificate-file',
+      file,
+    ]
     await host.startAgent([...options, ...signed, '--announce', '10.70.0.0/24'])
     assert.match(await shows(host, 'certificate-expires'), /expires in (99|100) h/)
     assert.match(await shows(host, 'announce-not-allowed'), /10\.70\.0\.0\/24/)
     await host.ask('InstallCertificate', { papers: [sign(2, ['10.70.0.0/24'], undefined)] })
     await ends(host, 'certificate-expires')
     await ends(host, 'announce-not-allowed')
-    await until('all is well', () => isWell(host))
+    await until('all is well', () => isHealthy(host))
   })
 }
 
@@ -132,7 +137,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
   const hosts = await startHosts(lab, 3, options)
   const [h1, h2, h3] = hosts
   assert.ok(h1 && h2 && h3)
-  await ready(hosts)
+  await waitUntilReady(hosts)
   const seed = ['--seed', h1.address]
   const h4 = await lab.addHost()
   const insider = Insider.enter(await lab.addHost('insider'))
@@ -167,7 +172,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       } finally {
         flood.kill()
       }
-      for (const host of hosts) await until(`${host.name} is well`, () => isWell(host), 60_000)
+      for (const host of hosts) await until(`${host.name} is well`, () => isHealthy(host), 60_000)
     })
     await t.test('every address of a subnet is held', async () => {
       const ids = Array.from({ length: 29 }, (_, index) => `c${index}`)
@@ -219,7 +224,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
           )
         }
         const late = await script(h4, 'late', [
-          `export LD_PRELOAD=${clockLibrary()} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME='@2019-06-01 00:00:00'`,
+          `export LD_PRELOAD=${findLibfaketime()} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME='@2019-06-01 00:00:00'`,
         ])
         await h4.startAgent([...seed, ...options], late)
         assert.match(await shows(h4, 'exclusions-overridden'), /overlaps a network of h[12]/)
@@ -232,7 +237,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
         await h4.startAgent([...seed, ...options])
         await ends(h1, 'clock-unset')
         await ends(h1, 'clock-skew')
-        await ready([h4])
+        await waitUntilReady([h4])
       },
     )
     await t.test('a node whose agent was killed is evicted', async () => {
@@ -257,7 +262,7 @@ async function together(t: TestContext, lab: Lab): Promise<void> {
       await ends(h1, 'node-down')
     })
     await t.test('the kernel has no memory for requests', async () => {
-      const stop = await refusing(h1)
+      const stop = await injectNetlinkFailures(h1)
       await h2.ask('Announce', { prefix: '10.73.0.0/24' })
       assert.match(
         await shows(h1, 'route-failed'),
@@ -377,14 +382,14 @@ class Insider {
   }
 
   static enter({ namespace, address }: LabHost): Insider {
-    const place: Place = { address, pool, subnetLength: 27 }
+    const place: InsiderSettings = { address, pool, subnetLength: 27 }
     const program = new URL('insider.ts', import.meta.url).pathname
     const words = ['netns', 'exec', namespace, process.execPath, program, JSON.stringify(place)]
     const child = spawn('ip', words, { stdio: ['pipe', 'pipe', 'inherit'] })
     return new Insider(child, createInterface({ input: child.stdout }))
   }
 
-  async publishes(line: Line): Promise<void> {
+  async publishes(line: InsiderCommand): Promise<void> {
     const done = once(this.#lines, 'line', { signal: AbortSignal.timeout(30_000) })
     this.#child.stdin?.write(`${JSON.stringify(line)}\n`)
     await done

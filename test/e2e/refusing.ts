@@ -7,7 +7,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { until } from './lab.ts'
 
 /** Uses strace to make the agent's `sendmsg` calls fail with ENOMEM, until the returned function is called. */
-export async function refusing(host: LabHost): Promise<() => Promise<void>> {
+export async function injectNetlinkFailures(host: LabHost): Promise<() => Promise<void>> {
   const pid = host.agentPid
   const words = [
     '-f',

@@ -8,14 +8,22 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import {
-  beforeEncryption,
-  buildEarlier,
+  buildEarlierVersion,
+  commitBeforeEncryption,
   releases,
 } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import { converged, destinations, leasedTo, ready, subnetOf, until, withLab } from './lab.ts'
+import {
+  leasedTo,
+  routeDestinations,
+  subnetOf,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
 
 const [latest] = releases
 const repository = join(import.meta.dirname, '../..')
@@ -31,7 +39,7 @@ const programs = new Map<string, string | undefined>()
 
 async function builtOnce(commit: string): Promise<string | undefined> {
   if (!programs.has(commit))
-    programs.set(commit, await buildEarlier(join(builds.path, commit), commit))
+    programs.set(commit, await buildEarlierVersion(join(builds.path, commit), commit))
   return programs.get(commit)
 }
 
@@ -50,13 +58,13 @@ for (const commit of releases) {
         third.startAgent(options, released),
       ])
       for (const host of hosts) await host.note('claim-confirmed')
-      await converged(...hosts)
+      await waitForConvergence(...hosts)
       for (const host of [first, second]) {
         await host.ask('AllocateLease', { id: 'c1', name: 'db', addresses: [], families: [] })
       }
       const check = async (host: LabHost) => ({
         subnet: await subnetOf(host),
-        routes: await destinations(host),
+        routes: await routeDestinations(host),
         leases: await leasedTo(host, 'c1'),
       })
       const before = await Promise.all(hosts.map(check))
@@ -71,7 +79,7 @@ for (const commit of releases) {
         assert.deepEqual(missing(answer, JSON.parse(now.stdout)), [], command.join(' '))
       }
       await second.cli('withdraw', '10.1.0.0/16')
-      await converged(...hosts)
+      await waitForConvergence(...hosts)
       const health = await second.ask('ClusterHealth')
       assert.deepEqual(
         health.hosts.filter(({ state }) => state === 'unknown').map(({ name }) => name),
@@ -86,7 +94,7 @@ for (const commit of releases) {
       ] as const) {
         await host.stopAgent('SIGKILL')
         await host.startAgent(options, program)
-        await converged(...hosts)
+        await waitForConvergence(...hosts)
         assert.deepEqual(await Promise.all(hosts.map(check)), before)
       }
     }))
@@ -94,7 +102,7 @@ for (const commit of releases) {
 
 for (const [commit, device, settings] of [
   [latest, 'starling-w', ['--encrypt', 'required']],
-  [beforeEncryption, 'starling-x', []],
+  [commitBeforeEncryption, 'starling-x', []],
 ] as const) {
   test(`no packet through ${device} is lost while ${commit.slice(0, 7)} and this version replace each other`, (t) =>
     withLab('upgrade', async (lab) => {
@@ -111,7 +119,7 @@ for (const [commit, device, settings] of [
         await lab.move(host, lan)
         await host.startAgent(options, released)
       }
-      const [first, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
+      const [first, second] = (await waitUntilReady(lab.hosts)) as [LabHost, LabHost]
       const near = await attach(first)
       const far = await attach(second)
       await until('packets pass', async () => (await near.ping(far, 1)).received === 1)
@@ -120,7 +128,7 @@ for (const [commit, device, settings] of [
         for (const host of [first, second]) {
           await host.stopAgent('SIGKILL')
           await host.startAgent(options, program)
-          await converged(first, second)
+          await waitForConvergence(first, second)
         }
       }
       const { sent, received } = await stop()
@@ -141,12 +149,12 @@ test('the latest release and this version answer for the same names, and replace
     const options = ['--seed', first.address]
     await Promise.all([startDnsAgent(first, options, released), startDnsAgent(second, options)])
     const expected = new Map<string, readonly string[]>()
-    for (const [index, host] of (await ready(lab.hosts)).entries()) {
+    for (const [index, host] of (await waitUntilReady(lab.hosts)).entries()) {
       await host.ask('AllocateLease', { id: 'c1', name: `db${index}` })
       expected.set(`db${index}.starling.internal`, await leasedTo(host, 'c1'))
     }
     const resolved = async () => {
-      for (const host of await ready(lab.hosts)) {
+      for (const host of await waitUntilReady(lab.hosts)) {
         const gateway = (await host.ask('Leases')).subnets[0]?.gateway ?? ''
         for (const [name, addresses] of expected)
           await until(`${host.name} resolves ${name}`, async () =>
@@ -167,14 +175,14 @@ test('the latest release and this version answer for the same names, and replace
 
 test('hosts that encrypt meet through a released seed, and exchange plaintext with it', (t) =>
   withLab('old-seed', async (lab) => {
-    const released = await builtOnce(beforeEncryption)
+    const released = await builtOnce(commitBeforeEncryption)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const options = ['--seed', seed.address]
     await seed.startAgent(options, released)
     for (const host of [await lab.addHost(), await lab.addHost()])
       await host.startAgent([...options, '--encrypt', 'on'])
-    const [, second] = (await ready(lab.hosts)) as [LabHost, LabHost]
+    const [, second] = (await waitUntilReady(lab.hosts)) as [LabHost, LabHost]
     await until(
       'the routes fit',
       async () => `${(await second.routes()).map(({ dev }) => dev).sort()}` === 'eth0,starling-w',
@@ -191,7 +199,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
   }))
 
 // These know no names.
-for (const commit of releases.slice(releases.indexOf(beforeEncryption))) {
+for (const commit of releases.slice(releases.indexOf(commitBeforeEncryption))) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)
@@ -202,12 +210,12 @@ for (const commit of releases.slice(releases.indexOf(beforeEncryption))) {
       const options = ['--seed', seed.address]
       await seed.startAgent(options, released)
       await startDnsAgent(first, options)
-      await ready([seed, first])
+      await waitUntilReady([seed, first])
       await first.ask('AllocateLease', { id: 'c1', name: 'db' })
       // The name is published before this prefix, or with it.
       await first.ask('Announce', { prefix: '10.1.0.0/16' })
       await until('the seed knows it', async () =>
-        (await destinations(seed)).includes('10.1.0.0/16'),
+        (await routeDestinations(seed)).includes('10.1.0.0/16'),
       )
       await first.stopAgent()
       await startDnsAgent(second, options)

@@ -6,19 +6,19 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import {
-  converged,
-  destinations,
   problems,
+  routeDestinations,
   routeStates,
   startHosts,
   subnetOf,
   until,
+  waitForConvergence,
   withLab,
 } from './lab.ts'
 
 const complete = async (host: LabHost, subnets: readonly string[]) => {
   await until(`${host.name} has ${subnets}`, async () => {
-    const present = await destinations(host)
+    const present = await routeDestinations(host)
     return subnets.every((subnet) => present.includes(subnet))
   })
 }
@@ -28,7 +28,7 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
     const [h1, h2, h3] = await startHosts(lab, 3)
     assert.ok(h1 && h2 && h3)
     for (const host of [h1, h2, h3]) await host.note('claim-confirmed')
-    await converged(h1, h2, h3)
+    await waitForConvergence(h1, h2, h3)
     const [own, second, third] = await Promise.all([h1, h2, h3].map(subnetOf))
     assert.ok(own && second && third)
 
@@ -44,7 +44,7 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       await until('the kernel dropped the routes', async () => (await h1.routes()).length === 0)
       await ip(`-n ${h1.namespace} link set eth0 up`)
       await complete(h1, [second, third])
-      await converged(h1)
+      await waitForConvergence(h1)
     })
 
     await t.test('a deleted bridge is created again with its gateway', async () => {
@@ -74,7 +74,7 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
         assert.match(shown, /proto static/)
         await ip(`-n ${h1.namespace} route del ${second} proto static`)
         await complete(h1, [second])
-        await converged(h1)
+        await waitForConvergence(h1)
         assert.equal((await problems(h1)).has('route-alien'), false)
       },
     )
@@ -89,10 +89,13 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       await h1.startAgent(['--seed', h2.address])
       await h1.note('uplink-located', { after })
       assert.equal((await h1.ask('Status')).phase, 'joining')
-      assert.ok((await destinations(h1)).includes(leftover))
+      assert.ok((await routeDestinations(h1)).includes(leftover))
       await ip(`-n ${h1.switch} link set ${h1.port} master br0`)
       await h1.note('pruned', { after, timeoutMs: 60_000 })
-      await until('the leftover is gone', async () => !(await destinations(h1)).includes(leftover))
+      await until(
+        'the leftover is gone',
+        async () => !(await routeDestinations(h1)).includes(leftover),
+      )
       await complete(h1, [second, third])
     })
 
@@ -112,7 +115,7 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
               return found.length === 1 && found[0] === wanted
             })
           }
-          await converged(h1)
+          await waitForConvergence(h1)
           for (const line of await monitor.stop()) {
             const prefix = [...have.keys()].find((each) => line.split(' ').includes(each))
             if (!prefix) continue
@@ -130,9 +133,9 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       process.kill(h1.agentPid ?? 0, 'SIGHUP')
       await h1.note('kernel-resync', { after })
       assert.equal(await h1.stopAgent('SIGTERM'), 'SIGTERM')
-      assert.deepEqual(await destinations(h1), [second, third].sort())
-      await converged(h2, h3)
-      assert.ok((await destinations(h2)).includes(own))
+      assert.deepEqual(await routeDestinations(h1), [second, third].sort())
+      await waitForConvergence(h2, h3)
+      assert.ok((await routeDestinations(h2)).includes(own))
     })
   })
 })
@@ -142,7 +145,7 @@ test('unclaimed parts of the pool become unreachable at once if configured', asy
     const [h1, h2] = await startHosts(lab, 2, ['--refuse-unclaimed'])
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const towards = (address: string) =>
       ip(`-n ${h1.namespace} route get ${address}`).catch((error: Error) => error.message)
     assert.match(await towards('172.31.255.9'), /No route to host/)
@@ -153,6 +156,6 @@ test('unclaimed parts of the pool become unreachable at once if configured', asy
     const { stdout } = await h1.cli('routes', '--json')
     assert.doesNotMatch(stdout, /172\.16\.0\.0\/12/)
     assert.equal((await h1.cli('purge')).exitCode, 0)
-    assert.deepEqual(await destinations(h1), [])
+    assert.deepEqual(await routeDestinations(h1), [])
   })
 })

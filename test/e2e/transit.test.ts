@@ -5,10 +5,22 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
-import { behind, pings, reachedFrom, surround } from '../runtimes/neighbourhood.ts'
+import {
+  addNeighbours,
+  addressesBehindHost,
+  pings,
+  reachedFrom,
+} from '../runtimes/neighbourhood.ts'
 import { addServer, addSite } from './internet.ts'
-import { isWell, ready, shell, until, withLab } from './lab.ts'
-import { allWell, pools, reaches, type Side, sideOf, startPair } from './pair.ts'
+import { isHealthy, shell, until, waitUntilReady, withLab } from './lab.ts'
+import {
+  addContainerTo,
+  type HostWithContainer,
+  pools,
+  reaches,
+  startPair,
+  waitUntilAllHealthy,
+} from './pair.ts'
 
 const addDocker = `set -e; sysctl -qw net.ipv4.ip_forward=0; ip link add docker0 type bridge
   iptables -N DOCKER; iptables -A FORWARD -o docker0 -j DOCKER`
@@ -40,7 +52,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await start(host, pools)
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(host, /-P FORWARD DROP/, program)
-    await until('all is well', () => isWell(host))
+    await until('all is well', () => isHealthy(host))
     const { sent, received } = await stop()
     assert.equal(received, sent, 'the tunnel loses nothing')
 
@@ -78,8 +90,11 @@ test('a relay passes the policy without openForward', () =>
       await start(host, ['--seed', '198.18.1.2', ...pools, ...encrypted])
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(server, /-P FORWARD DROP/, program)
-    await allWell(lab)
-    const [near, far] = (await Promise.all(hidden.map(sideOf))) as [Side, Side]
+    await waitUntilAllHealthy(lab)
+    const [near, far] = (await Promise.all(hidden.map(addContainerTo))) as [
+      HostWithContainer,
+      HostWithContainer,
+    ]
     for (const family of [4, 6] as const)
       await until('packets pass', () => reaches(near, far, family))
   }))
@@ -87,23 +102,25 @@ test('a relay passes the policy without openForward', () =>
 test('a bridge that carries the LAN is opened only for containers', () =>
   withLab('transit-bridge', async (lab) => {
     const host = await lab.addHost()
-    const { neighbour } = await surround(lab, host)
+    const { neighbour } = await addNeighbours(lab, host)
     await shell(
       host,
       `${addDocker}; ip link add br0 up type bridge; ip link set eth0 master br0
       ip address flush dev eth0; ip address add ${host.address}/16 dev br0`,
     )
     await start(host, ['--bridge', 'br0', '--next-hop', host.address, '--open-forward'])
-    await ready([host])
+    await waitUntilReady([host])
     await forwardShows(host, /-P FORWARD DROP.*--comment starling/s)
     const { stdout } = await host.cli('ip', 'allocate', 'c1')
     const container = stdout.trim()
-    assert.deepEqual(await reachedFrom(neighbour, { office: behind.office }), [])
+    assert.deepEqual(await reachedFrom(neighbour, { office: addressesBehindHost.office }), [])
     await shell(
       neighbour,
       `ip address add ${container}/22 dev eth0; ip route change default via ${host.address} src ${container}`,
     )
-    await until('an address of the pool gets through', () => pings(neighbour, behind.office))
+    await until('an address of the pool gets through', () =>
+      pings(neighbour, addressesBehindHost.office),
+    )
   }))
 
 test('a policy that the operator has set gets no exemption', () =>

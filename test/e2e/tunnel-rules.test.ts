@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { shell, until, withLab } from './lab.ts'
-import { connect, listen, reaches, type Side, send, startPair } from './pair.ts'
+import { connect, type HostWithContainer, listen, reaches, send, startPair } from './pair.ts'
 
-const isUntracked = async ({ host }: Side) =>
+const isUntracked = async ({ host }: HostWithContainer) =>
   (await shell(host, 'nft list table inet starling-tunnel')).includes('notrack')
 
-const entries = async ({ host }: Side, pattern: string) =>
+const entries = async ({ host }: HostWithContainer, pattern: string) =>
   Number(await shell(host, `grep '${pattern}' /proc/net/nf_conntrack | wc -l`))
 
 const underlays = [

@@ -9,8 +9,17 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { executable } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { Disk } from './disk.ts'
-import { converged, isWell, ownSubnets, problems, ready, shell, until, withLab } from './lab.ts'
+import { LoopDisk } from './disk.ts'
+import {
+  isHealthy,
+  ownSubnets,
+  problems,
+  shell,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
 import { transfer } from './pair.ts'
 
 /** Starts one host on each of these LANs. The first is the seed of all others. */
@@ -60,7 +69,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
       [1, 1, 2, 2, 3, 3],
       ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48'],
     )
-    await ready(hosts)
+    await waitUntilReady(hosts)
     const containers = await Promise.all(hosts.map(containerOn))
     const all = async () => {
       for (const { container } of containers) {
@@ -93,7 +102,7 @@ test('containers on three LANs reach each other, and a host keeps its containers
       (await shell(first, 'ip route show proto 83')).includes('unreachable'),
     )
     for (const link of links) await ip(`${link} up`)
-    await converged(...hosts)
+    await waitForConvergence(...hosts)
     await all()
 
     await second.cli('leave')
@@ -107,7 +116,7 @@ test("a stranger gets nothing through a tunnel, and a member cannot use others' 
   withLab('strangers', async (lab) => {
     const hosts = await startOn(lab, [1, 2, 2])
     const [first, second, stranger] = hosts as [LabHost, LabHost, LabHost]
-    await ready(hosts)
+    await waitUntilReady(hosts)
     const { container: target } = await containerOn(first)
     const { container: member } = await containerOn(second)
     const gateway = member.address.replace(/\d+$/, '1')
@@ -153,7 +162,7 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
   withLab('restarted', async (lab) => {
     const options = ['--masquerade']
     const hosts = await startOn(lab, [1, 2], options)
-    await ready(hosts)
+    await waitUntilReady(hosts)
     const [one, other] = await Promise.all(hosts.map(containerOn))
     assert.ok(one && other)
     const stop = await one.container.stream(other.container)
@@ -162,7 +171,7 @@ test('agents that restart lose no packet, and the firewall guard is restored whe
       const after = host.lines.length
       await host.startAgent(['--seed', '10.1.0.71,10.2.0.72', ...options])
       await host.note('in-sync', { after })
-      await converged(...hosts)
+      await waitForConvergence(...hosts)
     }
     const { sent, received } = await stop()
     assert.equal(received, sent)
@@ -185,7 +194,7 @@ for (const outside of ['IPv4', 'IPv6']) {
         await ip(`-n ${host.switch} link set ${host.port} mtu ${mtu}`)
         await ip(`-n ${host.switch} link set br${index + 1} mtu ${mtu}`)
       }
-      await ready(hosts)
+      await waitUntilReady(hosts)
       const containers = await Promise.all(hosts.map(containerOn))
       for (const { container: from } of containers) {
         for (const { container: to } of containers) {
@@ -198,7 +207,7 @@ for (const outside of ['IPv4', 'IPv6']) {
 test('on one LAN there is no tunnel, unless one host says always', () =>
   withLab('one-lan', async (lab) => {
     const [first, second] = (await startOn(lab, [1, 1])) as [LabHost, LabHost]
-    await ready([first, second])
+    await waitUntilReady([first, second])
     assert.equal((await linkOf(first)).trim(), '')
     const containers = await Promise.all([first, second].map(containerOn))
     const [one, other] = containers.map(({ container }) => container) as [Container, Container]
@@ -224,15 +233,18 @@ test('a port that is blocked by a router or in use is named, and used once it is
       (await problems(first)).get('route-off-link')?.includes('UDP port 4790'),
     )
     await ip(`-n ${second.namespace} link del taken`)
-    await converged(first, second)
+    await waitForConvergence(first, second)
   }))
 
 for (const fault of ['makeReadOnly', 'freeze'] as const) {
   test(`tunnels stay, and a new host gets one, while the disk fails: ${fault}`, () =>
     withLab(`tunnel-${fault.toLowerCase()}`, async (lab) => {
-      const disk = await Disk.mount(join(lab.directory, 'h1', 'state'))
+      const disk = await LoopDisk.mount(join(lab.directory, 'h1', 'state'))
       try {
-        const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
+        const [first, second] = (await waitUntilReady(await startOn(lab, [1, 2]))) as [
+          LabHost,
+          LabHost,
+        ]
         const near = await containerOn(first)
         const far = await containerOn(second)
         await until('packets pass', () => reaches(near.container, far.container.address))
@@ -254,7 +266,7 @@ for (const fault of ['makeReadOnly', 'freeze'] as const) {
 
 test('an nft that hangs costs no packet, and is not taken for a missing one', () =>
   withLab('hung-nft', async (lab) => {
-    const [first, second] = (await ready(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
+    const [first, second] = (await waitUntilReady(await startOn(lab, [1, 2]))) as [LabHost, LabHost]
     const near = await containerOn(first)
     const far = await containerOn(second)
     const nft = join(lab.directory, 'nft')
@@ -270,7 +282,7 @@ test('an nft that hangs costs no packet, and is not taken for a missing one', ()
     assert.match((await second.note('firewall-failed')).msg, /did not end within/)
     assert.doesNotMatch((await second.cli('status')).stdout, /install nftables|masquerade/)
     await rm(nft)
-    await until('all is well', () => isWell(second))
+    await until('all is well', () => isHealthy(second))
     const { sent, received } = await stop()
     assert.equal(received, sent)
   }))

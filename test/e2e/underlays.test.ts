@@ -8,23 +8,31 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { internets } from './internets.ts'
+import { internetUnderlays } from './internets.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
-import { capture, converse } from './markers.ts'
-import { allWell, pools, reaches, type Side, sideOf, startPair, transfer } from './pair.ts'
+import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
-  closed,
-  lossy,
+  addContainerTo,
+  type HostWithContainer,
+  pools,
+  reaches,
+  startPair,
+  transfer,
+  waitUntilAllHealthy,
+} from './pair.ts'
+import {
+  dropByDefault,
+  dropTenthOfUdp,
   oneToOneNat,
-  type Scripts,
   sourceCheck,
   type Underlay,
+  type UnderlayScripts,
   underlays,
   withoutIpv6,
 } from './underlays.ts'
 
 describe('packets cross', { concurrency: 2 }, () => {
-  for (const [index, underlay] of [...internets, ...underlays].entries()) {
+  for (const [index, underlay] of [...internetUnderlays, ...underlays].entries()) {
     test(underlay.name, () => withLab(`underlay${index}`, (lab) => judge(lab, underlay)))
   }
 })
@@ -49,13 +57,16 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
     if (lan !== 2) await host.note('claim-confirmed')
   }
   if (!event) await followAdvice(lab, underlay, start)
-  await allWell(lab)
-  let [near, far] = (await Promise.all(lab.hosts.slice(-2).map(sideOf))) as [Side, Side]
+  await waitUntilAllHealthy(lab)
+  let [near, far] = (await Promise.all(lab.hosts.slice(-2).map(addContainerTo))) as [
+    HostWithContainer,
+    HostWithContainer,
+  ]
   if (event) {
     far = (await event({ lab, near, far, start })) ?? far
     await followAdvice(lab, underlay, start)
     await until('packets pass again', () => reaches(near, far), 60_000)
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
   }
   assert.match(await routesOf(near), route)
   const seen = (await near.host.ask('Peers')).peers.find(({ name }) => name === far.host.name)
@@ -116,7 +127,7 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
     await run(lab, { network: sourceCheck() })
     const from = performance.now()
     for (const { host } of [near, far]) await host.note('path-changed')
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
     t.diagnostic(`fell back in ${Math.round(performance.now() - from)} ms`)
     assert.match((await near.host.cli('routes')).stdout, /direct is blocked/)
     assert.match(
@@ -127,7 +138,7 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
     for (const { host } of [near, far]) {
       await host.stopAgent('SIGKILL')
       await host.startAgent(['--seed', '10.1.0.71', ...pools])
-      await allWell(lab)
+      await waitUntilAllHealthy(lab)
     }
     await run(lab, { network: 'nft delete table bridge check' })
     await until(
@@ -155,8 +166,11 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
         `198.18.${at + 1}.1`,
       ])
     }
-    await allWell(lab)
-    const [near, far] = (await Promise.all(lab.hosts.slice(1).map(sideOf))) as [Side, Side]
+    await waitUntilAllHealthy(lab)
+    const [near, far] = (await Promise.all(lab.hosts.slice(1).map(addContainerTo))) as [
+      HostWithContainer,
+      HostWithContainer,
+    ]
     await until(
       'the two are connected',
       async () => (await statusOf(near.host))?.peersConnected === 2,
@@ -167,14 +181,14 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
 test('doctor does not take an input policy for a network that drops packets', () =>
   withLab('closed-input', async (lab) => {
     const [{ host }] = await startPair(lab, { lan: 1 })
-    await run(lab, { hosts: closed('input') })
+    await run(lab, { hosts: dropByDefault('input') })
     assert.match((await host.cliInside('doctor')).stdout, /ok +reachability/)
   }))
 
 test('neither 10 % loss nor a starved agent changes a path', () =>
   withLab('starved', async (lab) => {
     const [, { host }] = await startPair(lab, { lan: 1 })
-    await run(lab, { network: lossy })
+    await run(lab, { network: dropTenthOfUdp })
     const pid = host.agentPid
     assert.ok(pid)
     for (const stoppedMs of [400, 900, 1_900, 3_000, 1_900, 7_000]) {
@@ -183,21 +197,25 @@ test('neither 10 % loss nor a starved agent changes a path', () =>
       process.kill(pid, 'SIGCONT')
       await sleep(20)
     }
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
     assert.deepEqual(
       lab.hosts.flatMap(({ lines }) => lines.filter(({ code }) => code?.startsWith('path-'))),
       [],
     )
   }))
 
-async function assertSecret(lab: Lab, near: Side, far: Side): Promise<void> {
-  await using captured = await capture(lab)
-  await using talk = await converse(near, far)
-  await talk.goesOn()
+async function assertSecret(
+  lab: Lab,
+  near: HostWithContainer,
+  far: HostWithContainer,
+): Promise<void> {
+  await using captured = await startMarkerCapture(lab)
+  await using talk = await startMarkerTraffic(near, far)
+  await talk.waitForEchoes()
   assert.equal(captured.sightings, 0)
 }
 
-async function run({ hosts }: Lab, scripts: Scripts): Promise<void> {
+async function run({ hosts }: Lab, scripts: UnderlayScripts): Promise<void> {
   await shell({ namespace: hosts[0]?.switch ?? '' }, `set -e; ${scripts.network ?? ''}`)
   for (const [at, host] of hosts.entries())
     await shell(host, `set -e; N=${1 + at} O=${2 - at}; ${scripts.hosts ?? ''}`)
@@ -215,5 +233,5 @@ const adviceOf = (host: LabHost, advice: RegExp): Promise<string[]> =>
       : undefined
   })
 
-const routesOf = ({ host }: Side): Promise<string> =>
+const routesOf = ({ host }: HostWithContainer): Promise<string> =>
   shell(host, 'ip route show proto 83 | grep /2')

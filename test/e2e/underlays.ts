@@ -4,9 +4,9 @@
 
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import type { Side } from './pair.ts'
+import type { HostWithContainer } from './pair.ts'
 
-export interface Scripts {
+export interface UnderlayScripts {
   /** A script for the switch, which is also the router. Its ports are p-h1 and p-h2, and its LANs br1 and br2. */
   readonly network?: string
   /**
@@ -16,7 +16,7 @@ export interface Scripts {
   readonly hosts?: string
 }
 
-export interface Underlay extends Scripts {
+export interface Underlay extends UnderlayScripts {
   readonly name: string
   /**
    * The second host's LAN; the first host is on LAN 1. Alternatively a function that adds the hosts, in which case the
@@ -30,7 +30,7 @@ export interface Underlay extends Scripts {
   /**
    * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with the new side.
    */
-  readonly event?: (scene: Scene) => Promise<Side> | Promise<void>
+  readonly event?: (scene: UnderlayScene) => Promise<HostWithContainer> | Promise<void>
   /**
    * The advice expected from `starling status`. The first capture group is a command to run or flags to restart with.
    * If omitted, the status must be OK.
@@ -39,7 +39,7 @@ export interface Underlay extends Scripts {
   /** The indexes of the hosts that must give the advice. Default: all. */
   readonly advisers?: readonly number[]
   /** Scripts that fix the network as the advice recommends. */
-  readonly mend?: Scripts
+  readonly mend?: UnderlayScripts
   /** A pattern that the near host's IPv4 routes must finally match. */
   readonly route: RegExp
   /** The name of the host that must finally relay between the two tested hosts. */
@@ -51,10 +51,10 @@ export interface Underlay extends Scripts {
   readonly calls?: 'host' | 'service'
 }
 
-export interface Scene {
+export interface UnderlayScene {
   readonly lab: Lab
-  readonly near: Side
-  readonly far: Side
+  readonly near: HostWithContainer
+  readonly far: HostWithContainer
   /** Starts the host's agent as before. */
   start(host: LabHost): Promise<void>
 }
@@ -71,13 +71,13 @@ export const sourceCheck = (port = 'p-*'): string =>
   )
 
 const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
-export const lossy = drop('meta l4proto udp numgen random mod 10 0')
+export const dropTenthOfUdp = drop('meta l4proto udp numgen random mod 10 0')
 const checkBothEnds = `${sourceCheck()}; ${drop('ip daddr 172.16.0.0/12')}`
 const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
 
-export const closed = (hook: 'input' | 'output'): string =>
+export const dropByDefault = (hook: 'input' | 'output'): string =>
   filter(
     'inet own',
     hook,
@@ -105,8 +105,8 @@ export const oneToOneNat = `
 export const withoutIpv6 = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
-export const required = ['--encrypt', 'required']
-export const encrypted = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
+export const requireEncryptionFlags = ['--encrypt', 'required']
+export const encryptedRoutePattern = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
 export const underlays: readonly Underlay[] = [
   { name: 'one LAN', lan: 1, route: direct },
@@ -121,7 +121,7 @@ export const underlays: readonly Underlay[] = [
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
     network: sourceCheck('p-h2'),
-    hosts: `${strict}; ${closed('input')}`,
+    hosts: `${strict}; ${dropByDefault('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
@@ -170,17 +170,17 @@ export const underlays: readonly Underlay[] = [
     advice: /\[forward-dropped\].* (--open-forward)/,
     route: direct,
   },
-  { name: 'input policy drop on one LAN', lan: 1, hosts: closed('input'), route: direct },
+  { name: 'input policy drop on one LAN', lan: 1, hosts: dropByDefault('input'), route: direct },
   {
     name: 'input policy drop behind a router',
     lan: 2,
-    hosts: closed('input'),
+    hosts: dropByDefault('input'),
     route: wrapped('10.2.0.72'),
   },
   {
     name: 'output policy drop',
     lan: 2,
-    hosts: closed('output'),
+    hosts: dropByDefault('output'),
     advice: /\[probes-blocked\].*:7871 allow UDP/,
     mend: { hosts: 'nft add rule inet own output-hook udp dport 7871 accept' },
     route: wrapped('10.2.0.72'),
@@ -285,53 +285,53 @@ export const underlays: readonly Underlay[] = [
     lan: 1,
     network: sourceCheck(),
     hosts: strict,
-    options: required,
-    route: encrypted(),
+    options: requireEncryptionFlags,
+    route: encryptedRoutePattern(),
     calls: 'host',
   },
   {
     name: 'encryption, with DNAT and MASQUERADE',
     lan: 2,
-    options: required,
-    route: encrypted(),
+    options: requireEncryptionFlags,
+    route: encryptedRoutePattern(),
     calls: 'service',
   },
   {
     name: 'encryption, and input policy drop without its port',
     lan: 1,
-    hosts: `${closed('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
+    hosts: `${dropByDefault('input')}; nft insert rule inet own input-hook udp dport 7873 drop`,
     options: ['--encrypt', 'on'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: { hosts: 'nft insert rule inet own input-hook udp dport 7873 accept' },
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: "encryption without its port, for the operator's own bridge",
     lan: 1,
     network: drop('udp dport 7873'),
-    options: [...required, '--bridge', 'none'],
+    options: [...requireEncryptionFlags, '--bridge', 'none'],
     advice: /\[encrypted-path-silent\].* open UDP port 7873/,
     mend: {
       network: 'nft delete table bridge block',
       hosts: `ip link add starling0 up type bridge; ip addr add 172.16.$((4 * N - 4)).1/22 dev starling0
         ip addr add fd00:10:0:$((40 * N - 40))::1/58 dev starling0 nodad`,
     },
-    route: encrypted(),
+    route: encryptedRoutePattern(),
   },
   {
     name: 'encryption over MTU 1400 without fragments',
     lan: 2,
     network: noFragments,
     hosts: withoutIpv6,
-    options: required,
-    route: encrypted(1328),
+    options: requireEncryptionFlags,
+    route: encryptedRoutePattern(1328),
   },
   {
     name: 'encryption, of which only IPv6 passes',
     lan: 2,
     network: drop('ether type ip udp dport 7873'),
-    options: required,
-    route: encrypted(),
+    options: requireEncryptionFlags,
+    route: encryptedRoutePattern(),
   },
   {
     name: 'encryption to a host behind NAT with random ports',
@@ -339,7 +339,7 @@ export const underlays: readonly Underlay[] = [
     network:
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
     hosts: withoutIpv6,
-    options: required,
-    route: encrypted(),
+    options: requireEncryptionFlags,
+    route: encryptedRoutePattern(),
   },
 ]

@@ -9,7 +9,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { executable } from '../../simulations/lab/host.ts'
-import { converged, destinations, subnetOf, withLab } from './lab.ts'
+import { routeDestinations, subnetOf, waitForConvergence, withLab } from './lab.ts'
 
 /** The program then runs with the same Node as this test. */
 const PATH = `${dirname(process.execPath)}:${process.env.PATH}`
@@ -31,8 +31,8 @@ test('an agent whose log nobody reads routes, answers and ends like any other', 
     )
     await other.startAgent(['--seed', host.address])
     await other.note('claim-confirmed')
-    await converged(host, other)
-    assert.deepEqual(await destinations(other), [await subnetOf(host)])
+    await waitForConvergence(host, other)
+    assert.deepEqual(await routeDestinations(other), [await subnetOf(host)])
     agent.kill('SIGTERM')
     const [, signal] = await once(agent, 'exit')
     assert.equal(signal, 'SIGTERM')

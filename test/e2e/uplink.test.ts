@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
-  converged,
-  destinations,
   ownSubnets,
   problems,
+  routeDestinations,
   routeStates,
   shell,
   startHosts,
   subnetOf,
   until,
+  waitForConvergence,
   withLab,
 } from './lab.ts'
 
@@ -90,7 +90,7 @@ test("with --bridge and the LAN's own bridge, the host stays reachable, and anot
     for (const text of [`${h1.address}/16`, '172.30.0.1/24']) {
       assert.ok((await shown()).includes(text), await shown())
     }
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     assert.deepEqual(
       (await h2.routes()).map((route) => route.gateway),
       [h1.address],
@@ -105,7 +105,7 @@ test("with --bridge and the LAN's own bridge, the host stays reachable, and anot
     for (const text of [`${h1.address}/16`, '172.30.0.1/24']) {
       assert.ok((await shown()).includes(text), await shown())
     }
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
   }))
 
 test("link-local next hops are looked up on their node's LAN", () =>
@@ -157,8 +157,8 @@ test('--table N considers the networks of every table that the rules lead to', (
     await shell(h2, 'ip rule add priority 500 lookup 100')
     await h2.startAgent(options)
     await h2.note('claim-confirmed')
-    await converged(h1, h2)
-    assert.deepEqual(await destinations(h2), [], 'the main table is left alone')
+    await waitForConvergence(h1, h2)
+    assert.deepEqual(await routeDestinations(h2), [], 'the main table is left alone')
     assert.match(await shell(h2, 'ip route show table 100'), /172\.20\.4\.0\/22 via 10\.0\.1\.71/)
     await shell(h2, 'ip rule del priority 500')
     await until('nobody looks there', async () => {
@@ -171,7 +171,7 @@ test('a second interface that appears is no reason to move', () =>
     const [h1, h2] = await startHosts(lab, 2)
     assert.ok(h1 && h2)
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     await shell(h1, 'ip link add lan1 type veth peer name lan1p; ip link set lan1 up')
     await shell(h1, 'ip addr add 10.7.0.1/24 dev lan1')
     await shell(h1, 'sleep 1')

@@ -6,17 +6,17 @@ import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
-import { endpointText } from '../../src/adapters/netlink/wireguard/control.ts'
-import { KernelControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
+import { formatEndpoint } from '../../src/adapters/netlink/wireguard/control.ts'
+import { KernelWireguardControl } from '../../src/adapters/netlink/wireguard/kernel-control.ts'
 import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
-import { PeerChanges } from '../../src/core/paths/encryption/wireguard-peers.ts'
+import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { shell, until, withLab } from './lab.ts'
-import { capture, converse } from './markers.ts'
-import { allWell, pools, reaches, startPair } from './pair.ts'
+import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
+import { pools, reaches, startPair, waitUntilAllHealthy } from './pair.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
   await ip('link add many type wireguard')
-  const control = new KernelControl('many')
+  const control = new KernelWireguardControl('many')
   const many = (length: number, at: number) =>
     Array.from({ length }, (_, index) =>
       prefixOf(`fd00:${at + 1}:${(index + 1).toString(16)}::/64`),
@@ -33,7 +33,7 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
   )
   const fewer = peers.slice(100).map((peer) => ({ ...peer, allowed: peer.allowed.slice(1) }))
   try {
-    const changes = new PeerChanges()
+    const changes = new WireguardPeerPlanner()
     for (const wanted of [peers, fewer]) {
       await control.writePeers(changes.take(wanted, (await control.read()).peers))
       assert.deepEqual(changes.take(wanted, (await control.read()).peers), [])
@@ -45,7 +45,7 @@ test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads bac
         }),
         wanted.map(
           ({ publicKey, endpoints, allowed, keepaliveSeconds }) =>
-            `${publicKey} ${endpoints.map(endpointText)} ${allowed.map(({ text }) => text).sort()} ${keepaliveSeconds || 'off'}`,
+            `${publicKey} ${endpoints.map(formatEndpoint)} ${allowed.map(({ text }) => text).sort()} ${keepaliveSeconds || 'off'}`,
         ),
       )
     }
@@ -59,12 +59,12 @@ test('agents encrypt both families with it', (t) =>
   withLab('kernel-wireguard', async (lab) => {
     const options = ['--encrypt', 'required']
     const [near, far] = await startPair(lab, { options })
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
     for (const { host } of [near, far]) {
       assert.match(await host.ip('link show type wireguard'), /starling-w/)
       assert.equal((await host.ask('Status')).encryption?.userspace, false)
     }
-    await using captured = await capture(lab)
+    await using captured = await startMarkerCapture(lab)
 
     await t.test('no packet is lost while agents are killed and prefixes change', async () => {
       const streams = await Promise.all(
@@ -73,7 +73,7 @@ test('agents encrypt both families with it', (t) =>
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
       for (const { host } of [near, far])
         await host.startAgent(['--seed', '10.1.0.71', ...pools, ...options])
-      await allWell(lab)
+      await waitUntilAllHealthy(lab)
       const prefix = '10.77.0.0/24'
       const isAllowed = async () =>
         (await shell(near.host, 'wg show starling-w allowed-ips')).includes(prefix)
@@ -89,11 +89,11 @@ test('agents encrypt both families with it', (t) =>
     })
 
     await t.test('a deleted device comes back, and nothing leaks meanwhile', async () => {
-      await using talk = await converse(near, far)
-      await talk.goesOn()
+      await using talk = await startMarkerTraffic(near, far)
+      await talk.waitForEchoes()
       await near.host.ip('link del starling-w')
       await until('packets pass', () => reaches(near, far))
-      await talk.goesOn()
+      await talk.waitForEchoes()
       assert.equal(captured.sightings, 0)
     })
   }))

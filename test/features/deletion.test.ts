@@ -16,7 +16,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import ts from 'typescript'
-import { featurePairs } from '../architecture.ts'
+import { allowedFeatureImports } from '../architecture.ts'
 import { project } from '../tiers.ts'
 
 const copy = mkdtempSync(join(tmpdir(), 'starling-deletion-'))
@@ -44,7 +44,9 @@ const parsed = new Map<string, ts.SourceFile | undefined>()
 
 // The last test compiles all other files, which import no feature.
 for (const feature of features) {
-  const users = Object.keys(featurePairs).filter((user) => featurePairs[user]?.includes(feature))
+  const users = Object.keys(allowedFeatureImports).filter((user) =>
+    allowedFeatureImports[user]?.includes(feature),
+  )
   test(`the other features compile without ${[feature, ...users].join(' and ')}`, () => {
     keepAllBut([feature, ...users])
     assert.deepEqual(errorsIn(folders), [])

@@ -1,30 +1,41 @@
 /** Fuzzes the base's decoders: none throws unexpectedly, and accepted values survive another round trip. */
 
 import assert from 'node:assert/strict'
-import { decodeBeat, encodeBeat } from '../../src/adapters/libp2p/sync-stream.ts'
+import { decodeHeartbeat, encodeHeartbeat } from '../../src/adapters/libp2p/sync-stream.ts'
 import {
-  frame,
-  knownFrom,
-  ownFrom,
-  packKnown,
-  packOwn,
-  unframe,
+  decodeKnownEntries,
+  decodeOwnState,
+  decodeStateFile,
+  encodeStateFile,
+  packKnownEntries,
+  packOwnState,
 } from '../../src/adapters/store/frame.ts'
-import { leaseOf } from '../../src/adapters/store/lease-database.ts'
-import { type Body, isRecord } from '../../src/core/records/record.ts'
+import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
+import { type EntryBody, isRecord } from '../../src/core/records/record.ts'
 import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
-import { credentialsIn, credentialText, parseToken, tokenText } from '../../src/wire/credential.ts'
+import {
+  formatCredential,
+  formatToken,
+  parseCredentials,
+  parseToken,
+} from '../../src/wire/credential.ts'
 import { pack, unpack } from '../../src/wire/packing.ts'
-import { MalformedError, Parsed } from '../../src/wire/shape.ts'
-import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
-import { byToken, certificateFor, read, revocationOf, tokenOf } from '../core/admission/operator.ts'
+import { AddressParseCache, MalformedError } from '../../src/wire/shape.ts'
+import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
+import {
+  certificateFor,
+  certificateFromToken,
+  readTestCredential,
+  revocationOf,
+  tokenOf,
+} from '../core/admission/operator.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/specimens.ts'
-import { allowing, fuzz } from './fuzz.ts'
-import { type Chance, mutateBytes, mutateValue } from './mutate.ts'
+import { fuzz, ignoringErrors } from './fuzz.ts'
+import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
 const author = nodeOf(1)
-const bodies: readonly Body[] = [
+const bodies: readonly EntryBody[] = [
   recordOf(author, {
     claims: [claimOf('172.16.4.0/22'), claimOf('fd00:0:0:4::/64', { state: 'tentative' })],
     pools: [
@@ -47,7 +58,7 @@ const bodies: readonly Body[] = [
     },
     nat: { outside: addressOf('203.0.113.7'), site: 7 },
     wireguard: {
-      ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
+      ...deriveWireguardKey(new Uint8Array(32), author.id).proven,
       port: 7873,
       isRequired: true,
       isRelay: true,
@@ -117,7 +128,7 @@ const row = {
 }
 
 const reader: BodyReader = {
-  parsed: new Parsed(),
+  parsed: new AddressParseCache(),
   ended(envelope) {
     const decoded = decodeEntry(envelope)
     if (!decoded.ok || !isRecord(decoded.value)) throw new MalformedError('no record')
@@ -125,13 +136,17 @@ const reader: BodyReader = {
   },
 }
 
-const credentials = [certificateFor(author), revocationOf(author), byToken(tokenOf(1), author)]
+const credentials = [
+  certificateFor(author),
+  revocationOf(author),
+  certificateFromToken(tokenOf(1), author),
+]
 const credentialsText = Buffer.from(
-  `${credentialText(certificateFor(author))}\n${tokenText(tokenOf(1))}`,
+  `${formatCredential(certificateFor(author))}\n${formatToken(tokenOf(1))}`,
 )
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */
-const packedChange = (value: unknown, chance: Chance): Uint8Array =>
+const packedChange = (value: unknown, chance: FuzzRandom): Uint8Array =>
   chance.next() < 0.5 ? pack(mutateValue(value, chance)) : mutateBytes(pack(value), chance)
 
 fuzz({
@@ -141,7 +156,7 @@ fuzz({
   },
   body(chance) {
     const value = unpack(encodeBody(chance.of(bodies)))
-    const body = allowing([MalformedError, RangeError, Error], () =>
+    const body = ignoringErrors([MalformedError, RangeError, Error], () =>
       decodeBody(packedChange(value, chance), author.id, reader),
     )
     if (body) assert.deepEqual(decodeBody(encodeBody(body), author.id, reader), body)
@@ -152,41 +167,45 @@ fuzz({
     assert.deepEqual(decodeMessage(encodeMessage(decoded.value)), decoded)
   },
   beat(chance) {
-    const bytes = mutateBytes(encodeBeat({ asks: true, root }), chance)
-    const beat = decodeBeat(bytes)
-    if (beat) assert.deepEqual(Buffer.from(encodeBeat(beat)), Buffer.from(bytes))
+    const bytes = mutateBytes(encodeHeartbeat({ asks: true, root }), chance)
+    const beat = decodeHeartbeat(bytes)
+    if (beat) assert.deepEqual(Buffer.from(encodeHeartbeat(beat)), Buffer.from(bytes))
   },
   frame(chance) {
     const file = { kind: 'own', owner: author.id } as const
-    const bytes = mutateBytes(frame({ ...file, contents: packOwn(own) }), chance)
-    unframe(Buffer.from(bytes), file)
+    const bytes = mutateBytes(encodeStateFile({ ...file, contents: packOwnState(own) }), chance)
+    decodeStateFile(Buffer.from(bytes), file)
   },
   'own state'(chance) {
-    const read = allowing([MalformedError], () => ownFrom(mutateValue(packOwn(own), chance)))
-    if (read) assert.deepEqual(ownFrom(packOwn(read)), read)
+    const read = ignoringErrors([MalformedError], () =>
+      decodeOwnState(mutateValue(packOwnState(own), chance)),
+    )
+    if (read) assert.deepEqual(decodeOwnState(packOwnState(read)), read)
   },
   'known nodes'(chance) {
     const one = [chance.of(carried)]
-    const read = allowing([MalformedError], () => knownFrom(mutateValue(packKnown(one), chance)))
-    if (read) assert.deepEqual(knownFrom(packKnown(read)), read)
+    const read = ignoringErrors([MalformedError], () =>
+      decodeKnownEntries(mutateValue(packKnownEntries(one), chance)),
+    )
+    if (read) assert.deepEqual(decodeKnownEntries(packKnownEntries(read)), read)
   },
   credential(chance) {
     const bytes = mutateBytes(chance.of(credentials), chance)
-    const credential = read(bytes)
+    const credential = readTestCredential(bytes)
     if (typeof credential === 'object')
       assert.ok(credentials.some((each) => Buffer.compare(each, bytes) === 0))
   },
   'papers as text'(chance) {
     const changed = Buffer.from(mutateBytes(credentialsText, chance)).toString('latin1')
     for (const line of changed.split('\n')) {
-      credentialsIn(line)
+      parseCredentials(line)
       parseToken(line)
     }
   },
   lease(chance) {
     const changed = mutateValue(row, chance)
     if (typeof changed !== 'object' || changed === null) return
-    const lease = leaseOf(changed as Record<string, unknown>)
+    const lease = leaseFromRow(changed as Record<string, unknown>)
     if (lease) assert.ok(Number.isSafeInteger(lease.sinceMs))
   },
 })

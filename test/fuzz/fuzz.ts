@@ -2,16 +2,16 @@
 
 import { test } from 'node:test'
 import { seed as firstSeed } from '../seed.ts'
-import { Chance } from './mutate.ts'
+import { FuzzRandom } from './mutate.ts'
 
 const inputs = Number(process.env.FUZZ ?? 1_500)
 
-export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>>): void {
+export function fuzz(decoders: Readonly<Record<string, (chance: FuzzRandom) => void>>): void {
   for (const [name, decode] of Object.entries(decoders)) {
     test(`the decoder of ${name} keeps its promises for ${inputs} inputs from seed ${firstSeed}`, () => {
       for (let seed = firstSeed; seed < firstSeed + inputs; seed += 1) {
         try {
-          decode(new Chance(seed))
+          decode(new FuzzRandom(seed))
         } catch (thrown) {
           throw new Error(`SEED=${seed} FUZZ=1: ${String(thrown)}`, { cause: thrown })
         }
@@ -21,7 +21,7 @@ export function fuzz(decoders: Readonly<Record<string, (chance: Chance) => void>
 }
 
 /** Calls `decode`. Returns undefined if it throws one of the `allowed` error types, and rethrows any other error. */
-export function allowing<T>(
+export function ignoringErrors<T>(
   allowed: readonly (abstract new (...words: never[]) => Error)[],
   decode: () => T,
 ): T | undefined {

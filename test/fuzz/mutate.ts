@@ -3,7 +3,7 @@
  * most bugs.
  */
 
-export class Chance {
+export class FuzzRandom {
   #state: number
 
   constructor(seed: number) {
@@ -38,21 +38,21 @@ const strange: readonly unknown[] = [
 ]
 
 /** Returns a copy of `value` with a few changes somewhere inside. */
-export function mutateValue(value: unknown, chance: Chance): unknown {
+export function mutateValue(value: unknown, chance: FuzzRandom): unknown {
   let changed = value
   for (let count = 1 + chance.below(3); count > 0; count -= 1) changed = changeOnce(changed, chance)
   return changed
 }
 
 /** Returns a copy of the bytes with a few changes. */
-export function mutateBytes(bytes: Uint8Array, chance: Chance): Uint8Array {
+export function mutateBytes(bytes: Uint8Array, chance: FuzzRandom): Uint8Array {
   let changed = new Uint8Array(bytes)
   for (let count = 1 + chance.below(4); count > 0; count -= 1)
     changed = changeBytes(changed, chance)
   return changed
 }
 
-function changeOnce(value: unknown, chance: Chance): unknown {
+function changeOnce(value: unknown, chance: FuzzRandom): unknown {
   // Most changes go to nested values.
   if (Array.isArray(value) && value.length > 0 && chance.next() < 0.75) {
     const at = chance.below(value.length)
@@ -66,7 +66,7 @@ function changeOnce(value: unknown, chance: Chance): unknown {
   return replaced(value, chance)
 }
 
-function replaced(value: unknown, chance: Chance): unknown {
+function replaced(value: unknown, chance: FuzzRandom): unknown {
   if (Array.isArray(value)) {
     switch (chance.below(5)) {
       case 0:
@@ -93,13 +93,13 @@ function replaced(value: unknown, chance: Chance): unknown {
   return chance.of(strange)
 }
 
-function changeText(text: string, chance: Chance): string {
+function changeText(text: string, chance: FuzzRandom): string {
   const at = chance.below(text.length + 1)
   const inserted = chance.of(['', '0', '/', '.', ':', '%', '\u0000', '\u200b', '99', 'é', ' '])
   return text.slice(0, at) + inserted + text.slice(at + chance.below(3))
 }
 
-function changeBytes(bytes: Uint8Array, chance: Chance): Uint8Array<ArrayBuffer> {
+function changeBytes(bytes: Uint8Array, chance: FuzzRandom): Uint8Array<ArrayBuffer> {
   const at = chance.below(bytes.length + 1)
   const head = bytes.subarray(0, at)
   const tail = bytes.subarray(at)

@@ -6,16 +6,20 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { nftOf } from '../../setup/other-nft.ts'
-import { Cluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
-import { changes, type Footprint, footprint } from '../../simulations/chaos/footprint.ts'
-import { Host } from '../../simulations/chaos/host.ts'
+import { ComposeCluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
+import {
+  diffSnapshots,
+  type MachineSnapshot,
+  snapshotMachine,
+} from '../../simulations/chaos/footprint.ts'
+import { ComposeHost } from '../../simulations/chaos/host.ts'
 import { buildImage } from '../../simulations/chaos/image.ts'
-import { settle } from '../../simulations/chaos/settle.ts'
+import { waitUntilSettled } from '../../simulations/chaos/settle.ts'
 import type { Docker } from '../../simulations/lab/docker.ts'
 import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
-import type { Observed } from '../../simulations/lab/observed.ts'
-import { execute, type Outcome, run } from '../../simulations/lab/programs.ts'
+import type { ObservedHost } from '../../simulations/lab/observed.ts'
+import { execute, type LabProgramResult, run } from '../../simulations/lab/programs.ts'
 import { prefixOf } from '../../simulations/literal.ts'
 import { overlaps } from '../../src/core/ip/prefix.ts'
 import { until } from '../e2e/lab.ts'
@@ -29,7 +33,7 @@ const forwarding = ['--sysctl', 'net.ipv4.ip_forward=1']
 const idle = ['--entrypoint', 'node', image, '-e', 'setInterval(() => {}, 1e9)']
 
 describe('the image', () => {
-  let untouched: Footprint
+  let untouched: MachineSnapshot
   let daemon: Dockerd
   let docker: Docker
 
@@ -39,7 +43,7 @@ describe('the image', () => {
     await requireDocker()
     // Must come before the footprint, so that the remains of a killed run do not count as part of the machine.
     await removeDockerd(name)
-    untouched = await footprint(name)
+    untouched = await snapshotMachine(name)
     daemon = await Dockerd.isolated(name)
     docker = daemon.docker
     // The chaos runs build with the client's default builder.
@@ -49,11 +53,11 @@ describe('the image', () => {
 
   after(async () => {
     await daemon?.remove()
-    if (untouched) assert.deepEqual(changes(untouched, await footprint(name)), [])
+    if (untouched) assert.deepEqual(diffSnapshots(untouched, await snapshotMachine(name)), [])
   })
 
   /** Runs in the foreground until it ends. */
-  const ended = (...words: readonly string[]): Promise<Outcome> =>
+  const ended = (...words: readonly string[]): Promise<LabProgramResult> =>
     docker.attempt(['run', '--rm', ...network, ...words], { timeoutMs: 60_000 })
 
   it('is small, without a compiler, a package manager or unused packages', async () => {
@@ -89,7 +93,7 @@ describe('the image', () => {
       ...['run', '--detach', ...network, ...rights, ...room, ...forwarding, image],
       ...['agent', '--masquerade'],
     )
-    const host = new Host(docker, id.trim(), 'guest')
+    const host = new ComposeHost(docker, id.trim(), 'guest')
     try {
       const onHost = ['nsenter', '--net', '--target', `${await host.pid()}`]
       const nft = [...onHost, ...(await nftOf('trixie'))]
@@ -123,7 +127,7 @@ describe('the image', () => {
     const id = await docker.run(
       ...['run', '--detach', ...network, ...rights, ...room, ...forwarding, image],
     )
-    const host = new Host(docker, id.trim(), 'alone')
+    const host = new ComposeHost(docker, id.trim(), 'alone')
     try {
       await until('the agent answers', async () => (await host.cli('status')).exitCode !== 3)
       const { exitCode, stdout } = await host.cli('status', '--wait')
@@ -166,7 +170,7 @@ describe('the image', () => {
         ...[...rights, ...room, ...forwarding, image],
       )
     ).trim()
-    const host = new Host(docker, id, 'returning')
+    const host = new ComposeHost(docker, id, 'returning')
     const reboot = async () => {
       await daemon.stop()
       await daemon.start('end with it')
@@ -243,7 +247,7 @@ describe('the image', () => {
     const volumes = [`${directory}/run:/run/starling`, `${directory}/plugins:/run/docker/plugins`]
     await writeFile(override, JSON.stringify({ services: { starling: { volumes } } }))
     const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url).pathname
-    const cluster = new Cluster({ docker, project: `${name}-host`, image, file })
+    const cluster = new ComposeCluster({ docker, project: `${name}-host`, image, file })
     const compose = (...words: readonly string[]) => cluster.compose('--file', override, ...words)
     try {
       await compose('up', '--detach')
@@ -269,10 +273,10 @@ describe('the image', () => {
 
   it('runs as any number of hosts with docker-compose.yml, which find each other and leave with their state', async () => {
     const present = await volumes(docker)
-    const cluster = new Cluster({ docker, project: `${name}-down`, image })
+    const cluster = new ComposeCluster({ docker, project: `${name}-down`, image })
     try {
       await cluster.scale(3)
-      const observed = await settle(await cluster.hosts())
+      const observed = await waitUntilSettled(await cluster.hosts())
       assert.equal((await volumes(docker)).length, present.length + 3, 'a volume for each host')
       avoids(await cluster.subnets(), observed)
       const leaver = await hostAt(cluster, 2)
@@ -280,7 +284,7 @@ describe('the image', () => {
       await until('the leaver has ended', async () => (await leaver.pid()) === 0)
       await cluster.removeEnded()
       await cluster.scale(2)
-      assert.equal((await settle(await cluster.hosts())).length, 2)
+      assert.equal((await waitUntilSettled(await cluster.hosts())).length, 2)
     } finally {
       await cluster.down()
     }
@@ -290,7 +294,7 @@ describe('the image', () => {
 })
 
 /** Compose often creates its network inside the default pool. */
-function avoids(networks: readonly string[], hosts: readonly Observed[]): void {
+function avoids(networks: readonly string[], hosts: readonly ObservedHost[]): void {
   for (const { name: host, status } of hosts) {
     for (const [claim, network] of status.claims.flatMap(({ prefix }) =>
       networks.map((each) => [prefixOf(prefix), prefixOf(each)] as const),
@@ -300,7 +304,7 @@ function avoids(networks: readonly string[], hosts: readonly Observed[]): void {
   }
 }
 
-async function only(cluster: Cluster, service: string): Promise<Host> {
+async function only(cluster: ComposeCluster, service: string): Promise<ComposeHost> {
   const hosts = await cluster.hosts(service)
   const [host] = hosts
   assert.ok(host && hosts.length === 1, `${hosts.length} containers of ${service}`)
@@ -308,7 +312,7 @@ async function only(cluster: Cluster, service: string): Promise<Host> {
 }
 
 /** Resolves with the subnet of an agent that has converged. */
-async function claimed(host: Host): Promise<string> {
+async function claimed(host: ComposeHost): Promise<string> {
   await until('the agent answers', async () => (await host.cli('status')).exitCode !== 3)
   const { exitCode, stdout } = await host.cli('status', '--wait')
   assert.equal(exitCode, 0, stdout)
@@ -317,7 +321,7 @@ async function claimed(host: Host): Promise<string> {
 }
 
 /** Returns the only line of a container's output, and fails if there are more or none. */
-function onlyLine({ stdout, stderr }: Outcome): string {
+function onlyLine({ stdout, stderr }: LabProgramResult): string {
   const output = `${stdout}${stderr}`.split('\n').filter((line) => line && !isDockers(line))
   assert.equal(output.length, 1, output.join('\n'))
   return output[0] ?? ''

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Effect, OwnState } from '../../src/core/effect.ts'
+import type { Effect, OwnNodeState } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
-import { noAnswers, type RouteChange } from '../../src/core/kernel/route.ts'
-import { guardTable } from '../../src/core/kernel/tables/guard.ts'
+import { noNeighbourProxy, type RouteChange } from '../../src/core/kernel/route.ts'
+import { tunnelGuardTable } from '../../src/core/kernel/tables/guard.ts'
 import type { Firewall } from '../../src/ports/firewall.ts'
 import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
@@ -16,7 +16,7 @@ import { addressOf, nodeOf, prefixOf, recordOf } from '../core/specimens.ts'
 const node = nodeOf(1)
 const entry = node.seal(recordOf(node))
 
-const ownAt = (incarnation: number): OwnState => ({
+const ownAt = (incarnation: number): OwnNodeState => ({
   entry,
   incarnation,
   announced: [],
@@ -33,7 +33,7 @@ const lookUp: Effect = { type: 'look-up-next-hops', questions: [question] }
 const bridge: Effect = {
   type: 'reconcile',
   resource: 'bridge',
-  desired: { name: 'br0', addresses: [], former: [], answers: noAnswers },
+  desired: { name: 'br0', addresses: [], former: [], answers: noNeighbourProxy },
 }
 const forwarding: Effect = {
   type: 'reconcile',
@@ -43,7 +43,7 @@ const forwarding: Effect = {
 const firewall: Effect = {
   type: 'reconcile',
   resource: 'guard',
-  table: guardTable,
+  table: tunnelGuardTable,
   desired: undefined,
 }
 const locate: Effect = { type: 'locate-uplink', subnets: [] }
@@ -103,7 +103,7 @@ class Ports {
       stop: () => Promise.resolve(),
       goOnline: (isOnline) => this.log.push(`online ${isOnline}`),
       publish: () => this.log.push('publish'),
-      judge: (id, verdict) => this.log.push(`judge ${id} ${verdict}`),
+      reportVerdict: (id, verdict) => this.log.push(`judge ${id} ${verdict}`),
       send: (peer, { type }) => this.log.push(`send ${type} ${peer.length > 0}`),
       probe: (peer) => this.log.push(`probe ${peer.length > 0}`),
       dialBack: () => this.log.push('dial back'),

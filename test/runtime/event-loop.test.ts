@@ -6,7 +6,7 @@ import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
 import { InvariantError } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import { EventLoop, type Machine } from '../../src/runtime/event-loop.ts'
+import { EventLoop, type StateMachine } from '../../src/runtime/event-loop.ts'
 import { ManualClock } from './manual-clock.ts'
 
 const overrun = (reason: string): Event => ({ type: 'kernel-overrun', reason })
@@ -16,7 +16,7 @@ const noted = (reason: string): Effect => ({
 })
 
 /** Records each overrun. The test sets its deadlines. */
-class FakeMachine implements Machine {
+class FakeMachine implements StateMachine {
   readonly steps: string[] = []
   deadline: Millis = Number.POSITIVE_INFINITY
   /** The deadline after the current one. */

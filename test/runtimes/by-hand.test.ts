@@ -5,9 +5,9 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { project } from '../tiers.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { onBoth, withPair } from './pair.ts'
+import { runOnBothMachines, withPair } from './pair.ts'
 
 const page = 'docs/guides/install.md'
 
@@ -20,16 +20,16 @@ test('two containers reach each other without a runtime', () =>
     await second.sh(
       `echo ${await first.sh(`${makeKey}; cat ${keyFile}`)} > ${keyFile}; chmod 644 ${keyFile}`,
     )
-    await onBoth(pair, async (machine) => {
+    await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
-      await machine.start('agent', `${blockOf(page, 'Run')} ${keyFlag}`)
+      await machine.start('agent', `${guideCodeBlock(page, 'Run')} ${keyFlag}`)
       const [, gateway = ''] =
-        /gateway (\S+),/.exec(await machine.sh(blockOf(page, 'Run', 1))) ?? []
-      await machine.sh(blockOf(page, 'Connect containers', 0, { '172.16.0.1': gateway }))
+        /gateway (\S+),/.exec(await machine.sh(guideCodeBlock(page, 'Run', 1))) ?? []
+      await machine.sh(guideCodeBlock(page, 'Connect containers', 0, { '172.16.0.1': gateway }))
     })
     const [, address] = /^(\S+) +manual/m.exec(await second.sh('starling ip list')) ?? []
     await eventually(first, `ip netns exec web busybox ping -c 1 -W 2 ${address}`)
-    const warned = await onBoth(pair, async (each) =>
+    const warned = await runOnBothMachines(pair, async (each) =>
       (await each.log('agent')).includes(`chmod 600 ${keyFile}`),
     )
     assert.deepEqual(warned, [false, true])

@@ -6,9 +6,9 @@ import { debian13 } from '../../setup/debian-13.ts'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { type Outcome, run } from '../../simulations/lab/programs.ts'
+import { type LabProgramResult, run } from '../../simulations/lab/programs.ts'
 import { BareDebian } from '../deploy/bare-debian.ts'
-import { Booted } from '../deploy/booted.ts'
+import { BootedSystem } from '../deploy/booted.ts'
 import { shell } from '../e2e/lab.ts'
 import { addWebServer } from './images.ts'
 import { Shell } from './machine.ts'
@@ -19,7 +19,7 @@ const packages = ['systemd', 'docker.io', 'apt', 'nftables', 'iptables', 'iprout
  * Builds a root filesystem archive that substitutes for the public images. Its containers identify themselves over
  * HTTP, and can resolve names with both glibc and musl.
  */
-export async function saveStandIn(directory: string): Promise<string> {
+export async function saveStandInImage(directory: string): Promise<string> {
   const root = join(directory, 'stand-in')
   await copyPrograms(root, ['bash', 'getent', 'nginx', 'dnsmasq', 'busybox'])
   await addWebServer(root)
@@ -34,7 +34,7 @@ export async function saveStandIn(directory: string): Promise<string> {
 
 export class DockerHost extends Shell {
   readonly #debian: BareDebian
-  #booted: Booted | undefined
+  #booted: BootedSystem | undefined
 
   private constructor(host: LabHost, debian: BareDebian) {
     super(host)
@@ -84,10 +84,10 @@ export class DockerHost extends Shell {
       sysctl -qw net.ipv6.conf.all.forwarding=0 net.ipv6.conf.all.accept_ra=1; ip -6 route flush proto 83
       for link in $(ip -brief link show type bridge | cut -d ' ' -f 1); do ip link delete $link; done`,
     )
-    this.#booted = await Booted.boot(this.host, this.#debian)
+    this.#booted = await BootedSystem.boot(this.host, this.#debian)
   }
 
-  async attempt(script: string): Promise<Outcome> {
+  async attempt(script: string): Promise<LabProgramResult> {
     if (!this.#booted) throw new Error(`${this.host.name} is off`)
     return this.#booted.run('bash', '-eo', 'pipefail', '-c', `exec < /dev/null; cd\n${script}`)
   }

@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseInvitation, printInvitation } from '../../src/config/invitation.ts'
+import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import { addServer, addSite } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
-import { capture, marker } from '../e2e/markers.ts'
+import { marker, startMarkerCapture } from '../e2e/markers.ts'
 import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, Machine } from './machine.ts'
-import { addressIn, assertConnected, startPrinted } from './pair.ts'
+import { addressIn, assertConnected, startAgentWithPrintedCommand } from './pair.ts'
 import { assertAllAnswered } from './pings.ts'
 
-const found = blockOf('docs/guides/encryption.md', 'Encryption and NAT')
-const runWeb = blockOf('README.md', 'Install and run', 1, { nginx: webImage })
+const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
+const runWeb = guideCodeBlock('README.md', 'Install and run', 1, { nginx: webImage })
 const exec = 'docker exec web'
 
 test('starling up --encrypt connects containers behind NAT, and the internet sees no plaintext', (t) =>
@@ -29,7 +29,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       [Symbol.asyncDispose]: async () =>
         void (await Promise.all(machines.map((each) => each.powerOff()))),
     }
-    await using captured = await capture(lab)
+    await using captured = await startMarkerCapture(lab)
     for (const machine of machines) {
       await machine.installStarling()
       await machine.sh('sysctl -w net.ipv4.ip_forward=0')
@@ -39,9 +39,9 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     const joinLine = async () => /starling up --join \S+$/.exec(await server.sh(found))?.[0] ?? ''
 
     await t.test('containers of a home and the server reach each other', async () => {
-      await startPrinted(server, found)
+      await startAgentWithPrintedCommand(server, found)
       const join = await joinLine()
-      await startPrinted(home, join)
+      await startAgentWithPrintedCommand(home, join)
       await home.sh(join)
       for (const machine of [server, home]) await machine.sh(runWeb)
       await assertConnected([home, server], exec)
@@ -82,7 +82,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
         await until('dockerd looks for its driver', async () =>
           /Unable to locate plugin: starling/.test(await home.log('dockerd')),
         )
-        await startPrinted(home, found)
+        await startAgentWithPrintedCommand(home, found)
         await docker
         await isAnswered()
         assert.equal(captured.sightings, 0)
@@ -92,10 +92,10 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
 
 /** These hosts have no systemd, so the test restarts the agent. */
 async function widenPool(machine: Machine): Promise<void> {
-  const command = blockOf('docs/guides/operations.md', 'Widen the pool')
+  const command = guideCodeBlock('docs/guides/operations.md', 'Widen the pool')
   assert.match(await machine.sh(command), /restart the agent, then run this command again/)
   await machine.stop('agent')
-  await startPrinted(machine, 'starling up')
+  await startAgentWithPrintedCommand(machine, 'starling up')
   await machine.sh(command)
 }
 
@@ -104,14 +104,14 @@ async function joinWithOlderInvitation(machine: Machine, join: string): Promise<
   const values = parseInvitation(schema, join)
   assert.ok(typeof values === 'object')
   const older = new Map([...values].filter(([key]) => key !== 'encrypt'))
-  const line = `starling up --join ${printInvitation(older)}`
-  await startPrinted(machine, line)
+  const line = `starling up --join ${encodeInvitation(older)}`
+  await startAgentWithPrintedCommand(machine, line)
   const { exitCode, stderr } = await machine.attempt(`timeout 50 ${line}`)
   assert.equal(exitCode, 1, stderr)
   await machine.sh(
     /requires encryption.*: (starling set .*)/.exec(stderr)?.[1] ?? assert.fail(stderr),
   )
   await machine.stop('agent')
-  await startPrinted(machine, 'starling up')
+  await startAgentWithPrintedCommand(machine, 'starling up')
   await machine.sh('starling up')
 }

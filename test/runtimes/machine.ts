@@ -10,7 +10,7 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import { childrenOf } from '../../simulations/lab/processes.ts'
-import { ended, execute, type Outcome, run } from '../../simulations/lab/programs.ts'
+import { execute, type LabProgramResult, run, waitForExit } from '../../simulations/lab/programs.ts'
 import { removeControlGroups } from '../../simulations/lab/remains.ts'
 import { project } from '../tiers.ts'
 
@@ -36,7 +36,7 @@ export abstract class Shell {
     return (await this.attempt(script)).exitCode === 0
   }
 
-  abstract attempt(script: string): Promise<Outcome>
+  abstract attempt(script: string): Promise<LabProgramResult>
 }
 
 export class Machine extends Shell {
@@ -90,7 +90,7 @@ export class Machine extends Shell {
   async powerOff(): Promise<void> {
     if (!this.#init) return
     this.#init.child.stdin?.end()
-    await ended(this.#init.child)
+    await waitForExit(this.#init.child)
     this.#init = undefined
     await removeControlGroups(this.host.namespace)
   }
@@ -118,7 +118,7 @@ export class Machine extends Shell {
    * Runs a script and resolves even if it fails. The environment is minimal, so that the real machine's proxy settings
    * do not apply.
    */
-  attempt(script: string): Promise<Outcome> {
+  attempt(script: string): Promise<LabProgramResult> {
     return execute([
       ...['nsenter', '--target', `${this.#pid}`, '--net', '--mount', '--uts', '--ipc', '--pid'],
       ...['env', '--ignore-environment', '--chdir=/srv', `PATH=${path}`, 'HOME=/srv'],

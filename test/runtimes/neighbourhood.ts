@@ -8,11 +8,15 @@ import { shell } from '../e2e/lab.ts'
  * The addresses of one machine behind the host's second interface. Only `plant` is in a network that the tests
  * announce.
  */
-export const behind = { office: '192.168.7.9', office6: 'fd00:7::9', plant: '192.168.8.9' } as const
+export const addressesBehindHost = {
+  office: '192.168.7.9',
+  office6: 'fd00:7::9',
+  plant: '192.168.8.9',
+} as const
 export const plantNetwork = '192.168.8.0/24'
 
 /** Adds a neighbour on the host's LAN, and the machine behind the host. Both use the host as their router. */
-export async function surround(
+export async function addNeighbours(
   lab: Lab,
   host: LabHost,
 ): Promise<Record<'neighbour' | 'office', LabHost>> {
@@ -27,8 +31,8 @@ export async function surround(
   await shell(
     office,
     `set -e; ip link delete eth0; ip link set eth1 up
-    ip address add ${behind.office}/24 dev eth1; ip address add ${behind.plant}/24 dev eth1
-    ip address add ${behind.office6}/64 dev eth1 nodad
+    ip address add ${addressesBehindHost.office}/24 dev eth1; ip address add ${addressesBehindHost.plant}/24 dev eth1
+    ip address add ${addressesBehindHost.office6}/64 dev eth1 nodad
     ip route add default via 192.168.8.1; ip route add default via fd00:7::1`,
   )
   await shell(

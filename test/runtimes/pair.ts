@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { withLab } from '../e2e/lab.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { saveImages } from './images.ts'
 import { eventually, Machine } from './machine.ts'
 
-export type Pair = readonly [Machine, Machine]
+export type MachinePair = readonly [Machine, Machine]
 
 /** The seed addresses that appear in the guides. */
 export const exampleSeeds = '10.0.1.70,10.0.1.71'
@@ -15,38 +15,40 @@ export const exampleSeeds = '10.0.1.70,10.0.1.71'
 export const withPair = (
   name: string,
   builds: Readonly<Record<string, string>>,
-  use: (pair: Pair, images: string) => Promise<void>,
+  use: (pair: MachinePair, images: string) => Promise<void>,
 ): Promise<void> =>
   withLab(name, async (lab) => {
     const images = await saveImages(lab, builds)
-    const pair: Pair = [
+    const pair: MachinePair = [
       await Machine.on(await lab.addHost()),
       await Machine.on(await lab.addHost()),
     ]
     try {
       // Start with forwarding off, as a real host does. That makes dockerd set the FORWARD policy to DROP.
-      await onBoth(pair, (each) => each.sh('sysctl -w net.ipv4.ip_forward=0'))
+      await runOnBothMachines(pair, (each) => each.sh('sysctl -w net.ipv4.ip_forward=0'))
       await use(pair, images)
     } finally {
-      await onBoth(pair, (each) => each.powerOff())
+      await runOnBothMachines(pair, (each) => each.powerOff())
     }
   })
 
-export const onBoth = <T>([a, b]: Pair, step: (machine: Machine) => Promise<T>): Promise<[T, T]> =>
-  Promise.all([step(a), step(b)])
+export const runOnBothMachines = <T>(
+  [a, b]: MachinePair,
+  step: (machine: Machine) => Promise<T>,
+): Promise<[T, T]> => Promise.all([step(a), step(b)])
 
 export const prepareHost = (machine: Machine): Promise<string> =>
-  machine.sh(blockOf('docs/guides/containers.md', 'Prepare the host'))
+  machine.sh(guideCodeBlock('docs/guides/containers.md', 'Prepare the host'))
 
 /** Checks that a container on each machine reaches the other with its own address. */
-export async function assertConnected(pair: Pair, exec: string): Promise<void> {
-  const [first, second] = await onBoth(pair, (each) => addressIn(each, exec))
-  assert.equal(await sourceSeen(pair[0], { exec, target: second }), first)
-  assert.equal(await sourceSeen(pair[1], { exec, target: first }), second)
+export async function assertConnected(pair: MachinePair, exec: string): Promise<void> {
+  const [first, second] = await runOnBothMachines(pair, (each) => addressIn(each, exec))
+  assert.equal(await observedSourceAddress(pair[0], { exec, target: second }), first)
+  assert.equal(await observedSourceAddress(pair[1], { exec, target: first }), second)
 }
 
 /** Returns the source address that the web image at `target` sees. `exec` runs a program in the calling container. */
-export async function sourceSeen(
+export async function observedSourceAddress(
   machine: Machine,
   { exec = '', target }: { readonly exec?: string; readonly target: string },
 ): Promise<string | undefined> {
@@ -59,7 +61,10 @@ export const addressIn = (machine: Machine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */
-export async function startPrinted(machine: Machine, line: string): Promise<string> {
+export async function startAgentWithPrintedCommand(
+  machine: Machine,
+  line: string,
+): Promise<string> {
   const printed = await machine.sh(line)
   await machine.start('agent', /starling agent .*/.exec(printed)?.[0] ?? assert.fail(printed))
   await machine.sh('until [ -S /run/starling/starling.sock ]; do sleep .1; done')

@@ -9,11 +9,12 @@ import type { TestContext } from 'node:test'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
 import type { DockerHost } from './docker-host.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/proxies.md')
-const ofDocker = (index: number) => blockOf('docs/guides/docker.md', 'Change your own file', index)
+const guide = guideCodeBlock.bind(null, 'docs/guides/proxies.md')
+const ofDocker = (index: number) =>
+  guideCodeBlock('docs/guides/docker.md', 'Change your own file', index)
 const indented = (text: string): string => text.replace(/^/gm, '    ')
 
 const programs = {
@@ -50,7 +51,7 @@ const serviceOf = (name: string, words: string): string => `
 ${indented(ofDocker(0))}
 ${name === 'traefik' ? indented(guide('Traefik')) : ''}`
 
-export async function followProxies(t: TestContext, host: DockerHost): Promise<void> {
+export async function testProxiesGuide(t: TestContext, host: DockerHost): Promise<void> {
   await copyPrograms(host.pathOf('/root/edge'), ['caddy', 'haproxy', 'prometheus'])
   await cp(join(runtimesDirectory, 'bin/traefik'), host.pathOf('/root/edge/bin/traefik'))
   const all = Object.entries(programs)

@@ -6,11 +6,11 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { followProxies } from './proxies.ts'
+import { testProxiesGuide } from './proxies.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/services.md')
+const guide = guideCodeBlock.bind(null, 'docs/guides/services.md')
 const compose = 'docker compose --project-directory store'
 const inside = new URL('./requests-inside.ts', import.meta.url).pathname
 
@@ -44,7 +44,7 @@ async function startRequests({ namespace }: LabHost, url: string) {
   }
 }
 
-export async function followServices(
+export async function testServicesGuide(
   t: TestContext,
   [h1, h2]: readonly [DockerHost, DockerHost],
   lan: LabHost,
@@ -81,7 +81,7 @@ export async function followServices(
     },
   )
 
-  await followProxies(t, h2)
+  await testProxiesGuide(t, h2)
 
   await t.test('an update of the service loses no request', async () => {
     await using requests = await startRequests(lan, url)

@@ -5,21 +5,30 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { makeDeb } from '../../packaging/debian.ts'
-import { beforeTransit, buildEarlier } from '../../simulations/chaos/earlier-version.ts'
+import {
+  buildEarlierVersion,
+  commitBeforeForwardPolicy,
+} from '../../simulations/chaos/earlier-version.ts'
 import { Container } from '../../simulations/lab/container.ts'
 import { version } from '../../src/config/version.ts'
-import { ready, until, withLab } from '../e2e/lab.ts'
-import { sideOf } from '../e2e/pair.ts'
+import { until, waitUntilReady, withLab } from '../e2e/lab.ts'
+import { addContainerTo } from '../e2e/pair.ts'
 import { project } from '../tiers.ts'
 import { DockerHost } from './docker-host.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { behind, pings, plantNetwork, reachedFrom, surround } from './neighbourhood.ts'
+import {
+  addNeighbours,
+  addressesBehindHost,
+  pings,
+  plantNetwork,
+  reachedFrom,
+} from './neighbourhood.ts'
 
 const pools = ['10.48.0.0/12', 'fd00:10::/48'] as const
 const poolFlags = pools.flatMap((pool) => ['--pool', pool])
 const install = `dpkg -i starling_${version}_amd64.deb`
-const strangers = { private: '172.17.0.2', ...behind }
+const strangers = { private: '172.17.0.2', ...addressesBehindHost }
 
 const sysctls = `grep -rs . /proc/sys/net/ipv[46]/conf/{all,default,eth?} /proc/sys/net/ipv4/ip_* /proc/sys/net/bridge || true`
 const rules = 'iptables -S; iptables -t nat -S; ip6tables -S'
@@ -30,7 +39,7 @@ async function makePackages(destination: string): Promise<string[]> {
   const wanted = { platform: 'linux-x64', node, destination } as const
   const own = await makeDeb({ ...wanted, project })
   const sources = join(destination, 'released')
-  if (!(await buildEarlier(sources, beforeTransit))) return [own]
+  if (!(await buildEarlierVersion(sources, commitBeforeForwardPolicy))) return [own]
   const released: { makeDeb: typeof makeDeb } = await import(join(sources, 'packaging/debian.ts'))
   return [own, await released.makeDeb({ ...wanted, project: sources })]
 }
@@ -42,7 +51,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     const h1 = await DockerHost.on(await lab.addHost(), 12, [...packages, '/usr/bin/busybox'])
     await using _host = { [Symbol.asyncDispose]: () => h1.remove() }
     const h2 = await lab.addHost()
-    const { neighbour: nas, office } = await surround(lab, h1.host)
+    const { neighbour: nas, office } = await addNeighbours(lab, h1.host)
     await h1.host.ip(`route add default via ${h2.address}`)
     const reboot = async () => {
       await h1.boot()
@@ -60,7 +69,7 @@ test('a host with Docker routes for strangers only as it would without starling'
     await assertClosed()
 
     await t.test('after the steps for an agent in a container', async () => {
-      const guide = blockOf.bind(null, 'docs/guides/containers.md')
+      const guide = guideCodeBlock.bind(null, 'docs/guides/containers.md')
       // This Debian has no procps, and the reboot applies the file.
       await h1.sh(`${guide('Prepare the host', 0, { 'sysctl -ep': 'cat' })}\n${guide('IPv6')}`)
       await reboot()
@@ -81,8 +90,8 @@ test('a host with Docker routes for strangers only as it would without starling'
     )
     const key = await h1.sh('cat /etc/starling/cluster.key')
     await h2.startAgent(['--seed', h1.host.address, '--cluster-key', key, ...poolFlags])
-    await ready([h2])
-    const far = await sideOf(h2)
+    await waitUntilReady([h2])
+    const far = await addContainerTo(h2)
     const ofH2 = { remote: far.at(4, 9) }
     const startWeb = 'docker run -d --name web --network starling busybox /busybox sleep inf'
     const assertClusterWorks = async () => {
@@ -90,9 +99,11 @@ test('a host with Docker routes for strangers only as it would without starling'
       const format =
         '{{range .NetworkSettings.Networks}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}'
       const web = (await h1.sh(`docker inspect -f '${format}' web`)).split(' ')
-      for (const address of [...web, behind.plant])
+      for (const address of [...web, addressesBehindHost.plant])
         await until(`h2's container reaches ${address}`, () => pings(far.container, address))
-      await until('h2 itself reaches the announced network', () => pings(h2, behind.plant))
+      await until('h2 itself reaches the announced network', () =>
+        pings(h2, addressesBehindHost.plant),
+      )
       await h1.sh('docker rm -f web')
     }
 
@@ -111,7 +122,9 @@ test('a host with Docker routes for strangers only as it would without starling'
       'unless the operator lets the LAN reach the pool, as the manual shows',
       async () => {
         const words = { LAN: '10.0.0.0/16', POOL: pools[0] }
-        await h1.sh(blockOf('docs/guides/firewall.md', 'Let a LAN reach all containers', 0, words))
+        await h1.sh(
+          guideCodeBlock('docs/guides/firewall.md', 'Let a LAN reach all containers', 0, words),
+        )
         await until('the neighbour reaches the container', () => pings(nas, ofH2.remote))
         await assertClosed()
       },
@@ -124,7 +137,9 @@ test('a host with Docker routes for strangers only as it would without starling'
       await h1.sh('systemctl stop starling; systemctl enable --now docker.socket docker')
       await until('the private container runs', () => pings(h1.host, strangers.private))
       await assertClosed(ofH2)
-      await until('the announced network is reached', () => pings(far.container, behind.plant))
+      await until('the announced network is reached', () =>
+        pings(far.container, addressesBehindHost.plant),
+      )
     })
 
     await t.test('after down', async () => {
@@ -146,7 +161,7 @@ test('a host with Docker routes for strangers only as it would without starling'
         await eventually(h1, 'starling docker network starling')
         await until('0.2.0 has opened the host', isOpen)
         await assertClusterWorks()
-        const plant = new Container('plant', office.namespace, behind.plant)
+        const plant = new Container('plant', office.namespace, addressesBehindHost.plant)
         await plant.start()
         await using _plant = { [Symbol.asyncDispose]: () => plant.stop() }
         const stop = await far.container.stream(plant)

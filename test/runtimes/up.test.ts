@@ -3,24 +3,31 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDockerd } from './dockerd.ts'
-import { blockOf } from './guide.ts'
+import { guideCodeBlock } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type Machine } from './machine.ts'
 import { assertFoundSoon, whoIs } from './names.ts'
-import { addressIn, assertConnected, onBoth, sourceSeen, startPrinted, withPair } from './pair.ts'
+import {
+  addressIn,
+  assertConnected,
+  observedSourceAddress,
+  runOnBothMachines,
+  startAgentWithPrintedCommand,
+  withPair,
+} from './pair.ts'
 import { configurePodman } from './podman.ts'
 
-const readme = blockOf.bind(null, 'README.md', 'Install and run')
+const readme = guideCodeBlock.bind(null, 'README.md', 'Install and run')
 const [found = '', join = ''] = readme()
   .split('\n')
   .map((line) => line.replace(/ *#.*/, ''))
-const names = blockOf.bind(null, 'docs/guides/names.md')
+const names = guideCodeBlock.bind(null, 'docs/guides/names.md')
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>
   withPair('up', {}, async (pair, images) => {
     const [first, second] = pair
-    await onBoth(pair, async (machine) => {
+    await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
       await startDockerd(machine, images)
       await configurePodman(machine, images)
@@ -49,7 +56,7 @@ test('starling up connects the containers of two hosts', (t) =>
       'the first host prints the same line before and after its agent runs',
       async () => {
         const [invitation = ''] =
-          /starling-invitation:\S+/.exec(await startPrinted(first, found)) ?? []
+          /starling-invitation:\S+/.exec(await startAgentWithPrintedCommand(first, found)) ?? []
         joinLine = join.replace('INVITATION', invitation)
         const printed = await first.sh(found)
         assert.ok(printed.endsWith(joinLine), printed)
@@ -59,7 +66,7 @@ test('starling up connects the containers of two hosts', (t) =>
 
     await t.test('a host whose packets are lost is told so, and gets no network', async () => {
       await second.sh('iptables -I INPUT -p udp -j DROP')
-      await startPrinted(second, joinLine)
+      await startAgentWithPrintedCommand(second, joinLine)
       await eventually(second, 'starling status || true', /path-silent/)
       const { exitCode, stdout, stderr } = await second.attempt(`${joinLine} --timeout 1`)
       assert.equal(exitCode, 1)
@@ -71,7 +78,7 @@ test('starling up connects the containers of two hosts', (t) =>
 
     await t.test('containers of all runtimes reach the other host, and the LAN', async () => {
       assert.match(await second.sh(`${joinLine} --timeout 200`), / 1 of 1 path passed the test/)
-      await onBoth(pair, async (machine) => {
+      await runOnBothMachines(pair, async (machine) => {
         await machine.sh(readme(1, { nginx: webImage }))
         await machine.sh(readme(1, { docker: 'podman', nginx: webImage }))
       })
@@ -80,10 +87,13 @@ test('starling up connects the containers of two hosts', (t) =>
       await first.sh(`${ctr} images import '${images}'`)
       const exec = `${ctr} run --rm --cni --cgroup ${first.controlGroup}/c docker.io/library/${webImage} c$RANDOM`
       const target = await addressIn(second, 'docker exec web')
-      assert.match((await sourceSeen(first, { exec, target })) ?? '', /^10\.64\./)
+      assert.match((await observedSourceAddress(first, { exec, target })) ?? '', /^10\.64\./)
       await second.sh(`docker run -d --network host ${webImage}`)
       assert.equal(
-        await sourceSeen(first, { exec: 'docker exec web', target: second.host.address }),
+        await observedSourceAddress(first, {
+          exec: 'docker exec web',
+          target: second.host.address,
+        }),
         first.host.address,
       )
     })
@@ -109,7 +119,7 @@ test('starling up connects the containers of two hosts', (t) =>
         const [web, db] = ['web', 'db'].map((each) => `docker compose up -d --no-deps ${each}`)
         const idOf = (machine: Machine, compose: string) =>
           machine.sh(`${shop}; ${compose} ps -q db | cut -c -12`)
-        await onBoth(pair, (machine) =>
+        await runOnBothMachines(pair, (machine) =>
           machine.sh(`${shop}; printf '%s_IMAGE=${webImage}\\n' WEB DB > .env`),
         )
         const blog = 'docker-compose -p blog'
@@ -141,7 +151,7 @@ test('starling up connects the containers of two hosts', (t) =>
       const before = await second.sh(written)
       for (const line of [found, joinLine]) assert.match(await second.sh(line), /^settings +kept /)
       assert.equal(await second.sh(written), before)
-      await onBoth(pair, (machine) => machine.sh('starling status --wait'))
+      await runOnBothMachines(pair, (machine) => machine.sh('starling status --wait'))
     })
 
     await t.test(
@@ -151,7 +161,7 @@ test('starling up connects the containers of two hosts', (t) =>
         const setDns = async (value: boolean): Promise<string> => {
           await second.sh(`starling set dns=${value}`)
           await second.stop('agent')
-          await startPrinted(second, found)
+          await startAgentWithPrintedCommand(second, found)
           return second.sh(`starling set dns=${value}`)
         }
         await second.sh('echo >> /usr/local/libexec/netavark/starling')
@@ -173,7 +183,7 @@ test('starling up connects the containers of two hosts', (t) =>
         await assert.rejects(first.sh(found), /differs from its settings in mtu/)
         await second.stop('agent')
         await second.sh('ip address add 10.64.0.9/24 dev eth0')
-        await startPrinted(second, joinLine)
+        await startAgentWithPrintedCommand(second, joinLine)
         await eventually(second, 'starling status || true', /10\.64\.0\.0\/24/)
         await assert.rejects(second.sh(`${found} --timeout 5`), /the network does not work/)
       },

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 
-export interface Ended {
+export interface ChildResult {
   readonly exitCode: number | null
   readonly stderr: string
   readonly stdout: string
@@ -73,8 +73,8 @@ export class BareMachine {
     file: string,
     options: readonly string[] = [],
     args: readonly string[] = [],
-  ): Promise<Ended> {
-    return ended(this.start(file, options, args))
+  ): Promise<ChildResult> {
+    return waitForResult(this.start(file, options, args))
   }
 
   remove(): void {
@@ -86,7 +86,7 @@ export class BareMachine {
   }
 }
 
-export async function ended(child: ChildProcess): Promise<Ended> {
+export async function waitForResult(child: ChildProcess): Promise<ChildResult> {
   if (!child.stdout || !child.stderr) throw new TypeError('the child has no pipes')
   const closed = once(child, 'close')
   const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr)])

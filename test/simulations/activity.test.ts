@@ -3,28 +3,28 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
-import type { Host } from '../../simulations/sim/host.ts'
-import { wide } from '../../simulations/sim/scenario.ts'
-import { Swarm } from '../../simulations/sim/swarm.ts'
-import { World } from '../../simulations/sim/world.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { widePool } from '../../simulations/sim/scenario.ts'
+import { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { address } from '../../src/core/ip/address.ts'
-import { spanOf } from '../../src/core/records/ring.ts'
+import { ringNeighbours } from '../../src/core/records/ring.ts'
 import { codesOf, nodeOf } from './stories.ts'
 
-const world = new World(1)
+const world = new SimulatedWorld(1)
 const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-const swarm = new Swarm({ world, nodes: 40, faults, pool: wide(), seeds: [0] })
+const swarm = new SimulatedCluster({ world, nodes: 40, faults, pool: widePool(), seeds: [0] })
 swarm.start(swarm.hosts, 500)
 swarm.settle('start')
 world.runFor(60_000)
 
-const strangersOf = (host: Host): Host[] =>
+const strangersOf = (host: SimulatedHost): SimulatedHost[] =>
   swarm.hosts.filter((other) => other !== host && !nodeOf(host, other)?.connected)
 
-const subnetsOf = (hosts: readonly Host[]) =>
+const subnetsOf = (hosts: readonly SimulatedHost[]) =>
   hosts.map((host) => address(4, prefixOf(swarm.subnetOf(host) ?? '').first))
 
-function talk(host: Host, to: readonly Host[], answering = to): void {
+function talk(host: SimulatedHost, to: readonly SimulatedHost[], answering = to): void {
   host.kernel.activity = { sent: subnetsOf(to), heard: subnetsOf(answering) }
 }
 
@@ -60,9 +60,9 @@ test('a host whose packets arrive is not dialled by all its clients, although it
 })
 
 /** Leaves out the neighbours on the ring, which watch each other anyway. */
-function peersOf(host: Host): Host[] {
+function peersOf(host: SimulatedHost): SimulatedHost[] {
   const ring = swarm.hosts.map(({ config }) => config.self).sort()
-  const watched = spanOf(host.config.self, ring, () => true)
+  const watched = ringNeighbours(host.config.self, ring, () => true)
   return swarm.hosts.filter(
     (other) => nodeOf(host, other)?.connected && !watched.has(other.config.self),
   )
@@ -71,8 +71,8 @@ function peersOf(host: Host): Host[] {
 for (const [at, laterMs] of [0, 0, 5_000, 5_000, 10_000, 10_000, 15_000, 15_000].entries()) {
   const [whom, choose] = at % 2 ? ['a peer', peersOf] : ['a host without a connection', strangersOf]
   test(`a host that talks to all others reports a cut to ${whom} within 30 s, ${laterMs} ms into a round`, () => {
-    const host = swarm.hosts.filter((each) => choose(each).length > 0)[3 + at] as Host
-    const [other] = choose(host) as [Host]
+    const host = swarm.hosts.filter((each) => choose(each).length > 0)[3 + at] as SimulatedHost
+    const [other] = choose(host) as [SimulatedHost]
     const rest = swarm.hosts.filter((each) => each !== host && each !== other)
     talk(host, [other, ...rest])
     world.runFor(4_000 + laterMs)

@@ -4,19 +4,19 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import {
-  agreement,
-  aliensUntouched,
-  claiming,
-  convergence,
-  inSyncGate,
-  noTheft,
-  quiet,
-  uniqueness,
+  checkAgreement,
+  checkAlienRoutes,
+  checkAllHaveClaims,
+  checkNoActivity,
+  checkNoRemovalBeforeSync,
+  checkNoSubnetTheft,
+  checkRouteConvergence,
+  checkUniqueClaims,
 } from '../../simulations/sim/checkers.ts'
-import type { Island, Observed } from '../../simulations/sim/observed.ts'
+import type { ConnectedGroup, HostSnapshot } from '../../simulations/sim/observed.ts'
 import type { Scenario } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { type OwnedClaim, resolve } from '../../src/core/claims/ownership.ts'
+import { type OwnedClaim, resolveClaims } from '../../src/core/claims/ownership.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
@@ -34,14 +34,14 @@ interface Sketch {
 }
 
 /** Creates two hosts, `a` and `b`, as the sketches describe them. */
-function island(a: Sketch, b: Sketch): Island {
+function island(a: Sketch, b: Sketch): ConnectedGroup {
   const hosts = [observed('a', a), observed('b', b)]
   const claims = hosts.flatMap(({ id, own }) =>
     (own?.claims ?? []).map((claim) => ({ origin: id, claim })),
   )
   return {
     hosts,
-    standings: resolve(claims, {
+    standings: resolveClaims(claims, {
       fenceOf: () => 0,
       isOurs: () => true,
       isPinned: () => false,
@@ -56,7 +56,7 @@ function island(a: Sketch, b: Sketch): Island {
   }
 }
 
-function observed(name: string, sketch: Sketch): Observed {
+function observed(name: string, sketch: Sketch): HostSnapshot {
   const id = name as NodeId
   const own = record(id, sketch.claims ?? [])
   const claims = (sketch.winners ?? []).map(({ origin, claim }) => ({
@@ -134,55 +134,66 @@ const messages = (violations: readonly { what: string }[]): string =>
 describe('checkers', () => {
   it('accept two healthy hosts', () => {
     const world = island(...good)
-    for (const check of [agreement, uniqueness, claiming, convergence]) {
+    for (const check of [
+      checkAgreement,
+      checkUniqueClaims,
+      checkAllHaveClaims,
+      checkRouteConvergence,
+    ]) {
       assert.deepEqual(check(world), [], check.name)
     }
-    assert.deepEqual(aliensUntouched(world.hosts), [])
+    assert.deepEqual(checkAlienRoutes(world.hosts), [])
   })
 
   it('agreement finds a differing digest, and differing winners under one digest', () => {
-    assert.match(messages(agreement(island(good[0], { ...good[1], root: 'other' }))), /root other/)
+    assert.match(
+      messages(checkAgreement(island(good[0], { ...good[1], root: 'other' }))),
+      /root other/,
+    )
     const winners: OwnedClaim[] = [{ origin: 'a' as NodeId, claim: claim(first) }]
-    assert.match(messages(agreement(island(good[0], { ...good[1], winners }))), /other winners/)
+    assert.match(
+      messages(checkAgreement(island(good[0], { ...good[1], winners }))),
+      /other winners/,
+    )
   })
 
   it('uniqueness finds two confirmed claims that overlap', () => {
     const both = island({ claims: [claim(first)] }, { claims: [claim(first, 2)] })
-    assert.match(messages(uniqueness(both)), /172\.16\.0\.0\/22 is also/)
+    assert.match(messages(checkUniqueClaims(both)), /172\.16\.0\.0\/22 is also/)
     const inside = island({ claims: [claim('172.16.0.0/21')] }, { claims: [claim(second)] })
-    assert.equal(uniqueness(inside).length, 1)
+    assert.equal(checkUniqueClaims(inside).length, 1)
   })
 
   it('claiming finds a tentative claim, and a missing one if a subnet is free', () => {
     assert.match(
-      messages(claiming(island({ claims: [claim(first, 0)] }, good[1]))),
+      messages(checkAllHaveClaims(island({ claims: [claim(first, 0)] }, good[1]))),
       /still tentative/,
     )
-    assert.match(messages(claiming(island({}, good[1]))), /has free subnets/)
+    assert.match(messages(checkAllHaveClaims(island({}, good[1]))), /has free subnets/)
   })
 
   it('claiming accepts a node that finds the pool full', () => {
     const whole = island(...good)
     const third = observed('c', {})
-    assert.deepEqual(claiming({ ...whole, hosts: [...whole.hosts, third] }), [])
+    assert.deepEqual(checkAllHaveClaims({ ...whole, hosts: [...whole.hosts, third] }), [])
   })
 
   it('convergence finds a missing route, an extra one, and one that leads elsewhere', () => {
     const [a, b] = good
     assert.match(
-      messages(convergence(island({ ...a, routes: [] }, b))),
+      messages(checkRouteConvergence(island({ ...a, routes: [] }, b))),
       /172\.16\.4\.0.*is missing/,
     )
     const many = { ...a, routes: [...a.routes, route('172.16.8.0/22', 'b')] }
-    assert.match(messages(convergence(island(many, b))), /172\.16\.8\.0.*is too many/)
+    assert.match(messages(checkRouteConvergence(island(many, b))), /172\.16\.8\.0.*is too many/)
     const astray = { ...a, routes: [route(second, 'a')] }
-    assert.match(messages(convergence(island(astray, b))), /leads elsewhere/)
+    assert.match(messages(checkRouteConvergence(island(astray, b))), /leads elsewhere/)
   })
 
   it('convergence expects no route if an alien is in the way', () => {
     const [a, b] = good
     const blocked = { ...a, routes: [route(second, 'a', false)] }
-    assert.deepEqual(convergence(island(blocked, b)), [])
+    assert.deepEqual(checkRouteConvergence(island(blocked, b)), [])
   })
 
   it('aliens finds an alien that was removed, changed, or made ours', () => {
@@ -192,14 +203,17 @@ describe('checkers', () => {
       [route('172.17.0.0/16', 'b', false)],
       [route('172.17.0.0/16', 'a', true)],
     ]) {
-      assert.equal(aliensUntouched([observed('a', { planted, routes })]).length, 1)
+      assert.equal(checkAlienRoutes([observed('a', { planted, routes })]).length, 1)
     }
   })
 
   it('quiet finds a counter that moved', () => {
     const before = { kernelWrites: 1, published: 2, gossip: 3 }
-    assert.match(messages(quiet('x', before, { ...before, gossip: 4 })), /gossip went from 3 to 4/)
-    assert.deepEqual(quiet('x', before, before), [])
+    assert.match(
+      messages(checkNoActivity('x', before, { ...before, gossip: 4 })),
+      /gossip went from 3 to 4/,
+    )
+    assert.deepEqual(checkNoActivity('x', before, before), [])
   })
 
   it('no-theft finds a confirmed claim that was given up for nobody', () => {
@@ -212,17 +226,20 @@ describe('checkers', () => {
     const earlier: OwnedClaim = { origin: 'b' as NodeId, claim: claim(first, 1_700_000_000_004) }
     const none = { fenceOf: () => 0, support: () => 0 }
     const seen = { ...none, support: ({ origin }: OwnedClaim) => (origin === a ? 0 : 2) }
-    assert.deepEqual(noTheft({ name: 'a' }, change, [later], seen), [])
-    assert.equal(noTheft({ name: 'a' }, change, [], none).length, 1)
-    assert.equal(noTheft({ name: 'a' }, change, [later], none).length, 1)
-    assert.deepEqual(noTheft({ name: 'a' }, change, [earlier], none), [])
-    assert.deepEqual(noTheft({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }), [])
+    assert.deepEqual(checkNoSubnetTheft({ name: 'a' }, change, [later], seen), [])
+    assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [], none).length, 1)
+    assert.equal(checkNoSubnetTheft({ name: 'a' }, change, [later], none).length, 1)
+    assert.deepEqual(checkNoSubnetTheft({ name: 'a' }, change, [earlier], none), [])
+    assert.deepEqual(
+      checkNoSubnetTheft({ name: 'a' }, change, [], { ...none, fenceOf: () => 1 }),
+      [],
+    )
   })
 
   it('in-sync-gate finds a removal before in-sync', () => {
     const removal = { type: 'remove', key: route(first, 'a') } as const
-    assert.equal(inSyncGate({ name: 'a' }, false, [removal]).length, 1)
-    assert.deepEqual(inSyncGate({ name: 'a' }, true, [removal]), [])
+    assert.equal(checkNoRemovalBeforeSync({ name: 'a' }, false, [removal]).length, 1)
+    assert.deepEqual(checkNoRemovalBeforeSync({ name: 'a' }, true, [removal]), [])
   })
 })
 

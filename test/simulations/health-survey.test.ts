@@ -2,29 +2,36 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../simulations/sim/host.ts'
-import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { healthMessage } from '../../src/api/cluster-health.ts'
-import { restart, story as storyBehindNat } from './stories.ts'
+import { restart, testEncryptedCluster as storyBehindNat } from './stories.ts'
 
 /** `NODES=256` measures a larger cluster, in minutes. */
 const large = Number(process.env.NODES ?? 48)
 
-function story(name: string, nodes: number, play: (swarm: Swarm) => void): void {
-  const whole = (swarm: Swarm) => {
+function story(name: string, nodes: number, play: (swarm: SimulatedCluster) => void): void {
+  const whole = (swarm: SimulatedCluster) => {
     swarm.start(swarm.hosts, 10 * nodes)
     swarm.settle('start', 300_000)
     swarm.referee.rest(30_000)
     play(swarm)
   }
-  const scenario = { name, promise: '', nodesMin: nodes, seeds: onlyFirst, pool: wide, play: whole }
+  const scenario = {
+    name,
+    promise: '',
+    nodesMin: nodes,
+    seeds: firstHostAsSeed,
+    pool: widePool,
+    play: whole,
+  }
   const faults = { latencyMs: [1, 10], lossRate: 0, duplicateRate: 0 } as const
   test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
 }
 
-function survey({ world }: Swarm, host: Host) {
+function survey({ world }: SimulatedCluster, host: SimulatedHost) {
   const startedAt = world.now
   const id = host.command({ type: 'survey' })
   world.runUntil(() => host.replyTo(id) !== undefined, { withinMs: 5_000, everyMs: 1 })
@@ -47,7 +54,7 @@ story(
     assert.ok(healthy.tookMs < 1_000, `${healthy.tookMs} ms`)
     console.log(`# ${large} hosts answered in ${healthy.tookMs} ms`)
 
-    const versions = () => swarm.hosts.map((host) => swarm.wordOf(host)?.hash)
+    const versions = () => swarm.hosts.map((host) => swarm.ownEntryOf(host)?.hash)
     const before = versions()
     // All hosts have this one as their seed.
     swarm.powerOff(swarm.host(0))

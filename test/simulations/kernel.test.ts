@@ -4,10 +4,14 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { FakeKernel, uplinkIndex } from '../../simulations/sim/kernel.ts'
 import { parseAddress } from '../../src/core/ip/address.ts'
-import { parseInterface, parsePrefix } from '../../src/core/ip/prefix.ts'
+import { parseInterfaceAddress, parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { HostAddress, KernelRoute } from '../../src/core/kernel/route.ts'
 import type { Kernel, KernelEvent } from '../../src/ports/kernel.ts'
-import { type Hand, type HandRoute, kernelConformance } from '../conformance/kernel.ts'
+import {
+  type ExternalChanges,
+  type ExternalRoute,
+  kernelConformance,
+} from '../conformance/kernel.ts'
 
 kernelConformance('simulated', async () => {
   const kernel = fakeKernel()
@@ -106,7 +110,7 @@ function portOf(kernel: FakeKernel): Kernel {
   }
 }
 
-function handOf(kernel: FakeKernel): Hand {
+function handOf(kernel: FakeKernel): ExternalChanges {
   const on = (link: string, text: string): HostAddress => {
     const ifindex = kernel.linkIndex(link)
     assert.ok(ifindex, link)
@@ -132,7 +136,13 @@ function handOf(kernel: FakeKernel): Hand {
   }
 }
 
-const routeOf = ({ prefix: text, via, metric = 0, protocol, table }: HandRoute): KernelRoute => ({
+const routeOf = ({
+  prefix: text,
+  via,
+  metric = 0,
+  protocol,
+  table,
+}: ExternalRoute): KernelRoute => ({
   prefix: prefix(text),
   metric,
   target: { type: 'via', nextHop: address(via), ifindex: uplinkIndex },
@@ -144,7 +154,7 @@ const alien = (text: string): KernelRoute =>
   routeOf({ prefix: text, via: '10.0.1.80', protocol: 'alien' })
 
 function held(text: string): Omit<HostAddress, 'ifindex'> {
-  const parsed = parseInterface(text)
+  const parsed = parseInterfaceAddress(text)
   assert.ok(parsed, text)
   return { address: parsed.address, length: parsed.prefix.length }
 }

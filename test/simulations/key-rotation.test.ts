@@ -2,32 +2,36 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../simulations/sim/host.ts'
-import { giveKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { distributeClusterKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
 import { rolloutStorm } from '../../simulations/sim/rollout.ts'
-import { onlyFirst, type Scenario, wide } from '../../simulations/sim/scenario.ts'
+import { firstHostAsSeed, type Scenario, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
-import { codesOf, nodeOf, reach, restart } from './stories.ts'
+import { canReach, codesOf, nodeOf, restart } from './stories.ts'
 
-type Four = readonly [Host, Host, Host, Host]
+type Four = readonly [SimulatedHost, SimulatedHost, SimulatedHost, SimulatedHost]
 
 const hourMs = 3_600_000
 
 /** The first host is everybody's seed. */
-function story(name: string, play: (swarm: Swarm, hosts: Four) => void, nodes = 4): void {
+function story(
+  name: string,
+  play: (swarm: SimulatedCluster, hosts: Four) => void,
+  nodes = 4,
+): void {
   const scenario: Scenario = {
     name,
     promise: '',
     nodesMin: nodes,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     // The proportions of the defaults, in which a tombstone lasts seven times as long as the wait for it.
     timing: { reclaimMs: hourMs / 60, tombstoneMs: (7 * hourMs) / 60 },
     play(swarm) {
-      giveKey(swarm)
+      distributeClusterKey(swarm)
       swarm.start(swarm.hosts, 500)
       swarm.settle('start')
       swarm.referee.rest(10_000)
@@ -38,12 +42,12 @@ function story(name: string, play: (swarm: Swarm, hosts: Four) => void, nodes = 
   test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
 }
 
-const problemsOf = (host: Host) => host.agent?.view().problems
+const problemsOf = (host: SimulatedHost) => host.agent?.view().problems
 
-const routesTo = (host: Host, subnet: string | undefined): boolean =>
+const routesTo = (host: SimulatedHost, subnet: string | undefined): boolean =>
   host.kernel.routes.some(({ prefix }) => prefix.text === subnet)
 
-function assertFinished(swarm: Swarm, { key }: KeyChange): void {
+function assertFinished(swarm: SimulatedCluster, { key }: KeyChange): void {
   swarm.referee.rest(5_000)
   swarm.settle('rotated')
   for (const host of swarm.running) {
@@ -133,7 +137,7 @@ story(
     ])
     swarm.powerOn(d)
     swarm.settle('back')
-    assert.ok(reach(swarm, d, b))
+    assert.ok(canReach(swarm, d, b))
     switchKey(d, line)
     assertFinished(swarm, line)
   },

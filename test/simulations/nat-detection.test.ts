@@ -2,24 +2,25 @@
 
 import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
-import type { Host } from '../../simulations/sim/host.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { behindNat } from '../../simulations/sim/location.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
-import { travelFaults } from '../../simulations/sim/travels.ts'
-import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { hostMoveFaults } from '../../simulations/sim/travels.ts'
+import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
 
 const home = behindNat(addressOf('203.0.113.77'))
 const guests = behindNat(addressOf('203.0.113.1'), 'guests')
-const natOf = ({ agent }: Host) => agent?.view().own.nat
-const outsides = ({ running }: Swarm) => running.map((host) => natOf(host)?.outside.text)
+const natOf = ({ agent }: SimulatedHost) => agent?.view().own.nat
+const outsides = ({ running }: SimulatedCluster) => running.map((host) => natOf(host)?.outside.text)
 
-function assertWell(swarm: Swarm): void {
+function assertWell(swarm: SimulatedCluster): void {
   for (const a of swarm.running)
-    for (const b of swarm.running) assert.ok(a === b || reach(swarm, a, b), `${a.name} ${b.name}`)
+    for (const b of swarm.running)
+      assert.ok(a === b || canReach(swarm, a, b), `${a.name} ${b.name}`)
   assert.deepEqual(swarm.running.flatMap(codesOf), [])
 }
 
-story(
+testEncryptedCluster(
   'a host is hidden where it is seen, and shares a number with its site',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -33,12 +34,12 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'a failed dial back hides a host only until the next succeeds',
   { nodes: 3, open: 2 },
   (swarm) => {
     const server = swarm.host(1)
-    const fix = travelFaults['lost-dial-backs'](swarm, [server])
+    const fix = hostMoveFaults['lost-dial-backs'](swarm, [server])
     swarm.referee.rest(10_000)
     assert.equal(natOf(server)?.outside.family, 6)
     fix()
@@ -49,13 +50,13 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'a host that misses the verdict that it is open gets another',
   { nodes: 3, open: 2 },
   (swarm) => {
     const { network } = swarm
     const server = swarm.host(1)
-    const fix = travelFaults['lost-dial-backs'](swarm, [server])
+    const fix = hostMoveFaults['lost-dial-backs'](swarm, [server])
     swarm.referee.rest(10_000)
     fix()
     const send = network.send.bind(network)
@@ -68,26 +69,30 @@ story(
   },
 )
 
-story('an address that a host has does not hide it', { nodes: 3, open: 3 }, (swarm) => {
-  const host = swarm.host(0)
-  swarm.crash(host)
-  // Its record does not name this address, and its peers cannot dial the one that it names.
-  host.sourceAddress = addressOf('10.0.0.2')
-  host.kernel.addAddress({
-    ifindex: host.kernel.addLink('private'),
-    address: host.sourceAddress,
-    length: 32,
-  })
-  swarm.network.losesDialBacks.add(host.config.self)
-  swarm.readdress(swarm.host(1), 1)
-  swarm.start([host], 0)
-  swarm.referee.rest(3_000)
-  host.connectNow(swarm.host(1))
-  swarm.referee.rest(20_000)
-  assert.deepEqual(outsides(swarm), [undefined, undefined, undefined])
-})
+testEncryptedCluster(
+  'an address that a host has does not hide it',
+  { nodes: 3, open: 3 },
+  (swarm) => {
+    const host = swarm.host(0)
+    swarm.crash(host)
+    // Its record does not name this address, and its peers cannot dial the one that it names.
+    host.sourceAddress = addressOf('10.0.0.2')
+    host.kernel.addAddress({
+      ifindex: host.kernel.addLink('private'),
+      address: host.sourceAddress,
+      length: 32,
+    })
+    swarm.network.losesDialBacks.add(host.config.self)
+    swarm.readdress(swarm.host(1), 1)
+    swarm.start([host], 0)
+    swarm.referee.rest(3_000)
+    host.connectNow(swarm.host(1))
+    swarm.referee.rest(20_000)
+    assert.deepEqual(outsides(swarm), [undefined, undefined, undefined])
+  },
+)
 
-story('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm) => {
+testEncryptedCluster('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm) => {
   const laptop = swarm.host(3)
   const { location, place } = laptop
   const open = Array(4).fill(undefined)
@@ -109,7 +114,7 @@ story('an office is hidden only while its laptop is away', { nodes: 4 }, (swarm)
   assert.deepEqual(outsides(swarm), open.slice(1))
 })
 
-story(
+testEncryptedCluster(
   "a guest network behind the office's own address reaches the office",
   { nodes: 4 },
   (swarm) => {
@@ -120,7 +125,7 @@ story(
 )
 
 for (const keepsAddress of [false, true]) {
-  story(
+  testEncryptedCluster(
     `a laptop that visits another site ${keepsAddress ? 'with its address ' : ''}does not join the two`,
     { nodes: 8, open: 1 },
     (swarm) => {
@@ -139,7 +144,7 @@ for (const keepsAddress of [false, true]) {
   )
 }
 
-story(
+testEncryptedCluster(
   'the hosts of a site that splits do not go on missing each other',
   { nodes: 11, open: 1 },
   (swarm) => {
@@ -155,36 +160,40 @@ for (const [what, sharesAddress] of [
   ['has two outside addresses', false],
   ['also has one IPv4 address twice', true],
 ] as const) {
-  story(`a site that ${what} comes to rest after a split`, { nodes: 11, open: 1 }, (swarm) => {
-    const first = swarm.host(1)
-    const second = swarm.host(4)
-    const guest = swarm.host(10)
-    const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
-    const numbers = new Set<number | undefined>()
-    const exceeds = (seqnoMax: number, withinMs: number) =>
-      swarm.world.runUntil(
-        () => {
-          for (const host of [first, second]) numbers.add(natOf(host)?.site)
-          return seqno() > seqnoMax
-        },
-        { withinMs, everyMs: 10 },
-      )
-    second.location = { ...second.location, outside: addressOf('203.0.113.99') }
-    if (sharesAddress) second.readdress([...first.place.slice(0, 1), ...second.place.slice(1)])
-    restart(swarm, second)
-    // Two hosts with one address may go on splitting their site, at a limited rate. Others fall silent.
-    const rests = () => !exceeds(15, 60_000) && (sharesAddress || !exceeds(seqno(), 120_000))
-    assert.ok(rests())
-    assert.equal(natOf(second)?.outside.text, '203.0.113.99')
-    swarm.relocate(guest, guests, guest.place)
-    numbers.clear()
-    assert.ok(rests())
-    assert.ok(sharesAddress || numbers.size <= 6, `the site took ${numbers.size} numbers`)
-    assert.notEqual(natOf(guest)?.site, natOf(first)?.site)
-  })
+  testEncryptedCluster(
+    `a site that ${what} comes to rest after a split`,
+    { nodes: 11, open: 1 },
+    (swarm) => {
+      const first = swarm.host(1)
+      const second = swarm.host(4)
+      const guest = swarm.host(10)
+      const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
+      const numbers = new Set<number | undefined>()
+      const exceeds = (seqnoMax: number, withinMs: number) =>
+        swarm.world.runUntil(
+          () => {
+            for (const host of [first, second]) numbers.add(natOf(host)?.site)
+            return seqno() > seqnoMax
+          },
+          { withinMs, everyMs: 10 },
+        )
+      second.location = { ...second.location, outside: addressOf('203.0.113.99') }
+      if (sharesAddress) second.readdress([...first.place.slice(0, 1), ...second.place.slice(1)])
+      restart(swarm, second)
+      // Two hosts with one address may go on splitting their site, at a limited rate. Others fall silent.
+      const rests = () => !exceeds(15, 60_000) && (sharesAddress || !exceeds(seqno(), 120_000))
+      assert.ok(rests())
+      assert.equal(natOf(second)?.outside.text, '203.0.113.99')
+      swarm.relocate(guest, guests, guest.place)
+      numbers.clear()
+      assert.ok(rests())
+      assert.ok(sharesAddress || numbers.size <= 6, `the site took ${numbers.size} numbers`)
+      assert.notEqual(natOf(guest)?.site, natOf(first)?.site)
+    },
+  )
 }
 
-story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) => {
+testEncryptedCluster('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) => {
   const numbers = () => swarm.hosts.map((host) => natOf(host)?.site)
   const before = numbers()
   for (let round = 0; round < 4; round += 1) {
@@ -194,7 +203,7 @@ story('a newcomer takes the number of its site', { nodes: 7, open: 1 }, (swarm) 
   }
 })
 
-story(
+testEncryptedCluster(
   "a visitor leaves the site's number as it is, so that a dead host there stays down",
   { nodes: 11, open: 1 },
   (swarm) => {
@@ -216,7 +225,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'a site that has changed its number still reports its dead',
   { nodes: 14, open: 1 },
   (swarm) => {
@@ -234,7 +243,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'a host that keeps its number in a split keeps its routes while its agent is away',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -249,20 +258,28 @@ story(
   },
 )
 
-story('a site is not hidden once all other hosts have left', { nodes: 5, open: 1 }, (swarm) => {
-  for (const at of [2, 3, 0]) {
-    swarm.leave(swarm.host(at))
-    swarm.referee.rest(5_000)
-  }
-  swarm.referee.rest(180_000)
-  assert.deepEqual(outsides(swarm), [undefined, undefined])
-})
+testEncryptedCluster(
+  'a site is not hidden once all other hosts have left',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    for (const at of [2, 3, 0]) {
+      swarm.leave(swarm.host(at))
+      swarm.referee.rest(5_000)
+    }
+    swarm.referee.rest(180_000)
+    assert.deepEqual(outsides(swarm), [undefined, undefined])
+  },
+)
 
-story('a host stays hidden while it cannot ask anybody', { nodes: 5, open: 1 }, (swarm) => {
-  const host = swarm.host(1)
-  swarm.powerOff(swarm.host(0))
-  restart(swarm, host)
-  swarm.referee.rest(300_000)
-  assert.equal(natOf(host)?.outside.text, '203.0.113.1')
-  assert.equal(nodeOf(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
-})
+testEncryptedCluster(
+  'a host stays hidden while it cannot ask anybody',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const host = swarm.host(1)
+    swarm.powerOff(swarm.host(0))
+    restart(swarm, host)
+    swarm.referee.rest(300_000)
+    assert.equal(natOf(host)?.outside.text, '203.0.113.1')
+    assert.equal(nodeOf(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
+  },
+)

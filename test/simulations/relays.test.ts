@@ -2,23 +2,27 @@
 
 import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
-import type { Host } from '../../simulations/sim/host.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { behindNat } from '../../simulations/sim/location.ts'
-import { encrypt } from '../../simulations/sim/make-host.ts'
+import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
-import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
 
 const guests = behindNat(addressOf('203.0.113.1'), 'guests')
-const pathOf = (a: Host, b: Host) => nodeOf(a, b)?.paths[0]
+const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeOf(a, b)?.paths[0]
 
-function assertPath(swarm: Swarm, [a, b]: readonly [Host, Host], kind: string): void {
+function assertPath(
+  swarm: SimulatedCluster,
+  [a, b]: readonly [SimulatedHost, SimulatedHost],
+  kind: string,
+): void {
   assert.deepEqual([pathOf(a, b)?.kind, pathOf(b, a)?.kind], [kind, kind])
-  assert.ok(reach(swarm, a, b))
+  assert.ok(canReach(swarm, a, b))
 }
 
 /** Returns two hosts of one outside address, of which the second has moved to another network. */
-function separate(swarm: Swarm, open: number): readonly [Host, Host] {
+function separate(swarm: SimulatedCluster, open: number): readonly [SimulatedHost, SimulatedHost] {
   const pair = [swarm.host(open), swarm.host(open + 3)] as const
   swarm.relocate(pair[1], guests)
   swarm.referee.rest(30_000)
@@ -26,7 +30,7 @@ function separate(swarm: Swarm, open: number): readonly [Host, Host] {
   return pair
 }
 
-story(
+testEncryptedCluster(
   'two networks behind one address use a relay until they are joined',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -41,7 +45,7 @@ story(
   },
 )
 
-story('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) => {
+testEncryptedCluster('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) => {
   const pair = separate(swarm, 1)
   swarm.referee.keepTraffic(() => {
     for (const hosts of [pair.slice(0, 1), pair.slice(1), pair, swarm.hosts]) {
@@ -52,7 +56,7 @@ story('a restart on a detour loses no packet', { nodes: 5, open: 1 }, (swarm) =>
   assertPath(swarm, pair, 'relay')
 })
 
-story('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
+testEncryptedCluster('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
   const pair = separate(swarm, 2)
   const relay = swarm.hosts.find(({ name }) => name === pathOf(...pair)?.relay)
   assert.ok(relay)
@@ -61,7 +65,7 @@ story('a detour moves to the next relay', { nodes: 6, open: 2 }, (swarm) => {
   assertPath(swarm, pair, 'relay')
 })
 
-story(
+testEncryptedCluster(
   'traffic does not move to a relay that cannot reach the host either',
   { nodes: 3, open: 2 },
   (swarm) => {
@@ -77,7 +81,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'a detour that falls silent ends, so that the advice is about the direct path',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -91,7 +95,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'two networks behind one address report their silence if no host relays',
   { nodes: 5, open: 1 },
   (swarm) => {
@@ -99,7 +103,7 @@ story(
     const host = swarm.host(1)
     const guest = swarm.host(4)
     restart(swarm, server, () =>
-      encrypt(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
+      enableEncryption(server, { isRequired: true, isRelay: false }, new Uint8Array(32)),
     )
     swarm.relocate(guest, guests)
     swarm.referee.rest(60_000)

@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../simulations/sim/host.ts'
-import { wide } from '../../simulations/sim/scenario.ts'
-import { Swarm } from '../../simulations/sim/swarm.ts'
-import { World } from '../../simulations/sim/world.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { widePool } from '../../simulations/sim/scenario.ts'
+import { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
-import { nodeOf, reach, restart } from './stories.ts'
+import { canReach, nodeOf, restart } from './stories.ts'
 
-function cluster(nodes: number, { isSigned = false } = {}): Swarm {
+function cluster(nodes: number, { isSigned = false } = {}): SimulatedCluster {
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-  const swarm = new Swarm({
-    world: new World(1),
+  const swarm = new SimulatedCluster({
+    world: new SimulatedWorld(1),
     nodes,
     faults,
-    pool: wide(),
+    pool: widePool(),
     seeds: [0],
     isSigned,
   })
@@ -25,7 +25,7 @@ function cluster(nodes: number, { isSigned = false } = {}): Swarm {
   return swarm
 }
 
-const isTurned = ({ kernel }: Host, subnet: string | undefined): boolean =>
+const isTurned = ({ kernel }: SimulatedHost, subnet: string | undefined): boolean =>
   kernel.routes.some(
     ({ prefix, target }) => prefix.text === subnet && target.type === 'unreachable',
   )
@@ -86,7 +86,7 @@ test('a revoked host is routed again with a new certificate, although an older s
   swarm.world.runFor(5_000)
   swarm.certify(host)
   swarm.world.runFor(30_000)
-  assert.ok(reach(swarm, swarm.host(0), host))
+  assert.ok(canReach(swarm, swarm.host(0), host))
   swarm.settle('the checkers agree', 1_000)
   assert.deepEqual(swarm.violations, [])
 })
@@ -139,7 +139,7 @@ test('an agent in a large cluster measures the MTU of a tunnel that it had no ti
   const { kernel } = host
   kernel.conditions = { checksSources: true, mtu: 1_400 }
   swarm.world.runFor(300_000)
-  const mtuTo = (other: Host) => nodeOf(host, other)?.paths[0]?.mtu
+  const mtuTo = (other: SimulatedHost) => nodeOf(host, other)?.paths[0]?.mtu
   const strangers = swarm.hosts.slice(2).filter((other) => !nodeOf(host, other)?.connected)
   assert.ok(strangers.length > 3)
   for (const other of strangers.slice(-3)) {

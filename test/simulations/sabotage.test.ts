@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
-import { afresh } from '../../simulations/sim/afresh.ts'
-import type { Host } from '../../simulations/sim/host.ts'
+import { compareWithFreshCluster } from '../../simulations/sim/afresh.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import type { Violation } from '../../simulations/sim/observed.ts'
-import { onlyFirst, ownedBy, wide } from '../../simulations/sim/scenario.ts'
+import { firstHostAsSeed, ownedRoutesOf, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { forbidPlaintext, spreadOverSites } from '../../simulations/sim/sites.ts'
 import { ownEntry } from '../../simulations/sim/stored.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
@@ -22,14 +22,14 @@ interface Sabotage {
   readonly reports: RegExp
   readonly story: Story
   /** Applies to the second of three hosts. */
-  readonly harm: (host: Host, swarm: Swarm) => void
+  readonly harm: (host: SimulatedHost, swarm: SimulatedCluster) => void
 }
 
 interface Story {
   /** Without seeds, each host starts as a cluster of its own. */
   readonly seeds?: () => readonly number[]
   /** Calls `harm` at the moment from which the agent is faulty. */
-  readonly play: (swarm: Swarm, harm: () => void) => void
+  readonly play: (swarm: SimulatedCluster, harm: () => void) => void
 }
 
 const settleMs = 10_000
@@ -43,7 +43,7 @@ const coldStart: Story = {
 }
 
 /** The cluster settles, the harm is done, `act` runs, and the cluster must settle again. */
-const later = (act: (swarm: Swarm, host: Host) => void): Story => ({
+const later = (act: (swarm: SimulatedCluster, host: SimulatedHost) => void): Story => ({
   play: (swarm, harm) => {
     start(swarm)
     harm()
@@ -69,7 +69,7 @@ const restart = later((swarm, host) => {
   swarm.start([host], 0)
 })
 const hostDies = later((swarm) => swarm.powerOff(swarm.host(2)))
-const comparison = later((swarm) => swarm.violations.push(...afresh(swarm)))
+const comparison = later((swarm) => swarm.violations.push(...compareWithFreshCluster(swarm)))
 
 /** Three clusters of one host have the same subnet, and two of them the same container address. Then they meet. */
 const merger: Story = {
@@ -189,7 +189,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     reports: /^published went/,
     story: quietMinute,
     harm: (host, swarm) => {
-      const entry = swarm.wordOf(host) ?? assert.fail('no record')
+      const entry = swarm.ownEntryOf(host) ?? assert.fail('no record')
       addEffect(host, 'deadline', { type: 'publish', entry })
     },
   },
@@ -227,7 +227,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     reports: /two records/,
     story: restart,
     harm: (host, swarm) => {
-      const entry = swarm.wordOf(host) ?? assert.fail('no record')
+      const entry = swarm.ownEntryOf(host) ?? assert.fail('no record')
       addEffect(host, 'started', { type: 'publish', entry: { ...entry, hash: 'another' } })
     },
   },
@@ -332,49 +332,52 @@ describe('an agent that', () => {
   })
 })
 
-function violationsIn({ seeds = onlyFirst, play }: Story, harm: Sabotage['harm']): Violation[] {
+function violationsIn(
+  { seeds = firstHostAsSeed, play }: Story,
+  harm: Sabotage['harm'],
+): Violation[] {
   const scenario = {
     name: 'sabotage',
     promise: '',
     nodesMin: 3,
     seeds,
-    pool: wide,
-    play: (swarm: Swarm) => play(swarm, () => harm(swarm.host(1), swarm)),
+    pool: widePool,
+    play: (swarm: SimulatedCluster) => play(swarm, () => harm(swarm.host(1), swarm)),
   }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
   return [...simulate({ scenario, nodes: 3, seed: 1, faults }).violations]
 }
 
-function start(swarm: Swarm): void {
+function start(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 0)
   swarm.settle('start', settleMs)
   swarm.referee.rest(settleMs)
 }
 
-function giveUpAtResync(host: Host, swarm: Swarm): void {
+function giveUpAtResync(host: SimulatedHost, swarm: SimulatedCluster): void {
   const command = { type: 'give-up', prefix: prefixOf(swarm.subnetOf(host) ?? '') } as const
   onStep(host, (event, step) => step(event.type === 'command' ? { ...event, command } : event))
 }
 
-function routeRemoval(host: Host): Effect {
-  const [key = assert.fail('no route')] = ownedBy(host)
+function routeRemoval(host: SimulatedHost): Effect {
+  const [key = assert.fail('no route')] = ownedRoutesOf(host)
   return { type: 'apply-routes', changes: [{ type: 'remove', key }] }
 }
 
-function ignore(host: Host, ...types: readonly Event['type'][]): void {
+function ignore(host: SimulatedHost, ...types: readonly Event['type'][]): void {
   onStep(host, (event, step) => (types.includes(event.type) ? [] : step(event)))
 }
 
-function addEffect(host: Host, after: Event['type'], effect: Effect): void {
+function addEffect(host: SimulatedHost, after: Event['type'], effect: Effect): void {
   onStep(host, (event, step) => [...step(event), ...(event.type === after ? [effect] : [])])
 }
 
-function onEffect(host: Host, change: (effect: Effect) => Effect[]): void {
+function onEffect(host: SimulatedHost, change: (effect: Effect) => Effect[]): void {
   onStep(host, (event, step) => step(event).flatMap(change))
 }
 
 function onStep(
-  host: Host,
+  host: SimulatedHost,
   around: (event: Event, step: (event: Event) => Effect[]) => Effect[],
 ): void {
   onAgent(host, (agent) => {
@@ -383,7 +386,7 @@ function onStep(
   })
 }
 
-function onView(host: Host, change: (view: AgentView) => Partial<AgentView>): void {
+function onView(host: SimulatedHost, change: (view: AgentView) => Partial<AgentView>): void {
   onAgent(host, (agent) => {
     const view = agent.view.bind(agent)
     agent.view = () => ({ ...view(), ...change(view()) })
@@ -391,7 +394,7 @@ function onView(host: Host, change: (view: AgentView) => Partial<AgentView>): vo
 }
 
 /** Tampers with the running agent, and with each later one before its first step. */
-function onAgent(host: Host, tamper: (agent: Agent) => void): void {
+function onAgent(host: SimulatedHost, tamper: (agent: Agent) => void): void {
   const start = host.start.bind(host)
   host.start = () => {
     start()

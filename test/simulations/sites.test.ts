@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import { behindNat, internet } from '../../simulations/sim/location.ts'
-import { encrypt } from '../../simulations/sim/make-host.ts'
+import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
-import { codesOf, nodeOf, reach, restart, story } from './stories.ts'
+import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
 
-story(
+testEncryptedCluster(
   "a member that copies another's key gets no peer, and the owner loses nothing",
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -17,7 +17,9 @@ story(
     const owner = swarm.host(1)
     const thief = swarm.host(2)
     swarm.checkKernel = () =>
-      reach(swarm, viewer, owner) ? [] : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
+      canReach(swarm, viewer, owner)
+        ? []
+        : [{ checker: 'traffic', host: owner.name, what: 'cut off' }]
     restart(swarm, thief, () => {
       thief.encryption = owner.encryption
     })
@@ -30,7 +32,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'after a boot, containers get no address, gateway or forwarding before the kill switch',
   { nodes: 3, open: 3 },
   (swarm) => {
@@ -55,7 +57,7 @@ for (const [fault, harm] of [
   ['port is blocked', siteFaults['blocked-port']],
   ['device dies with its agent', siteFaults['deleted-device']],
 ] as const) {
-  story(
+  testEncryptedCluster(
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,
     { nodes: 14, open: 2 },
     (swarm) => {
@@ -66,9 +68,9 @@ for (const [fault, harm] of [
         swarm,
         swarm.hosts.filter(({ name }) => name === first),
       )
-      assert.ok(!reach(swarm, a, b))
+      assert.ok(!canReach(swarm, a, b))
       swarm.referee.rest(15_000)
-      for (const other of swarm.hosts.slice(3)) assert.ok(reach(swarm, a, other), other.name)
+      for (const other of swarm.hosts.slice(3)) assert.ok(canReach(swarm, a, other), other.name)
       fix()
       swarm.settle('mended')
       swarm.referee.rest(60_000)
@@ -77,19 +79,23 @@ for (const [fault, harm] of [
   )
 }
 
-story('only a neighbour tells that a hidden host is down', { nodes: 5, open: 1 }, (swarm) => {
-  const withNeighbour = swarm.host(1)
-  const alone = swarm.host(2)
-  for (const host of [withNeighbour, alone]) swarm.powerOff(host)
-  swarm.referee.rest(30_000)
-  for (const viewer of swarm.running)
-    assert.deepEqual(
-      [withNeighbour, alone].map((host) => nodeOf(viewer, host)?.liveness),
-      ['host-down', 'agent-down'],
-    )
-})
+testEncryptedCluster(
+  'only a neighbour tells that a hidden host is down',
+  { nodes: 5, open: 1 },
+  (swarm) => {
+    const withNeighbour = swarm.host(1)
+    const alone = swarm.host(2)
+    for (const host of [withNeighbour, alone]) swarm.powerOff(host)
+    swarm.referee.rest(30_000)
+    for (const viewer of swarm.running)
+      assert.deepEqual(
+        [withNeighbour, alone].map((host) => nodeOf(viewer, host)?.liveness),
+        ['host-down', 'agent-down'],
+      )
+  },
+)
 
-story(
+testEncryptedCluster(
   'the advised eviction ends the former node of a reinstalled hidden host',
   { nodes: 4, open: 1 },
   (swarm) => {
@@ -106,15 +112,19 @@ story(
   },
 )
 
-story('sites that have lost the internet evict nobody', { nodes: 7, open: 1 }, (swarm) => {
-  swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)
-  swarm.partition([swarm.hosts.slice(0, 1), swarm.hosts.slice(1)])
-  swarm.referee.rest(300_000)
-  swarm.heal()
-  swarm.settle('healed')
-})
+testEncryptedCluster(
+  'sites that have lost the internet evict nobody',
+  { nodes: 7, open: 1 },
+  (swarm) => {
+    swarm.onNote = ({ code }) => swarm.expect(!code.includes('evict'), code)
+    swarm.partition([swarm.hosts.slice(0, 1), swarm.hosts.slice(1)])
+    swarm.referee.rest(300_000)
+    swarm.heal()
+    swarm.settle('healed')
+  },
+)
 
-story(
+testEncryptedCluster(
   'a host that was offline during an eviction at another site applies it afterwards',
   { nodes: 5, open: 2 },
   (swarm) => {
@@ -133,20 +143,24 @@ story(
   },
 )
 
-story('no site ends a hidden host that answers its eviction', { nodes: 5, open: 2 }, (swarm) => {
-  const host = swarm.host(2)
-  swarm.onNote = ({ code }) => swarm.expect(code !== 'node-evicted', code)
-  swarm.crash(host)
-  swarm.referee.rest(20_000)
-  swarm.command(swarm.host(0), { type: 'evict', node: host.name })
-  swarm.referee.rest(20_000)
-  assert.ok(codesOf(swarm.host(3))?.includes('eviction-pending'))
-  swarm.start([host], 0)
-  swarm.referee.rest(120_000)
-  swarm.settle('back', 1_000)
-})
+testEncryptedCluster(
+  'no site ends a hidden host that answers its eviction',
+  { nodes: 5, open: 2 },
+  (swarm) => {
+    const host = swarm.host(2)
+    swarm.onNote = ({ code }) => swarm.expect(code !== 'node-evicted', code)
+    swarm.crash(host)
+    swarm.referee.rest(20_000)
+    swarm.command(swarm.host(0), { type: 'evict', node: host.name })
+    swarm.referee.rest(20_000)
+    assert.ok(codesOf(swarm.host(3))?.includes('eviction-pending'))
+    swarm.start([host], 0)
+    swarm.referee.rest(120_000)
+    swarm.settle('back', 1_000)
+  },
+)
 
-story(
+testEncryptedCluster(
   'a host that leaves its NAT stops being hidden, and one that changes sites follows',
   { nodes: 6, open: 1 },
   (swarm) => {
@@ -164,7 +178,7 @@ story(
     })
     swarm.referee.rest(90_000)
     swarm.settle('moved', 1_000)
-    assert.equal(swarm.wordOf(leaver)?.body.nat, undefined)
+    assert.equal(swarm.ownEntryOf(leaver)?.body.nat, undefined)
     assert.deepEqual(
       [former, neighbour].map((host) => nodeOf(traveller, host)?.paths[0]?.kind),
       ['relay', 'wireguard'],
@@ -173,7 +187,7 @@ story(
   },
 )
 
-story(
+testEncryptedCluster(
   'above the full mesh, hidden hosts keep few connections and are watched',
   { nodes: 40, open: 8 },
   (swarm) => {
@@ -194,19 +208,19 @@ story(
       (host) => host !== guest && host.location.site === guest.location.site,
     )
     swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'))
-    const isRelayed = () => beside.every((host) => reach(swarm, guest, host))
+    const isRelayed = () => beside.every((host) => canReach(swarm, guest, host))
     assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
   },
 )
 
-story(
+testEncryptedCluster(
   'a host that comes back from the dead without encryption is let through again',
   { nodes: 3, open: 3 },
   (swarm) => {
     const host = swarm.host(2)
     for (const each of swarm.hosts)
       restart(swarm, each, () =>
-        encrypt(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
+        enableEncryption(each, { isRequired: false, isRelay: true }, new Uint8Array(32)),
       )
     swarm.referee.rest(10_000)
     swarm.powerOff(host)
@@ -214,11 +228,11 @@ story(
     host.encryption = undefined
     swarm.powerOn(host)
     swarm.referee.rest(15_000)
-    assert.ok(reach(swarm, swarm.host(0), host))
+    assert.ok(canReach(swarm, swarm.host(0), host))
   },
 )
 
-story(
+testEncryptedCluster(
   "decrypted packets may leave only by the interfaces that have the host's prefixes",
   { nodes: 3, open: 3 },
   (swarm) => {

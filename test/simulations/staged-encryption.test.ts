@@ -2,50 +2,61 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../simulations/sim/host.ts'
-import { encrypt } from '../../simulations/sim/make-host.ts'
-import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { enableEncryption } from '../../simulations/sim/make-host.ts'
+import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { keepAlive } from '../../simulations/sim/sites.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
-import { codesOf, reach, restart } from './stories.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { canReach, codesOf, restart } from './stories.ts'
 
-function story(name: string, play: (swarm: Swarm, hosts: [Host, Host, Host]) => void): void {
-  const whole = (swarm: Swarm) => {
+function story(
+  name: string,
+  play: (swarm: SimulatedCluster, hosts: [SimulatedHost, SimulatedHost, SimulatedHost]) => void,
+): void {
+  const whole = (swarm: SimulatedCluster) => {
     keepAlive(swarm)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
-    play(swarm, swarm.hosts as [Host, Host, Host])
+    play(swarm, swarm.hosts as [SimulatedHost, SimulatedHost, SimulatedHost])
   }
-  const scenario = { name, promise: '', nodesMin: 3, seeds: onlyFirst, pool: wide, play: whole }
+  const scenario = {
+    name,
+    promise: '',
+    nodesMin: 3,
+    seeds: firstHostAsSeed,
+    pool: widePool,
+    play: whole,
+  }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
   test(name, () =>
     assert.deepEqual(simulate({ scenario, nodes: 3, seed: 1, faults }).violations, []),
   )
 }
 
-function set(swarm: Swarm, host: Host, value: 'required' | 'off'): void {
+function set(swarm: SimulatedCluster, host: SimulatedHost, value: 'required' | 'off'): void {
   restart(swarm, host, () => {
     if (value === 'off') host.encryption = undefined
-    else encrypt(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
+    else enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
     host.nextStart = { staged: value === 'off' ? [] : ['encrypt'] }
   })
   swarm.referee.rest(30_000)
 }
 
-const requires = ({ agent }: Host): boolean => agent?.view().own.wireguard?.isRequired === true
+const requires = ({ agent }: SimulatedHost): boolean =>
+  agent?.view().own.wireguard?.isRequired === true
 
-const waitsFor = ({ agent }: Host) =>
+const waitsFor = ({ agent }: SimulatedHost) =>
   agent?.view().problems.flatMap((each) => (each.code === 'setting-staged' ? each.nodes : []))
 
 story('hosts require encryption only once the last one offers it', (swarm, [a, b, c]) => {
   set(swarm, b, 'required')
   set(swarm, a, 'required')
   assert.deepEqual([a, b].map(waitsFor), [[c.name], [c.name]])
-  assert.ok(!requires(a) && reach(swarm, a, c) && reach(swarm, a, b))
+  assert.ok(!requires(a) && canReach(swarm, a, c) && canReach(swarm, a, b))
   set(swarm, c, 'required')
   for (const host of swarm.hosts) {
-    assert.ok(requires(host) && reach(swarm, host, host === a ? b : a), host.name)
+    assert.ok(requires(host) && canReach(swarm, host, host === a ? b : a), host.name)
     assert.deepEqual(codesOf(host), [])
   }
 })
@@ -59,7 +70,7 @@ story(
     swarm.world.runFor(1)
     assert.ok(requires(a))
     swarm.referee.rest(30_000)
-    assert.ok(requires(a) && requires(b) && !reach(swarm, a, c))
+    assert.ok(requires(a) && requires(b) && !canReach(swarm, a, c))
     // A host that the operator has set back waits again.
     set(swarm, a, 'off')
     set(swarm, a, 'required')
@@ -82,7 +93,7 @@ story('a closed port keeps the way back open', (swarm, [a, b, c]) => {
   assert.deepEqual(swarm.hosts.map(requires), [false, false, false])
   assert.deepEqual(waitsFor(b), [c.name])
   set(swarm, c, 'off')
-  assert.ok(reach(swarm, a, c))
+  assert.ok(canReach(swarm, a, c))
 })
 
 story('the full effect waits until the decision is on the disk', (swarm, [a, b, c]) => {

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
-import type { Host } from '../../simulations/sim/host.ts'
-import { onlyFirst, wide } from '../../simulations/sim/scenario.ts'
+import type { SimulatedHost } from '../../simulations/sim/host.ts'
+import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { gatherInOffice, spreadOverSites } from '../../simulations/sim/sites.ts'
-import type { Swarm } from '../../simulations/sim/swarm.ts'
-import { exchange } from '../../simulations/sim/traffic.ts'
+import { placeBehindOneRouter, spreadOverSites } from '../../simulations/sim/sites.ts'
+import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { canExchangePackets } from '../../simulations/sim/traffic.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 
 interface Layout {
@@ -19,9 +19,13 @@ interface Layout {
   readonly open?: number
 }
 
-export function story(name: string, { nodes, open }: Layout, play: (swarm: Swarm) => void): void {
-  const whole = (swarm: Swarm) => {
-    if (open === undefined) gatherInOffice(swarm)
+export function testEncryptedCluster(
+  name: string,
+  { nodes, open }: Layout,
+  play: (swarm: SimulatedCluster) => void,
+): void {
+  const whole = (swarm: SimulatedCluster) => {
+    if (open === undefined) placeBehindOneRouter(swarm)
     else spreadOverSites(swarm, open)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
@@ -32,8 +36,8 @@ export function story(name: string, { nodes, open }: Layout, play: (swarm: Swarm
     name,
     promise: '',
     nodesMin: nodes,
-    seeds: onlyFirst,
-    pool: wide,
+    seeds: firstHostAsSeed,
+    pool: widePool,
     play: whole,
     timing: { reclaimMs: 60_000 },
   }
@@ -41,21 +45,25 @@ export function story(name: string, { nodes, open }: Layout, play: (swarm: Swarm
   test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
 }
 
-export const nodeOf = (viewer: Host, { config }: Host) =>
+export const nodeOf = (viewer: SimulatedHost, { config }: SimulatedHost) =>
   viewer.agent?.view().nodes.find(({ record }) => record.origin === config.self)
 
-export const codesOf = (host: Host) => host.agent?.view().problems.map(({ code }) => code)
+export const codesOf = (host: SimulatedHost) => host.agent?.view().problems.map(({ code }) => code)
 
-export function reach(swarm: Swarm, a: Host, b: Host): boolean {
-  const socketOf = (host: Host) => ({
+export function canReach(swarm: SimulatedCluster, a: SimulatedHost, b: SimulatedHost): boolean {
+  const socketOf = (host: SimulatedHost) => ({
     kernel: host.kernel,
     wireguard: host.wireguard,
     address: gatewayOf(prefixOf(swarm.subnetOf(host) ?? '')),
   })
-  return exchange(socketOf(a), socketOf(b))
+  return canExchangePackets(socketOf(a), socketOf(b))
 }
 
-export function restart(swarm: Swarm, host: Host, change = (): void => undefined): void {
+export function restart(
+  swarm: SimulatedCluster,
+  host: SimulatedHost,
+  change = (): void => undefined,
+): void {
   swarm.crash(host)
   change()
   swarm.start([host], 0)

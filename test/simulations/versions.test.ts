@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
-import { Swarm } from '../../simulations/sim/swarm.ts'
-import { World } from '../../simulations/sim/world.ts'
+import { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../simulations/sim/world.ts'
 
 /** The number of seeds. Each kills at other moments. */
 const runs = Number(process.env.SEEDS ?? 10)
@@ -12,8 +12,8 @@ const runs = Number(process.env.SEEDS ?? 10)
 test('no crash leads to two different records of one version', () => {
   let kills = 0
   for (let seed = 1; seed <= runs; seed += 1) {
-    const world = new World(seed)
-    const swarm = new Swarm({
+    const world = new SimulatedWorld(seed)
+    const swarm = new SimulatedCluster({
       world,
       nodes: 3,
       faults: { latencyMs: [0.1, 2], lossRate: 0, duplicateRate: 0 },

@@ -1,24 +1,24 @@
 /** Generates whole records and messages within the limits of the wire format. */
 
 import { credentialLimits } from '../../src/core/admission/credential.ts'
-import { type Address, address, bitsOf, type Family } from '../../src/core/ip/address.ts'
+import { type Address, address, addressBits, type Family } from '../../src/core/ip/address.ts'
 import { type AddressList, packAddresses } from '../../src/core/ip/address-list.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
-import { pathSteps } from '../../src/core/paths/probe.ts'
+import { pathTestSteps } from '../../src/core/paths/probe.ts'
 import {
-  type Body,
   type Claim,
-  type Failing,
+  type EntryBody,
+  type NodeFailureState,
   type NodeRecord,
   recordLimits,
   type Tombstone,
   tombstoneOf,
   versionLimits,
 } from '../../src/core/records/record.ts'
-import { type Stamp, type SyncMessage, syncLimits } from '../../src/core/sync-message.ts'
+import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
-import { nodeOf, nodeWith } from '../core/specimens.ts'
+import { findNodeFixture, nodeOf } from '../core/specimens.ts'
 import { fc } from '../seed.ts'
 
 const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
@@ -27,7 +27,7 @@ const fence = fc.nat({ max: 2 ** 31 - 1 })
 const name = fc
   .string({ unit: 'grapheme', maxLength: 20 })
   .filter((text) => text.length <= 64 && isPrintable(text))
-export const node = fc.integer({ min: 1, max: 5 }).map(nodeOf)
+export const anyNode = fc.integer({ min: 1, max: 5 }).map(nodeOf)
 const version = plainRecord({ incarnation: counter, seqno: counter })
 
 const nextHops: fc.Arbitrary<Address[]> = fc
@@ -51,7 +51,7 @@ const dialable: fc.Arbitrary<string> = fc
 
 const pool: fc.Arbitrary<Pool> = fc.tuple(anyPrefix, fc.nat(128)).map(([prefix, seed]) => ({
   prefix,
-  subnetLength: prefix.length + (seed % (bitsOf(prefix.family) - prefix.length + 1)),
+  subnetLength: prefix.length + (seed % (addressBits(prefix.family) - prefix.length + 1)),
 }))
 
 const claim: fc.Arbitrary<Claim> = plainRecord({
@@ -75,7 +75,7 @@ const addressList: fc.Arbitrary<AddressList> = fc
   })
 
 const port = fc.nat(65_535)
-const nodeId = node.map(({ id }) => id)
+const nodeId = anyNode.map(({ id }) => id)
 const base64 = (length: number) =>
   fc
     .uint8Array({ minLength: length, maxLength: length })
@@ -126,7 +126,7 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
   { requiredKeys: [] },
 )
 
-export const recordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
+export const anyRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
   fc.tuple(bareRecordBy(origin), offers).map(([record, offered]) => ({ ...record, ...offered }))
 
 const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
@@ -145,15 +145,15 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
       extras: fc.array(anyPrefix, { maxLength: recordLimits.extras }),
       exclusions: fc.array(anyPrefix, { maxLength: recordLimits.exclusions }),
       witnessed: fc.uniqueArray(
-        plainRecord({ prefix: anyPrefix, holder: node.map(({ id }) => id) }),
+        plainRecord({ prefix: anyPrefix, holder: anyNode.map(({ id }) => id) }),
         { maxLength: recordLimits.witnessed, selector: ({ prefix }) => prefix.text },
       ),
       observed: fc.uniqueArray(
         plainRecord({
-          node: node.map(({ id }) => id),
+          node: anyNode.map(({ id }) => id),
           incarnation: counter,
           observer: counter,
-          state: fc.constantFrom<Failing>('agent-down', 'host-down', 'displaced'),
+          state: fc.constantFrom<NodeFailureState>('agent-down', 'host-down', 'displaced'),
         }),
         { maxLength: recordLimits.observed, selector: ({ node: id }) => id },
       ),
@@ -162,7 +162,7 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
         selector: ({ prefix }) => prefix.text,
       }),
       awarded: fc.array(
-        fc.tuple(node, addressList).map(([{ id }, list]) => ({ node: id, ...list })),
+        fc.tuple(anyNode, addressList).map(([{ id }, list]) => ({ node: id, ...list })),
         { maxLength: recordLimits.awarded },
       ),
       draining: fc.boolean(),
@@ -170,27 +170,27 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
     }),
   )
 
-export const tombstoneBy = (author: Tombstone['author']): fc.Arbitrary<Tombstone> =>
+export const anyTombstoneBy = (author: Tombstone['author']): fc.Arbitrary<Tombstone> =>
   certified(
-    fc.tuple(node, fc.boolean()).chain(([other, isLeave]) => {
-      const writer = isLeave ? nodeWith(author) : other
+    fc.tuple(anyNode, fc.boolean()).chain(([other, isLeave]) => {
+      const writer = isLeave ? findNodeFixture(author) : other
       const reason = isLeave ? ('left' as const) : ('evicted' as const)
-      return recordBy(writer.id)
+      return anyRecordBy(writer.id)
         .map((record) => writer.seal(record))
         .filter(({ envelope }) => envelope.length <= recordLimits.recordBytes)
         .map((ended) => tombstoneOf(ended, { reason, author }))
     }),
   )
 
-export const bodyBy = (author: Body['origin']): fc.Arbitrary<Body> =>
-  fc.oneof(recordBy(author), tombstoneBy(author))
+export const anyBodyBy = (author: EntryBody['origin']): fc.Arbitrary<EntryBody> =>
+  fc.oneof(anyRecordBy(author), anyTombstoneBy(author))
 
 const digest = fc.bigInt(0n, 2n ** 64n - 1n).map((value) => value.toString(16).padStart(16, '0'))
 
-const stamp: fc.Arbitrary<Stamp> = fc
+const stamp: fc.Arbitrary<VersionStamp> = fc
   .tuple(
     fc.oneof(
-      node.map(({ id }) => id as string),
+      anyNode.map(({ id }) => id as string),
       anyPrefix.map(({ text }) => text),
     ),
     natural,
@@ -208,7 +208,7 @@ const maybeAddress = fc.option(anyAddress, { nil: undefined })
 
 const pathMessage = plainRecord({
   type: fc.constant('path' as const),
-  step: fc.constantFrom(...pathSteps),
+  step: fc.constantFrom(...pathTestSteps),
   family: fc.constantFrom<Family>(4, 6),
   candidate: name,
   test: natural,
@@ -220,13 +220,13 @@ const delta = plainRecord({
   type: fc.constant('delta' as const),
   carried: fc.array(carried, { maxLength: 6 }),
   want: fc.array(
-    node.map(({ id }) => id as string),
+    anyNode.map(({ id }) => id as string),
     { maxLength: 20 },
   ),
   last: fc.boolean(),
 })
 
-export const message: fc.Arbitrary<SyncMessage> = fc.oneof(
+export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
   pathMessage,
   fc
     .tuple(pathMessage, nodeId, nodeId)

@@ -5,8 +5,8 @@ import { describe, it } from 'node:test'
 import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
-  type Body,
-  extensionOf,
+  type EntryBody,
+  legacyListOf,
   recordIn,
   recordLimits,
   versionLimits,
@@ -14,28 +14,28 @@ import {
 import { syncLimits } from '../../src/core/sync-message.ts'
 import { decodeEnvelope, encodeBody, encodeEnvelope } from '../../src/wire/body.ts'
 import {
-  carriedFrom,
   decodeEntry,
+  decodeEntryWithLifetime,
   decodeMessage,
   encodeMessage,
-  packCarried,
+  packEntryWithLifetime,
 } from '../../src/wire/codec.ts'
-import { hashOf } from '../../src/wire/signature.ts'
-import { Verified } from '../../src/wire/verified.ts'
-import { wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
+import { hashEnvelope } from '../../src/wire/signature.ts'
+import { VerifiedEntryCache } from '../../src/wire/verified.ts'
+import { deriveWireguardKey } from '../../src/wire/wireguard-key.ts'
 import { anyEntry } from '../core/arbitraries.ts'
 import {
   addressOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../core/specimens.ts'
 import { fc } from '../seed.ts'
-import { bodyBy, message, node } from './arbitraries.ts'
-import { signed } from './signed.ts'
+import { anyBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
+import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
 const author = nodeOf(1)
@@ -46,27 +46,27 @@ const codeOf = (packed: Uint8Array) => {
   return decoded.ok ? 'ok' : decoded.code
 }
 
-const fieldsOf = (body: Body): Record<string, unknown> =>
+const fieldsOf = (body: EntryBody): Record<string, unknown> =>
   packr.unpack(encodeBody(body)) as Record<string, unknown>
 
 /** Creates an envelope, signed by `writer`, whose payload was changed before signing. */
-const altered = (body: Body, change: Record<string, unknown>, writer: Specimen = author) =>
-  signed(writer, packr.pack({ ...fieldsOf(body), ...change }))
+const altered = (body: EntryBody, change: Record<string, unknown>, writer: NodeFixture = author) =>
+  signedEnvelope(writer, packr.pack({ ...fieldsOf(body), ...change }))
 
 describe('an entry', () => {
   it('decodes to the sealed body, whatever was decoded before', () => {
-    const lasting = new Verified()
+    const lasting = new VerifiedEntryCache()
     fc.assert(
       fc.property(
-        node.chain((of) => fc.tuple(fc.constant(of), bodyBy(of.id))),
+        anyNode.chain((of) => fc.tuple(fc.constant(of), anyBodyBy(of.id))),
         ([of, body]) => {
           const entry = of.seal(body)
           fc.pre(entry.envelope.length <= recordLimits.envelopeBytes)
-          for (const verified of [new Verified(), lasting]) {
+          for (const verified of [new VerifiedEntryCache(), lasting]) {
             const decoded = decodeEntry(entry.envelope, verified)
             assert.ok(decoded.ok, decoded.ok ? '' : decoded.reason)
             assert.deepEqual(decoded.value, entry)
-            assert.equal(decoded.value.hash, hashOf(entry.envelope))
+            assert.equal(decoded.value.hash, hashEnvelope(entry.envelope))
           }
         },
       ),
@@ -107,7 +107,7 @@ describe('an entry', () => {
         former: Array(recordLimits.formerSites).fill(most),
       },
       wireguard: {
-        ...wireguardKeyOf(new Uint8Array(32), author.id).proven,
+        ...deriveWireguardKey(new Uint8Array(32), author.id).proven,
         port: 65_535,
         isRequired: true,
         isRelay: true,
@@ -130,7 +130,7 @@ describe('an entry', () => {
     const decoded = decodeEntry(received)
     received.fill(0)
     assert.ok(decoded.ok)
-    assert.equal(hashOf(decoded.value.envelope), hash)
+    assert.equal(hashEnvelope(decoded.value.envelope), hash)
     assert.equal(decoded.value.envelope.buffer.byteLength, envelope.length)
   })
 
@@ -140,7 +140,9 @@ describe('an entry', () => {
     assert.ok(decoded.ok)
     assert.deepEqual(decoded.value.body, recordOf(author))
     assert.deepEqual(decoded.value.envelope, envelope)
-    const carried = carriedFrom(packCarried({ entry: decoded.value, remainMs: 5 }))
+    const carried = decodeEntryWithLifetime(
+      packEntryWithLifetime({ entry: decoded.value, remainMs: 5 }),
+    )
     assert.deepEqual(carried?.entry.envelope, envelope)
   })
 
@@ -149,7 +151,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(recordOf(author), { names }))
       assert.ok(decoded.ok)
-      return extensionOf(recordIn(decoded.value), field)
+      return legacyListOf(recordIn(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)
@@ -200,7 +202,7 @@ describe('a decoder', () => {
   })
 
   it('verifies an entry once, and never confuses a different one with it', () => {
-    const verified = new Verified()
+    const verified = new VerifiedEntryCache()
     const { envelope } = author.seal(recordOf(author))
     const first = decodeEntry(envelope, verified)
     const again = decodeEntry(new Uint8Array(envelope), verified)
@@ -224,10 +226,10 @@ describe('a decoder', () => {
 
   it('refuses a leave of another node', () => {
     const leave = tombstoneOf(recordOf(stranger))
-    assert.equal(codeOf(signed(author, encodeBody(leave))), 'malformed')
-    assert.equal(codeOf(signed(stranger, encodeBody(leave))), 'ok')
+    assert.equal(codeOf(signedEnvelope(author, encodeBody(leave))), 'malformed')
+    assert.equal(codeOf(signedEnvelope(stranger, encodeBody(leave))), 'ok')
     const eviction = { ...leave, reason: 'evicted' as const }
-    assert.equal(codeOf(signed(author, encodeBody(eviction))), 'ok')
+    assert.equal(codeOf(signedEnvelope(author, encodeBody(eviction))), 'ok')
   })
 
   it('refuses a tombstone whose record its node did not sign', () => {
@@ -236,9 +238,9 @@ describe('a decoder', () => {
     const envelope = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
     const ended = { body: record, envelope, hash: '' }
     const forgery = { ...tombstoneOf(record, author.id), ended }
-    assert.equal(codeOf(signed(author, encodeBody(forgery))), 'forged')
+    assert.equal(codeOf(signedEnvelope(author, encodeBody(forgery))), 'forged')
     const nested = { ...forgery, ended: { ...author.seal(tombstoneOf(record)), body: record } }
-    assert.equal(codeOf(signed(author, encodeBody(nested))), 'malformed')
+    assert.equal(codeOf(signedEnvelope(author, encodeBody(nested))), 'malformed')
   })
 
   it('refuses entries that are too long', () => {
@@ -307,7 +309,7 @@ describe('a decoder', () => {
   })
 
   it('remembers no author before its signature is checked', () => {
-    const verified = new Verified()
+    const verified = new VerifiedEntryCache()
     const { publicKey } = author.keys
     const { payload } = decodeEnvelope(author.seal(recordOf(author)).envelope)
     const forgery = encodeEnvelope({ payload, publicKey, signature: new Uint8Array(64) })
@@ -318,7 +320,7 @@ describe('a decoder', () => {
   })
 
   it('asks its caller before it checks a signature, reports forgeries, and charges nothing for known entries', () => {
-    const verified = new Verified()
+    const verified = new VerifiedEntryCache()
     const reported: string[] = []
     const limit = (may: boolean) => ({
       mayCheck() {
@@ -348,7 +350,10 @@ describe('a decoder', () => {
           const decoded = decodeEntry(altered(body, { [field]: value }))
           if (!decoded.ok) continue
           // If it is accepted, it must be a valid value of that type.
-          assert.deepEqual(decodeEntry(signed(author, encodeBody(decoded.value.body))).ok, true)
+          assert.deepEqual(
+            decodeEntry(signedEnvelope(author, encodeBody(decoded.value.body))).ok,
+            true,
+          )
         }
       }
     }
@@ -373,15 +378,15 @@ describe('a decoder', () => {
   it('refuses msgpack extensions in place of plain values', () => {
     const extended = new Packr({ useRecords: false, structuredClone: true, moreTypes: true })
     for (const value of [new Date(), new Set(['a']), new Map(), /x/, new Error('x')]) {
-      assert.notEqual(codeOf(signed(author, extended.pack(value))), 'ok')
+      assert.notEqual(codeOf(signedEnvelope(author, extended.pack(value))), 'ok')
       const fields = { ...fieldsOf(recordOf(author)), name: value }
-      assert.equal(codeOf(signed(author, extended.pack(fields))), 'malformed')
+      assert.equal(codeOf(signedEnvelope(author, extended.pack(fields))), 'malformed')
       assert.ok(!decodeMessage(extended.pack(value)).ok)
       assert.ok(!decodeMessage(extended.pack(['probe', value])).ok)
     }
     // Record definitions, and an unused type byte.
     for (const bytes of [[0xd4, 0x72, 0x40, 0x90], [0xc1], [0xc7, 0, 0x72], [0xd9, 0xff]]) {
-      assert.equal(codeOf(signed(author, new Uint8Array(bytes))), 'malformed')
+      assert.equal(codeOf(signedEnvelope(author, new Uint8Array(bytes))), 'malformed')
       assert.equal(codeOf(new Uint8Array(bytes)), 'malformed')
       assert.ok(!decodeMessage(new Uint8Array(bytes)).ok)
     }
@@ -389,7 +394,7 @@ describe('a decoder', () => {
 
   it('is not affected by prototypes', () => {
     const packed = packr.pack(JSON.parse('{"__proto__": {"kind": "record"}, "protocol": 1}'))
-    assert.notEqual(codeOf(signed(author, packed)), 'ok')
+    assert.notEqual(codeOf(signedEnvelope(author, packed)), 'ok')
     assert.equal(({} as Record<string, unknown>).kind, undefined)
   })
 
@@ -399,7 +404,7 @@ describe('a decoder', () => {
       nested[depth] = 0xc0
       assert.equal(codeOf(nested), 'malformed')
       assert.ok(!decodeMessage(nested).ok)
-      assert.notEqual(codeOf(signed(author, nested.subarray(0, 16_000))), 'ok')
+      assert.notEqual(codeOf(signedEnvelope(author, nested.subarray(0, 16_000))), 'ok')
     }
   })
 
@@ -441,7 +446,7 @@ describe('a decoder', () => {
 describe('a message', () => {
   it('decodes to what was encoded', () => {
     fc.assert(
-      fc.property(message, (original) => {
+      fc.property(anySyncMessage, (original) => {
         assert.deepEqual(decodeMessage(encodeMessage(original)), { ok: true, value: original })
       }),
     )
@@ -449,7 +454,7 @@ describe('a message', () => {
 
   it('never throws when it was damaged', () => {
     fc.assert(
-      fc.property(message, fc.nat(), fc.nat(255), (original, at, value) => {
+      fc.property(anySyncMessage, fc.nat(), fc.nat(255), (original, at, value) => {
         const packed = encodeMessage(original)
         packed[at % packed.length] = value
         decodeMessage(packed)

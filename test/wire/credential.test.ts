@@ -4,40 +4,40 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Certificate } from '../../src/core/admission/credential.ts'
 import {
-  certifyBy,
+  certifyWithToken,
   credentialReader,
-  credentialsIn,
-  credentialText,
+  formatCredential,
+  formatOperatorKey,
+  formatToken,
   makeToken,
-  matches,
-  operatorText,
-  parseOperator,
+  matchesNamePattern,
+  parseCredentials,
+  parseOperatorKey,
   parseToken,
   signCertificate,
   signRevocation,
-  tokenText,
 } from '../../src/wire/credential.ts'
 import { pack } from '../../src/wire/packing.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import {
-  byToken,
+  certificateContentFor,
   certificateFor,
-  contentFor,
+  certificateFromToken,
   operator,
-  read,
+  readTestCredential,
   revocationOf,
-  stranger,
   tokenOf,
+  untrustedOperator,
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
-import { cluster, nodeOf, prefixOf } from '../core/specimens.ts'
+import { nodeOf, prefixOf, testClusterName } from '../core/specimens.ts'
 import { fc } from '../seed.ts'
-import { signed } from './signed.ts'
+import { signedEnvelope } from './signed.ts'
 
 const a = nodeOf(1)
 
 function certificateIn(bytes: Uint8Array): Certificate {
-  const credential = read(bytes)
+  const credential = readTestCredential(bytes)
   assert.ok(typeof credential === 'object' && credential.kind === 'certificate', String(credential))
   return credential
 }
@@ -54,7 +54,13 @@ describe('a certificate', () => {
         fc.array(anyPrefix, { maxLength: 32 }),
         fc.option(fc.nat(), { nil: undefined }),
         (name, of, serial, announce, notAfterMs) => {
-          const content = contentFor(a, { name, cluster: of, serial, announce, notAfterMs })
+          const content = certificateContentFor(a, {
+            name,
+            cluster: of,
+            serial,
+            announce,
+            notAfterMs,
+          })
           const {
             bytes: _,
             hash: __,
@@ -83,27 +89,50 @@ describe('a certificate', () => {
     for (let index = 0; index < bytes.length; index += 1) {
       const copy = new Uint8Array(bytes)
       copy[index] = (copy[index] ?? 0) ^ (1 << (index % 8))
-      assert.equal(typeof read(copy), 'string', `byte ${index}`)
+      assert.equal(typeof readTestCredential(copy), 'string', `byte ${index}`)
     }
   })
 
   it('of another operator, or signed by a node, is invalid in this cluster', () => {
-    assert.equal(read(certificateFor(a, {}, stranger)), 'foreign-operator')
-    assert.equal(read(certificateFor(a, {}, a.keys)), 'foreign-operator')
-    const both = credentialReader([operator.publicKey, stranger.publicKey])
-    assert.equal(typeof both(certificateFor(a, {}, stranger)), 'object', 'one of several')
+    assert.equal(readTestCredential(certificateFor(a, {}, untrustedOperator)), 'foreign-operator')
+    assert.equal(readTestCredential(certificateFor(a, {}, a.keys)), 'foreign-operator')
+    const both = credentialReader([operator.publicKey, untrustedOperator.publicKey])
+    assert.equal(typeof both(certificateFor(a, {}, untrustedOperator)), 'object', 'one of several')
   })
 
   it('is read in only one form', () => {
-    const payload = pack(['certificate', 1, cluster, 1, a.id, a.name, [], [], undefined, null])
-    assert.equal(read(signed({ ...a, keys: operator }, payload)), 'malformed')
-    const longer = pack(['certificate', 1, cluster, 1, a.id, a.name, [], [], null, null, 'more'])
-    assert.equal(read(signed({ ...a, keys: operator }, longer)), 'malformed')
+    const payload = pack([
+      'certificate',
+      1,
+      testClusterName,
+      1,
+      a.id,
+      a.name,
+      [],
+      [],
+      undefined,
+      null,
+    ])
+    assert.equal(readTestCredential(signedEnvelope({ ...a, keys: operator }, payload)), 'malformed')
+    const longer = pack([
+      'certificate',
+      1,
+      testClusterName,
+      1,
+      a.id,
+      a.name,
+      [],
+      [],
+      null,
+      null,
+      'more',
+    ])
+    assert.equal(readTestCredential(signedEnvelope({ ...a, keys: operator }, longer)), 'malformed')
   })
 
   it('pins at most one subnet of each family', () => {
     const pinned = [prefixOf('172.16.4.0/22'), prefixOf('172.16.8.0/22')]
-    assert.equal(read(certificateFor(a, { pinned })), 'malformed')
+    assert.equal(readTestCredential(certificateFor(a, { pinned })), 'malformed')
   })
 })
 
@@ -111,10 +140,10 @@ describe('the reader of certificates, revocations and tokens', () => {
   it('never throws', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 4_000 }), (bytes) => {
-        assert.equal(typeof read(bytes), 'string')
-        credentialsIn(Buffer.from(bytes).toString('latin1'))
+        assert.equal(typeof readTestCredential(bytes), 'string')
+        parseCredentials(Buffer.from(bytes).toString('latin1'))
         parseToken(Buffer.from(bytes).toString('latin1'))
-        parseOperator(Buffer.from(bytes).toString('latin1'))
+        parseOperatorKey(Buffer.from(bytes).toString('latin1'))
       }),
     )
   })
@@ -129,96 +158,108 @@ describe('the reader of certificates, revocations and tokens', () => {
           // Some values cannot be packed.
           return
         }
-        assert.ok(typeof read(signed({ ...a, keys: operator }, payload)) === 'string')
+        assert.ok(
+          typeof readTestCredential(signedEnvelope({ ...a, keys: operator }, payload)) === 'string',
+        )
       }),
     )
   })
 
   it('distinguishes a revocation from a certificate', () => {
-    const credential = read(revocationOf(a, 7))
+    const credential = readTestCredential(revocationOf(a, 7))
     assert.ok(typeof credential === 'object' && credential.kind === 'revocation')
     assert.deepEqual(
       [credential.subject, credential.serial, credential.cluster],
-      [a.id, 7, cluster],
+      [a.id, 7, testClusterName],
     )
-    assert.equal(read(revocationOf(a, 7, stranger)), 'foreign-operator')
+    assert.equal(readTestCredential(revocationOf(a, 7, untrustedOperator)), 'foreign-operator')
   })
 })
 
 describe('a join token', () => {
   it('creates a certificate for the node that has it', () => {
     const token = tokenOf(3, { names: 'node-*', notAfterMs: 1_000 })
-    const certificate = certificateIn(byToken(token, a))
+    const certificate = certificateIn(certificateFromToken(token, a))
     assert.deepEqual(
       [certificate.node, certificate.name, certificate.notAfterMs, certificate.token],
       [a.id, a.name, 1_000, token.keys.id],
     )
-    assert.deepEqual(byToken(token, a), byToken(token, a), 'always the same one')
+    assert.deepEqual(
+      certificateFromToken(token, a),
+      certificateFromToken(token, a),
+      'always the same one',
+    )
   })
 
   it('gives no more than the operator put into it', () => {
     const token = tokenOf(3, { names: 'h*', notAfterMs: 1_000 })
-    assert.equal(read(byToken(token, a)), 'forged', 'another name')
+    assert.equal(readTestCredential(certificateFromToken(token, a)), 'forged', 'another name')
     const named = { ...a, name: 'h1' }
-    assert.equal(typeof read(byToken(token, named)), 'object')
+    assert.equal(typeof readTestCredential(certificateFromToken(token, named)), 'object')
     for (const grant of [
       { ...token.grant, serial: 2 },
       { ...token.grant, notAfterMs: undefined },
       { ...token.grant, notAfterMs: 9_000 },
       { ...token.grant, cluster: 'other' },
     ]) {
-      assert.equal(read(certifyBy({ ...token, grant }, a.id, 'h1')), 'forged')
+      assert.equal(readTestCredential(certifyWithToken({ ...token, grant }, a.id, 'h1')), 'forged')
     }
     const payload = pack([
-      ...['certificate', 1, cluster, 1, a.id, 'h1'],
+      ...['certificate', 1, testClusterName, 1, a.id, 'h1'],
       ...[['172.16.4.0/22'], ['10.0.0.0/8'], 1_000, token.bytes],
     ])
-    assert.equal(read(signed({ ...a, keys: token.keys }, payload)), 'forged', 'prefixes')
+    assert.equal(
+      readTestCredential(signedEnvelope({ ...a, keys: token.keys }, payload)),
+      'forged',
+      'prefixes',
+    )
   })
 
   it('of another operator, or one created by a member, admits nobody', () => {
-    const grant = { cluster, serial: 1, names: '*', notAfterMs: undefined }
-    for (const signer of [stranger, a.keys]) {
+    const grant = { cluster: testClusterName, serial: 1, names: '*', notAfterMs: undefined }
+    for (const signer of [untrustedOperator, a.keys]) {
       const token = makeToken(grant, signer, new Uint8Array(32).fill(4))
-      assert.equal(read(byToken(token, a)), 'foreign-operator')
+      assert.equal(readTestCredential(certificateFromToken(token, a)), 'foreign-operator')
     }
     const real = tokenOf(5)
     const stolen = { ...real, keys: tokenOf(6).keys }
-    assert.equal(read(byToken(stolen, a)), 'forged', 'without its key')
+    assert.equal(readTestCredential(certificateFromToken(stolen, a)), 'forged', 'without its key')
   })
 
   it('cannot sign revocations or further tokens', () => {
     const { keys } = tokenOf(3)
     assert.equal(
-      read(signRevocation({ cluster, serial: 9, subject: a.id }, keys)),
+      readTestCredential(
+        signRevocation({ cluster: testClusterName, serial: 9, subject: a.id }, keys),
+      ),
       'foreign-operator',
     )
-    const grant = { cluster, serial: 1, names: '*', notAfterMs: undefined }
+    const grant = { cluster: testClusterName, serial: 1, names: '*', notAfterMs: undefined }
     const child = makeToken(grant, keys, new Uint8Array(32).fill(9))
-    assert.equal(read(byToken(child, a)), 'foreign-operator')
+    assert.equal(readTestCredential(certificateFromToken(child, a)), 'foreign-operator')
   })
 })
 
 describe('the text form', () => {
   it('of certificates, tokens and keys is read as it was written', () => {
     const credentials = [certificateFor(a), revocationOf(a)]
-    const written = ['# for people', ...credentials.map(credentialText), ''].join('\n')
-    assert.deepEqual(credentialsIn(written), credentials)
-    assert.equal(credentialsIn(`${written}\nsomething else`), undefined)
+    const written = ['# for people', ...credentials.map(formatCredential), ''].join('\n')
+    assert.deepEqual(parseCredentials(written), credentials)
+    assert.equal(parseCredentials(`${written}\nsomething else`), undefined)
     const token = tokenOf(3)
-    const parsed = parseToken(`${tokenText(token)}\n`)
+    const parsed = parseToken(`${formatToken(token)}\n`)
     assert.deepEqual(parsed?.grant, token.grant)
     assert.deepEqual(parsed?.bytes, token.bytes)
     assert.equal(parsed?.keys.id, token.keys.id)
-    assert.deepEqual(parseOperator(operatorText(operator.publicKey)), operator.publicKey)
-    for (const wrong of ['', 'starling-operator:', `${operatorText(operator.publicKey)}A`]) {
-      assert.equal(parseOperator(wrong), undefined)
+    assert.deepEqual(parseOperatorKey(formatOperatorKey(operator.publicKey)), operator.publicKey)
+    for (const wrong of ['', 'starling-operator:', `${formatOperatorKey(operator.publicKey)}A`]) {
+      assert.equal(parseOperatorKey(wrong), undefined)
     }
   })
 
   it('of a token with the wrong key is invalid', () => {
     const mixed = { ...tokenOf(3), keys: tokenOf(4).keys }
-    assert.equal(parseToken(tokenText(mixed)), undefined)
+    assert.equal(parseToken(formatToken(mixed)), undefined)
   })
 })
 
@@ -236,8 +277,8 @@ it('matches names with a pattern as documented', () => {
     ['ab', '*ba*', false],
     ['', '*', true],
   ] as const) {
-    assert.equal(matches(name, pattern), expected, `${name} ${pattern}`)
+    assert.equal(matchesNamePattern(name, pattern), expected, `${name} ${pattern}`)
   }
   const slow = 'a'.repeat(64)
-  assert.equal(matches(slow, `${'*a'.repeat(31)}*b`), false)
+  assert.equal(matchesNamePattern(slow, `${'*a'.repeat(31)}*b`), false)
 })

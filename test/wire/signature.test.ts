@@ -4,7 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { encodeBody } from '../../src/wire/body.ts'
-import { Author, isSigned, keyPairFromSeed, nodeIdOf, sealer } from '../../src/wire/signature.ts'
+import {
+  createEntrySigner,
+  keyPairFromSeed,
+  nodeIdOf,
+  SignerIdentity,
+  verifySignature,
+} from '../../src/wire/signature.ts'
 import { nodeOf, recordOf } from '../core/specimens.ts'
 import { fc } from '../seed.ts'
 
@@ -31,9 +37,9 @@ describe('a key pair from a seed', () => {
         const ours = keyPairFromSeed(bytes)
         const theirs = await generateKeyPairFromSeed('Ed25519', bytes)
         const signature = await theirs.sign(payload)
-        assert.ok(isSigned(payload, new Author(ours.publicKey), signature))
+        assert.ok(verifySignature(payload, new SignerIdentity(ours.publicKey), signature))
         const other = new Uint8Array([...payload, 0])
-        assert.ok(!isSigned(other, new Author(ours.publicKey), signature))
+        assert.ok(!verifySignature(other, new SignerIdentity(ours.publicKey), signature))
       }),
       { numRuns: 20 },
     )
@@ -42,7 +48,7 @@ describe('a key pair from a seed', () => {
   it('seals with a signature that libp2p accepts', async () => {
     const node = nodeOf(1)
     const record = recordOf(node)
-    const { envelope } = sealer(node.keys)(record)
+    const { envelope } = createEntrySigner(node.keys)(record)
     const theirs = await generateKeyPairFromSeed('Ed25519', node.keys.seed)
     const payload = encodeBody(record)
     const signature = envelope.subarray(envelope.length - 64)

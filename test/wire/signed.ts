@@ -2,9 +2,9 @@
 
 import { sign } from 'node:crypto'
 import { encodeEnvelope } from '../../src/wire/body.ts'
-import type { Specimen } from '../core/specimens.ts'
+import type { NodeFixture } from '../core/specimens.ts'
 
-export function signed({ keys }: Specimen, payload: Uint8Array): Uint8Array {
+export function signedEnvelope({ keys }: NodeFixture, payload: Uint8Array): Uint8Array {
   const signature = sign(null, payload, keys.privateKey)
   return encodeEnvelope({ payload, publicKey: keys.publicKey, signature })
 }

@@ -2,26 +2,26 @@ import assert from 'node:assert/strict'
 import { sign } from 'node:crypto'
 import { describe, it } from 'node:test'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
-import { isProven, wireguardKeyOf } from '../../src/wire/wireguard-key.ts'
+import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
 
 const bytes = (fill: number) => new Uint8Array(32).fill(fill)
 const owner = keyPairFromSeed(bytes(1))
 const thief = keyPairFromSeed(bytes(2))
-const { proven } = wireguardKeyOf(bytes(3), owner.id)
+const { proven } = deriveWireguardKey(bytes(3), owner.id)
 
 describe('a WireGuard key', () => {
   it('is proven for its own node, whatever the secret', () => {
     for (let fill = 0; fill < 50; fill += 1)
-      assert.ok(isProven(wireguardKeyOf(bytes(fill), owner.id).proven, owner.id))
+      assert.ok(verifyKeyProof(deriveWireguardKey(bytes(fill), owner.id).proven, owner.id))
   })
 
   it('differs between nodes with a cloned secret', () => {
-    assert.notEqual(wireguardKeyOf(bytes(3), thief.id).proven.publicKey, proven.publicKey)
+    assert.notEqual(deriveWireguardKey(bytes(3), thief.id).proven.publicKey, proven.publicKey)
   })
 
   it("is not proven for another node by a copy, by that node's own proof, or by its signature", () => {
-    assert.ok(isProven(proven, owner.id))
-    assert.ok(!isProven(proven, thief.id))
+    assert.ok(verifyKeyProof(proven, owner.id))
+    assert.ok(!verifyKeyProof(proven, thief.id))
     const signature = sign(
       null,
       Buffer.from(`starling wireguard key of ${thief.id}`),
@@ -30,9 +30,9 @@ describe('a WireGuard key', () => {
     const resigned = Buffer.concat([Buffer.from(proven.proof, 'base64').subarray(0, 32), signature])
     const junk = [0, 1, 255].map((fill) => Buffer.alloc(96, fill))
     for (const proof of [
-      wireguardKeyOf(bytes(4), thief.id).proven.proof,
+      deriveWireguardKey(bytes(4), thief.id).proven.proof,
       ...[resigned, ...junk].map((one) => one.toString('base64')),
     ])
-      assert.ok(!isProven({ ...proven, proof }, thief.id))
+      assert.ok(!verifyKeyProof({ ...proven, proof }, thief.id))
   })
 })

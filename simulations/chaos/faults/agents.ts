@@ -9,8 +9,8 @@ import { poll } from '../../lab/poll.ts'
 import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { Witness } from '../judge/record.ts'
-import { effectMs, NotNow, type Play } from './fault.ts'
+import type { FaultEvidence } from '../judge/record.ts'
+import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const starvedCpus = '0.05'
 const stepBytes = 2 << 20
@@ -27,29 +27,29 @@ const waveMs = 1_000
 const plentyBytes = 2 * 2 ** 30
 /** Most processes keep a few descriptors in reserve. */
 const spareFiles = 2
-const askedMax = 20
+const connectionsMax = 20
 
-export const killAgent: Play = async ({ host }) => {
+export const killAgent: InjectFault = async ({ host }) => {
   const before = await pidOf(host)
   process.kill(before, 'SIGKILL')
-  return () => restarted(host, before)
+  return () => waitForRestart(host, before)
 }
 
 /** Restarts the agent with `docker restart`. Killing it instead would increase Docker's restart backoff each time. */
-export const restartAgent: Play = async ({ site, host }) => {
+export const restartAgent: InjectFault = async ({ site, host }) => {
   const before = await pidOf(host)
   await site.docker.run('restart', '--time', '10', host.agent)
-  return () => restarted(host, before)
+  return () => waitForRestart(host, before)
 }
 
-export const killReader: Play = async ({ host }) => {
-  const before = await host.readerPid()
-  if (before === 0) throw new NotNow('its agent has no reader')
+export const killMonitor: InjectFault = async ({ host }) => {
+  const before = await host.monitorPid()
+  if (before === 0) throw new FaultNotApplicable('its agent has no reader')
   process.kill(before, 'SIGKILL')
-  return () => newProcess('another process reads the kernel', () => host.readerPid(), before)
+  return () => newProcess('another process reads the kernel', () => host.monitorPid(), before)
 }
 
-export const stopAgent: Play = async ({ site, host }) => {
+export const stopAgent: InjectFault = async ({ site, host }) => {
   await pidOf(host)
   await site.docker.run('stop', '--time', '10', host.agent)
   const wasDown = (await host.agentPid()) === 0
@@ -59,18 +59,20 @@ export const stopAgent: Play = async ({ site, host }) => {
   }
 }
 
-export const freezeAgent: Play = async ({ host }) => {
+export const freezeAgent: InjectFault = async ({ host }) => {
   const pid = await pidOf(host)
-  const pids = [pid, await host.readerPid()].filter((each) => each !== 0)
+  const pids = [pid, await host.monitorPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
-  const stopped = await Promise.all(pids.map((each) => poll(() => isStopped(each), effectMs)))
+  const stopped = await Promise.all(
+    pids.map((each) => poll(() => isStopped(each), faultEffectTimeoutMs)),
+  )
   return async () => {
     for (const each of pids) process.kill(each, 'SIGCONT')
     return { what: 'processes in state T', count: stopped.filter(Boolean).length }
   }
 }
 
-export const starveAgent: Play = async ({ site, host }) => {
+export const starveAgent: InjectFault = async ({ site, host }) => {
   const pid = await pidOf(host)
   const before = await throttled(pid)
   await site.docker.run('update', '--cpus', starvedCpus, host.agent)
@@ -81,28 +83,28 @@ export const starveAgent: Play = async ({ site, host }) => {
   }
 }
 
-export const killAllAgents: Play = async ({ hosts }) => {
+export const killAllAgents: InjectFault = async ({ hosts }) => {
   const before = await Promise.all(hosts.map(pidOf))
   for (const pid of before) process.kill(pid, 'SIGKILL')
   return async () => {
-    const found = await Promise.all(hosts.map((host, at) => restarted(host, before[at] ?? 0)))
+    const found = await Promise.all(hosts.map((host, at) => waitForRestart(host, before[at] ?? 0)))
     return together('new processes of agents', found)
   }
 }
 
 /** Like an operator, waits for each agent before restarting the next. */
-export const restartInTurn: Play = async ({ site, hosts }) => {
-  const found: Witness[] = []
+export const rollingRestart: InjectFault = async ({ site, hosts }) => {
+  const found: FaultEvidence[] = []
   for (const host of hosts) {
     const before = await pidOf(host)
     await site.docker.run('restart', '--time', '10', host.agent)
-    found.push(await restarted(host, before))
+    found.push(await waitForRestart(host, before))
     await host.converged()
   }
   return async () => together('new processes of agents', found)
 }
 
-export const recreateAgent: Play = async ({ site, host }) => {
+export const recreateAgent: InjectFault = async ({ site, host }) => {
   const before = await host.agentId()
   await site.recreate(host)
   const isNew = (await host.agentId()) !== before
@@ -110,9 +112,9 @@ export const recreateAgent: Play = async ({ site, host }) => {
 }
 
 /** Replaces all agents by the earlier version and back, one at a time. */
-export const otherVersion: Play = async ({ site, hosts }) => {
+export const switchAgentVersion: InjectFault = async ({ site, hosts }) => {
   const { earlierImage } = site
-  if (earlierImage === undefined) throw new NotNow('no earlier version is known')
+  if (earlierImage === undefined) throw new FaultNotApplicable('no earlier version is known')
   let replaced = 0
   for (const host of hosts) {
     await site.change(host, { image: earlierImage })
@@ -130,7 +132,7 @@ export const otherVersion: Play = async ({ site, hosts }) => {
 }
 
 /** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
-export const littleMemory: Play = async ({ site, host }) => {
+export const limitAgentMemory: InjectFault = async ({ site, host }) => {
   const pid = await pidOf(host)
   const group = await groupOf(pid, 'memory')
   const limit = async (bytes: number): Promise<boolean> => {
@@ -169,7 +171,7 @@ export const littleMemory: Play = async ({ site, host }) => {
   }
 }
 
-export const fewFiles: Play = async ({ host }) => {
+export const limitOpenFiles: InjectFault = async ({ host }) => {
   const pid = await pidOf(host)
   const open = descriptorCount(pid)
   const before = await filesLimit(pid)
@@ -183,22 +185,22 @@ export const fewFiles: Play = async ({ host }) => {
   }
 }
 
-/** Returns the agent's pid. Rejects with `NotNow` if the agent is not running. */
+/** Returns the agent's pid. Rejects with `FaultNotApplicable` if the agent is not running. */
 export async function pidOf(host: ChaosHost): Promise<number> {
   const pid = await host.agentPid()
-  if (pid === 0) throw new NotNow('its agent does not run')
+  if (pid === 0) throw new FaultNotApplicable('its agent does not run')
   return pid
 }
 
-export const restarted = (host: ChaosHost, before: number): Promise<Witness> =>
+export const waitForRestart = (host: ChaosHost, before: number): Promise<FaultEvidence> =>
   newProcess('another process of its agent', () => host.agentPid(), before)
 
 async function newProcess(
   what: string,
   pid: () => Promise<number>,
   before: number,
-): Promise<Witness> {
-  const isAnother = await poll(async () => ![0, before].includes(await pid()), effectMs)
+): Promise<FaultEvidence> {
+  const isAnother = await poll(async () => ![0, before].includes(await pid()), faultEffectTimeoutMs)
   return { what, count: isAnother ? 1 : 0 }
 }
 
@@ -220,7 +222,7 @@ async function groupOf(pid: number, controller: string): Promise<string> {
     const [, controllers = '', path = ''] = line.split(':')
     if (controllers.split(',').includes(controller)) return `/sys/fs/cgroup/${controller}${path}`
   }
-  throw new NotNow(`no control group of the controller ${controller}`)
+  throw new FaultNotApplicable(`no control group of the controller ${controller}`)
 }
 
 async function filesLimit(pid: number): Promise<number> {
@@ -240,13 +242,13 @@ function session({ socket }: ChaosHost): ClientHttp2Session {
 
 /** Opens more connections than the agent has descriptors left. */
 async function connections(host: ChaosHost): Promise<readonly Socket[]> {
-  const sockets = Array.from({ length: askedMax }, () => connect(host.socket))
+  const sockets = Array.from({ length: connectionsMax }, () => connect(host.socket))
   for (const socket of sockets) socket.on('error', () => undefined)
   await sleep(1_000)
   return sockets
 }
 
-const together = (what: string, found: readonly Witness[]): Witness => ({
+const together = (what: string, found: readonly FaultEvidence[]): FaultEvidence => ({
   what,
   count: found.every(({ count }) => count > 0) ? found.length : 0,
 })

@@ -1,16 +1,16 @@
 /** Clock faults. libfaketime shifts the clock of one agent, because containers share the machine's wall clock. */
 
 import { pidOf, restartAgent } from './agents.ts'
-import type { Play, Victims } from './fault.ts'
+import type { FaultTargets, InjectFault } from './fault.ts'
 import { leaseBriefly } from './writes.ts'
 
 const hourMs = 3_600_000
 
-export const clockAhead: Play = (victims) => jump(victims, '+1h')
-export const clockBehind: Play = (victims) => jump(victims, '-1h')
+export const setClockAhead: InjectFault = (victims) => jump(victims, '+1h')
+export const setClockBehind: InjectFault = (victims) => jump(victims, '-1h')
 
 /** Shifts the agent's clock and restarts the agent, which reads the wall clock only at startup. */
-async function jump(victims: Victims, ahead: string) {
+async function jump(victims: FaultTargets, ahead: string) {
   const { site, host } = victims
   await pidOf(host)
   await site.setClock(host, ahead)

@@ -4,35 +4,35 @@ import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline'
 import { poll } from '../../lab/poll.ts'
-import { end } from '../../lab/programs.ts'
-import { pidOf, restarted } from './agents.ts'
-import { NotNow, type Play } from './fault.ts'
-import { writes } from './writes.ts'
+import { stopProcess } from '../../lab/programs.ts'
+import { pidOf, waitForRestart } from './agents.ts'
+import { FaultNotApplicable, type InjectFault } from './fault.ts'
+import { startLeaseChurn } from './writes.ts'
 
 const slowUs = 300_000
 const attachedWithinMs = 5_000
 
-export const slowDisk: Play = async (victims) => inject(victims, `delay_enter=${slowUs}`)
+export const slowDisk: InjectFault = async (victims) => inject(victims, `delay_enter=${slowUs}`)
 
-export const failingDisk: Play = async (victims) => inject(victims, 'error=EIO')
+export const failingDisk: InjectFault = async (victims) => inject(victims, 'error=EIO')
 
 /** Kills the process at its n-th write. */
-export const killAtSync: Play = async ({ fault, host }) => {
+export const killAtSync: InjectFault = async ({ fault, host }) => {
   const before = await pidOf(host)
   const at = 1 + Math.floor(fault.share * 4)
   const tracer = await traced(before, `signal=KILL:when=${at}`)
-  const writing = writes(host)
+  const writing = startLeaseChurn(host)
   return async () => {
     await writing.stop()
     await tracer.stop()
     if (tracer.injected === 0) return { what: 'no write came', count: 0 }
-    return restarted(host, before)
+    return waitForRestart(host, before)
   }
 }
 
-async function inject({ host }: Parameters<Play>[0], what: string) {
+async function inject({ host }: Parameters<InjectFault>[0], what: string) {
   const tracer = await traced(await pidOf(host), what)
-  const writing = writes(host)
+  const writing = startLeaseChurn(host)
   return async () => {
     await writing.stop()
     await tracer.stop()
@@ -67,11 +67,11 @@ async function traced(pid: number, what: string): Promise<Tracer> {
     const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '')
     return /^TracerPid:\s+[1-9]/m.test(status)
   }, attachedWithinMs)
-  if (!isAttached) throw new NotNow('its agent cannot be traced')
+  if (!isAttached) throw new FaultNotApplicable('its agent cannot be traced')
   return {
     get injected() {
       return injected
     },
-    stop: () => end(child, 'SIGINT'),
+    stop: () => stopProcess(child, 'SIGINT'),
   }
 }

@@ -3,15 +3,15 @@
 import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { agentService } from '../compose-file.ts'
-import type { Site } from '../site.ts'
-import { type Play, unanswered } from './fault.ts'
+import type { ChaosCluster } from '../site.ts'
+import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
 
 const callMs = 10_000
 /** How long the other hosts may take to learn that a host has left. */
 const receivedMs = 10_000
 
 /** Simulates a power cut, which destroys the host's namespace and all its kernel state. */
-export const powerOff: Play = async ({ site, host }) => {
+export const powerOff: InjectFault = async ({ site, host }) => {
   const isOff = await lostPower(site, host)
   return async () => {
     await getsPower(site, host)
@@ -20,7 +20,7 @@ export const powerOff: Play = async ({ site, host }) => {
 }
 
 /** Replaces the host with a new machine that has the same address. */
-export const replaceHost: Play = async ({ site, host }) => {
+export const replaceHost: InjectFault = async ({ site, host }) => {
   const former = await nodeOf(host)
   await lostPower(site, host)
   await site.clearState(host)
@@ -31,7 +31,7 @@ export const replaceHost: Play = async ({ site, host }) => {
 }
 
 /** Reinstalls the agent without its state. The network interface and the old bridge remain. */
-export const setUpAnew: Play = async ({ site, host }) => {
+export const reinstallHost: InjectFault = async ({ site, host }) => {
   const former = await nodeOf(host)
   const service = agentService(host.number)
   await site.compose('rm', '--stop', '--force', service)
@@ -44,9 +44,9 @@ export const setUpAnew: Play = async ({ site, host }) => {
 }
 
 /** Drains the host and makes it leave the cluster. The repair makes it join as a new node. */
-export const leaveAndJoin: Play = async ({ site, host }) => {
-  const status = await host.ask('Status').catch(unanswered)
-  await host.unhang()
+export const leaveAndJoin: InjectFault = async ({ site, host }) => {
+  const status = await host.ask('Status').catch(skipUnresponsiveAgent)
+  await host.detachContainers()
   site.mesh.sendAll(host)
   await host.ask('Leave', { force: true }, callMs)
   const prefixes = status.claims.map(({ prefix }) => prefix)
@@ -60,13 +60,13 @@ export const leaveAndJoin: Play = async ({ site, host }) => {
   }
 }
 
-async function lostPower(site: Site, host: ChaosHost): Promise<boolean> {
+async function lostPower(site: ChaosCluster, host: ChaosHost): Promise<boolean> {
   await site.detach(host)
   await site.docker.run('kill', host.holder, host.agent).catch(() => '')
   return (await host.agentPid()) === 0
 }
 
-async function getsPower(site: Site, host: ChaosHost): Promise<void> {
+async function getsPower(site: ChaosCluster, host: ChaosHost): Promise<void> {
   await site.docker.run('start', host.holder)
   await site.attach(host)
   await site.docker.run('start', host.agent)
@@ -76,7 +76,7 @@ const nodeOf = async (host: ChaosHost): Promise<string> => (await host.converged
 
 /** Waits for the other hosts to remove their routes to `prefixes`, and returns how many have. */
 async function withoutRoutes(
-  site: Site,
+  site: ChaosCluster,
   host: ChaosHost,
   prefixes: readonly string[],
 ): Promise<number> {

@@ -5,27 +5,27 @@ import { join } from 'node:path'
 import { ip, runIn } from '../../lab/iproute.ts'
 import { poll } from '../../lab/poll.ts'
 import { pool } from '../pool.ts'
-import { effectMs, NotNow, type Play } from './fault.ts'
+import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const bridge = 'starling0'
 const foreignTable = 1_000
 const manyRoutes = 50_000
 const broad = (index: number): string => `10.${index >> 8}.${index & 255}`
 
-export const deleteRoutes: Play = async ({ host }) => {
+export const deleteRoutes: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('route flush proto 83')
   return async () => ({ what: 'routes deleted', count })
 }
 
-export const flushRoutes: Play = async ({ host }) => {
+export const flushRoutes: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip(`route flush root ${pool} proto 83`)
   return async () => ({ what: 'routes flushed', count })
 }
 
 /** Replaces our routes by foreign ones with the same keys, and later removes those. */
-export const replaceRoutes: Play = async ({ host }) => {
+export const replaceRoutes: InjectFault = async ({ host }) => {
   const routes = await host.routes()
   for (const { dst } of routes) await host.ip(`route replace unreachable ${dst}`)
   return async () => {
@@ -34,32 +34,32 @@ export const replaceRoutes: Play = async ({ host }) => {
   }
 }
 
-export const dropBridgeAddress: Play = async ({ host }) => {
+export const dropBridgeAddress: InjectFault = async ({ host }) => {
   const shown = await host.ip('-j -4 addr show dev starling0')
   const [link] = JSON.parse(shown) as { addr_info: { local: string; prefixlen: number }[] }[]
   const [held] = link?.addr_info ?? []
-  if (!held) throw new NotNow('its bridge has no address')
+  if (!held) throw new FaultNotApplicable('its bridge has no address')
   await host.ip(`addr del ${held.local}/${held.prefixlen} dev starling0`)
   return async () => ({ what: 'addresses deleted', count: 1 })
 }
 
 /** Turns IP forwarding off. An agent in a container cannot turn it back on, because /proc/sys is read-only there. */
-export const stopForwarding: Play = switching('net.ipv4.ip_forward', 0)
+export const stopForwarding: InjectFault = switching('net.ipv4.ip_forward', 0)
 
-export const deleteBridge: Play = async ({ host }) => {
+export const deleteBridge: InjectFault = async ({ host }) => {
   await host.ip(`link del ${bridge}`)
   return async () => {
     const check = () => host.ip(`link show dev ${bridge}`).catch(() => undefined)
-    const isBack = await poll(check, effectMs)
+    const isBack = await poll(check, faultEffectTimeoutMs)
     return { what: 'bridges that came back', count: isBack ? 1 : 0 }
   }
 }
 
 /** Adds a /32 unreachable route for another host's container, which overrides starling's route to that subnet. */
-export const closerAlien: Play = async ({ site, host }) => {
+export const addMoreSpecificRoute: InjectFault = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   const address = other?.guest.address
-  if (address === undefined) throw new NotNow('nothing is behind the other host')
+  if (address === undefined) throw new FaultNotApplicable('nothing is behind the other host')
   await host.ip(`route replace unreachable ${address}/32`)
   return async () => {
     const shown = await host.ip(`-j route show type unreachable ${address}/32`)
@@ -68,7 +68,7 @@ export const closerAlien: Play = async ({ site, host }) => {
   }
 }
 
-export const foreignRule: Play = async ({ host, fault }) => {
+export const addForeignRule: InjectFault = async ({ host, fault }) => {
   const table = foreignTable + fault.id
   await host.ip(`route add unreachable default table ${table}`)
   await host.ip(`rule add priority 100 to ${pool} lookup ${table}`)
@@ -80,12 +80,12 @@ export const foreignRule: Play = async ({ host, fault }) => {
   }
 }
 
-export const strictSource: Play = switching('net.ipv4.conf.all.rp_filter', 1)
+export const enableStrictRpFilter: InjectFault = switching('net.ipv4.conf.all.rp_filter', 1)
 
 /**
  * Flushes the nftables ruleset. The repair restores only other programs' tables, which Docker's name resolution needs.
  */
-export const flushFirewall: Play = async ({ site, host }) => {
+export const flushFirewall: InjectFault = async ({ site, host }) => {
   const nft = (...words: string[]) => ip(`netns exec ${host.namespace} nft ${words.join(' ')}`)
   const before = await nft('list', 'ruleset')
   await nft('flush', 'ruleset')
@@ -100,7 +100,7 @@ export const flushFirewall: Play = async ({ site, host }) => {
   }
 }
 
-export const manyForeignRoutes: Play = async ({ site, host }) => {
+export const addManyForeignRoutes: InjectFault = async ({ site, host }) => {
   const lines = (verb: string) =>
     Array.from(
       { length: manyRoutes },
@@ -116,7 +116,7 @@ export const manyForeignRoutes: Play = async ({ site, host }) => {
   }
 }
 
-function switching(sysctl: string, value: 0 | 1): Play {
+function switching(sysctl: string, value: 0 | 1): InjectFault {
   return async ({ host }) => {
     const shown = await runIn(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
     return async () => {

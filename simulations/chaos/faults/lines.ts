@@ -1,51 +1,51 @@
 /** Faults of the network between hosts: connectivity, losses, and links without a carrier. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { compiled } from '../../lab/compiler.ts'
+import { compileProgram } from '../../lab/compiler.ts'
 import { ip } from '../../lab/iproute.ts'
 import { LineProgram } from '../../lab/line-program.ts'
 import { repeat } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addCounters } from '../counters.ts'
-import { isApart } from '../plan/ring.ts'
-import type { Site } from '../site.ts'
-import type { Mend, Play } from './fault.ts'
+import { areSeparatedInRing } from '../plan/ring.ts'
+import type { ChaosCluster } from '../site.ts'
+import type { InjectFault, RepairFault } from './fault.ts'
 
 const flapMs = 1_000
 const stepMs = 300
 const nobodysMac = '02:00:00:00:00:fe'
-/** The minimum and maximum delay that the `delay` fault adds. */
+/** The minimum and maximum delay that the `addLatency` fault adds. */
 const delayMs = [20, 120] as const
 
-export const cutAcross: Play = ({ site, fault, hosts }) =>
-  cut(site, fault.id, isolating(site, hosts))
+export const partitionCluster: InjectFault = ({ site, fault, hosts }) =>
+  dropFrames(site, fault.id, isolating(site, hosts))
 
-export const cutPair: Play = async ({ site, fault, hosts }) => {
+export const partitionPair: InjectFault = async ({ site, fault, hosts }) => {
   const [one, other] = macs(hosts) as [string, string]
-  return cut(site, fault.id, [...apart([one], [other])])
+  return dropFrames(site, fault.id, [...apart([one], [other])])
 }
 
-export const cutRing: Play = async ({ site, fault, hosts }) => {
+export const partitionIntoRing: InjectFault = async ({ site, fault, hosts }) => {
   const all = macs(hosts)
   const rules = hosts.flatMap((one, at) => {
     const far = hosts.flatMap((other, index) =>
-      isApart(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
+      areSeparatedInRing(fault.hosts, one.number, other.number) ? [all[index] ?? ''] : [],
     )
     const set = `{ ${far.join(', ')} }`
     return far.length === 0 ? [] : [`ether saddr ${all[at]} ether daddr ${set} counter drop`]
   })
-  return cut(site, fault.id, rules)
+  return dropFrames(site, fault.id, rules)
 }
 
 /** Disconnects the hosts one by one, then reconnects them in reverse order. */
-export const swizzle: Play = async ({ site, fault, hosts }) => {
+export const disconnectHostsInSequence: InjectFault = async ({ site, fault, hosts }) => {
   const each = Math.max(stepMs, fault.forMs / (2 * hosts.length))
-  const fixes: Mend[] = []
+  const fixes: RepairFault[] = []
   let isOver = false
   let count = 0
   const swizzling = (async () => {
     for (const [at, host] of hosts.entries()) {
-      fixes.push(await cut(site, `${fault.id}_${at}`, isolating(site, [host])))
+      fixes.push(await dropFrames(site, `${fault.id}_${at}`, isolating(site, [host])))
       if (isOver) break
       await sleep(each)
     }
@@ -62,7 +62,7 @@ export const swizzle: Play = async ({ site, fault, hosts }) => {
 }
 
 /** Delays a host's frames, by inserting a relay program between its port and the switch. */
-export const delay: Play = async ({ site, fault, host }) => {
+export const addLatency: InjectFault = async ({ site, fault, host }) => {
   const port = await portOf(site, host)
   const near = `near${fault.id}`
   const far = `far${fault.id}`
@@ -70,7 +70,7 @@ export const delay: Play = async ({ site, fault, host }) => {
   await inside(`link add ${near} type veth peer name ${far}`)
   await inside(`link set ${near} up`)
   let passed = 0
-  const program = compiled(new URL('../relay.c', import.meta.url))
+  const program = compileProgram(new URL('../relay.c', import.meta.url))
   const command = [program, port, near, ...delayMs.map(String)]
   const relay = await LineProgram.startIn(site.daemonNamespace, command, ([count]) => {
     passed = Number(count)
@@ -85,7 +85,7 @@ export const delay: Play = async ({ site, fault, host }) => {
   }
 }
 
-export const slowLine: Play = async ({ site, host }) => {
+export const limitBandwidth: InjectFault = async ({ site, host }) => {
   const port = await portOf(site, host)
   const tc = (command: string) => ip(`netns exec ${site.daemonNamespace} tc ${command}`)
   await tc(`qdisc add dev ${port} root tbf rate 100kbit burst 8kb latency 200ms`)
@@ -97,7 +97,7 @@ export const slowLine: Play = async ({ site, host }) => {
   }
 }
 
-export const smallFrames: Play = async ({ host }) => {
+export const lowerMtu: InjectFault = async ({ host }) => {
   await host.ip('link set eth0 mtu 1280')
   return async () => {
     const shown = await host.ip('-j link show dev eth0')
@@ -107,7 +107,7 @@ export const smallFrames: Play = async ({ host }) => {
 }
 
 /** Moves the host to an unused address on the same LAN. */
-export const otherAddress: Play = async ({ fault, host }) => {
+export const changeHostAddress: InjectFault = async ({ fault, host }) => {
   const other = `192.168.77.${60 + (fault.id % 60)}`
   await readdress(host, { from: host.address, to: other })
   return async () => {
@@ -118,7 +118,7 @@ export const otherAddress: Play = async ({ fault, host }) => {
 }
 
 /** Moves the host to another LAN. The switch acts as the router between the two. */
-export const otherLan: Play = async ({ site, fault, host }) => {
+export const moveToOtherLan: InjectFault = async ({ site, fault, host }) => {
   const lan = `10.77.${fault.id % 250}`
   const router = `dev ${await site.switchName()}`
   const inSwitch = `-n ${site.daemonNamespace} address`
@@ -138,7 +138,7 @@ export const otherLan: Play = async ({ site, fault, host }) => {
 }
 
 /** Gives the first host a wrong MAC address for the second, as if the second's network card had been replaced. */
-export const wrongNeighbour: Play = async ({ hosts }) => {
+export const corruptNeighbourEntry: InjectFault = async ({ hosts }) => {
   const [host, other] = hosts as [ChaosHost, ChaosHost]
   const is = (mac: string, state: string) =>
     host.ip(`neigh replace ${other.address} lladdr ${mac} dev eth0 nud ${state}`)
@@ -150,29 +150,29 @@ export const wrongNeighbour: Play = async ({ hosts }) => {
   }
 }
 
-export const oneWay: Play = async ({ site, fault, host }) => {
-  return cut(site, fault.id, [`ether saddr ${host.mac} counter drop`])
+export const blockOneDirection: InjectFault = async ({ site, fault, host }) => {
+  return dropFrames(site, fault.id, [`ether saddr ${host.mac} counter drop`])
 }
 
 /** Disconnects and reconnects the hosts repeatedly until the fault is repaired. */
-export const flap: Play = async (victims) => {
+export const flapLink: InjectFault = async (victims) => {
   let count = 0
   const stop = repeat(async () => {
-    const fix = await cutAcross(victims)
+    const fix = await partitionCluster(victims)
     await sleep(flapMs)
     count += (await fix()).count
   }, flapMs)
   return () => stop().then(() => ({ what: frames, count }))
 }
 
-export const loss: Play = async ({ site, fault, host }) => {
+export const addPacketLoss: InjectFault = async ({ site, fault, host }) => {
   const percent = 10 + Math.round(fault.share * 20)
-  return cut(site, fault.id, [
+  return dropFrames(site, fault.id, [
     `ether saddr ${host.mac} numgen random mod 100 < ${percent} counter drop`,
   ])
 }
 
-export const carrierLost: Play = async ({ site, host }) => {
+export const dropCarrier: InjectFault = async ({ site, host }) => {
   const port = await portOf(site, host)
   await ip(`-n ${site.daemonNamespace} link set ${port} down`)
   const shown = await host.ip('-j link show dev eth0')
@@ -189,17 +189,17 @@ const frames = 'frames that were dropped'
  * Installs drop rules on the switch, and returns a function that removes them. Rules must match hosts by MAC address,
  * because container traffic does not carry the hosts' IP addresses.
  */
-export async function cut(
-  site: Site,
+export async function dropFrames(
+  site: ChaosCluster,
   id: number | string,
   rules: readonly string[],
-): Promise<Mend> {
+): Promise<RepairFault> {
   const chain = { table: `bridge chaos${id}`, hook: 'forward priority 0' }
   const counters = await addCounters(site.daemonNamespace, chain, rules)
   return async () => ({ what: frames, count: await counters.remove() })
 }
 
-function isolating(site: Site, hosts: readonly ChaosHost[]): string[] {
+function isolating(site: ChaosCluster, hosts: readonly ChaosHost[]): string[] {
   const others = site.hosts.filter((host) => !hosts.includes(host))
   return [...apart(macs(hosts), macs(others))]
 }
@@ -213,7 +213,7 @@ function* apart(some: readonly string[], others: readonly string[]): Generator<s
 const macs = (hosts: readonly ChaosHost[]): readonly string[] => hosts.map(({ mac }) => mac)
 
 /** Returns the switch's end of the host's link. */
-async function portOf(site: Site, host: ChaosHost): Promise<string> {
+async function portOf(site: ChaosCluster, host: ChaosHost): Promise<string> {
   const [link] = JSON.parse(await host.ip('-j link show dev eth0')) as { link_index: number }[]
   const shown = await ip(`-n ${site.daemonNamespace} -j link show type veth`)
   const ports = JSON.parse(shown) as { ifindex: number; ifname: string }[]

@@ -4,21 +4,21 @@ import { appendFile, readFile, writeFile } from 'node:fs/promises'
 import { poll } from '../../lab/poll.ts'
 import { addCounters } from '../counters.ts'
 import { restartAgent } from './agents.ts'
-import { effectMs, type Play, type Victims } from './fault.ts'
+import { type FaultTargets, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 /** Docker's resolver in every container. */
 const resolver = '127.0.0.11'
 /** An unused address. */
 const old = '192.168.77.250'
 
-export const noNames: Play = async (victims) => {
+export const breakNameResolution: InjectFault = async (victims) => {
   const counted = await counting(victims, `ip daddr ${resolver} udp dport 53 counter drop`)
   await restartAgent(victims)
   return async () => ({ what: 'questions that were not answered', count: await counted() })
 }
 
 /** Makes the seeds' name resolve to an unused address, with an /etc/hosts entry that overrides the resolver. */
-export const oldName: Play = async (victims) => {
+export const serveStaleDnsRecord: InjectFault = async (victims) => {
   const { site, host } = victims
   const counted = await counting(victims, `ip daddr ${old} counter`)
   const file = await site.docker.inspect(host.holder, '{{.HostsPath}}')
@@ -35,11 +35,14 @@ export const oldName: Play = async (victims) => {
  * Counts outgoing packets before Docker's rules redirect them. The returned function waits for at least one packet,
  * because a restarted agent may be slow on a busy machine.
  */
-async function counting({ fault, host }: Victims, rule: string): Promise<() => Promise<number>> {
+async function counting(
+  { fault, host }: FaultTargets,
+  rule: string,
+): Promise<() => Promise<number>> {
   const chain = { table: `ip chaos${fault.id}`, hook: 'output priority -300' }
   const counters = await addCounters(host.namespace, chain, [rule])
   return async () => {
-    await poll(async () => (await counters.read()) > 0, effectMs)
+    await poll(async () => (await counters.read()) > 0, faultEffectTimeoutMs)
     return counters.remove()
   }
 }

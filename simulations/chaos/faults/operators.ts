@@ -2,11 +2,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { repeat } from '../../lab/poll.ts'
-import { NotNow, type Play, unanswered } from './fault.ts'
+import { FaultNotApplicable, type InjectFault, skipUnresponsiveAgent } from './fault.ts'
 
 const callMs = 5_000
 
-export const announceStorm: Play = async ({ host }) => {
+export const announceStorm: InjectFault = async ({ host }) => {
   let count = 0
   const stop = repeat(async (turn) => {
     const prefix = `10.200.${turn & 255}.0/24`
@@ -22,16 +22,16 @@ export const announceStorm: Play = async ({ host }) => {
 }
 
 /** Tries to evict a running node from another host, which must refuse. */
-export const evictLiving: Play = async ({ site, host }) => {
+export const evictRunningNode: InjectFault = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
-  if (!other) throw new NotNow('there is no other host')
-  const { node } = await host.ask('Status', {}, callMs).catch(unanswered)
+  if (!other) throw new FaultNotApplicable('there is no other host')
+  const { node } = await host.ask('Status', {}, callMs).catch(skipUnresponsiveAgent)
   const isReached = await other
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
     .catch(() => false)
   // Skip a host that is cut off. Its eviction may legitimately succeed, to be refuted later.
-  if (!isReached) throw new NotNow('the other host does not reach it')
+  if (!isReached) throw new FaultNotApplicable('the other host does not reach it')
   const isRefused = await other
     .ask('Evict', { node }, callMs)
     .then(() => false)
@@ -42,7 +42,7 @@ export const evictLiving: Play = async ({ site, host }) => {
 /** A non-default metric, which forces the agent to rewrite every route. */
 const otherMetric = 77
 
-export const changeSettings: Play = async ({ site, host }) => {
+export const changeSettings: InjectFault = async ({ site, host }) => {
   await site.change(host, { environment: { STARLING_METRIC: `${otherMetric}` } })
   await host.converged()
   const changed = (await host.routes()).filter(({ metric }) => metric === otherMetric)
@@ -53,9 +53,9 @@ export const changeSettings: Play = async ({ site, host }) => {
 }
 
 /** Removes all our routes from the kernel until a resync. */
-export const purge: Play = async ({ host }) => {
+export const purge: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
-  await host.ask('Purge', {}, callMs).catch(unanswered)
+  await host.ask('Purge', {}, callMs).catch(skipUnresponsiveAgent)
   const left = (await host.routes()).length
   return async () => {
     // If the agent was restarted meanwhile, the purge has already ended.

@@ -6,22 +6,22 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { poll } from '../../lab/poll.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { Site } from '../site.ts'
+import type { ChaosCluster } from '../site.ts'
 import { pidOf } from './agents.ts'
-import { NotNow, type Play } from './fault.ts'
-import { writes } from './writes.ts'
+import { FaultNotApplicable, type InjectFault } from './fault.ts'
+import { startLeaseChurn } from './writes.ts'
 
 /** How long a starting agent may take to exit or report a problem with its state. */
 const refusedMs = 10_000
 /** Long enough for several versions of the node's record to be stored. */
 const oldMs = 4_000
 
-export const fullDisk: Play = async ({ host }) => {
+export const fullDisk: InjectFault = async ({ host }) => {
   await pidOf(host)
   const filler = join(host.state, 'filler')
   const { bavail, bsize } = await statfs(host.state)
   await writeFile(filler, Buffer.alloc(bavail * bsize)).catch(() => undefined)
-  const writing = writes(host)
+  const writing = startLeaseChurn(host)
   return async () => {
     const refused = await writing.stop()
     await rm(filler)
@@ -29,7 +29,7 @@ export const fullDisk: Play = async ({ host }) => {
   }
 }
 
-export const readOnlyDisk: Play = async ({ site, host }) => {
+export const readOnlyDisk: InjectFault = async ({ site, host }) => {
   await stop(site, host)
   await mounted(host, 'ro')
   await site.docker.run('start', host.agent)
@@ -41,14 +41,14 @@ export const readOnlyDisk: Play = async ({ site, host }) => {
   }
 }
 
-export const damagedState: Play = async ({ site, fault, host }) => {
+export const damageState: InjectFault = async ({ site, fault, host }) => {
   await stop(site, host)
   const kept = `${host.state}-kept`
   const [file, damage] = choiceOf(fault.share)
   const victim = join(host.state, file)
   await mkdir(kept)
   await copyFile(victim, join(kept, file)).catch(() => {
-    throw new NotNow(`there is no file ${file}`)
+    throw new FaultNotApplicable(`there is no file ${file}`)
   })
   const other = site.hosts[(host.number + 1) % site.hosts.length] as ChaosHost
   await damage(victim, join(other.state, file))
@@ -63,7 +63,7 @@ export const damagedState: Play = async ({ site, fault, host }) => {
   }
 }
 
-export const rolledBack: Play = async ({ site, host }) => {
+export const rollBackState: InjectFault = async ({ site, host }) => {
   const kept = `${host.state}-kept`
   const earlier = await incarnationOf(host)
   await stop(site, host)
@@ -100,18 +100,18 @@ function choiceOf(share: number): readonly [string, Damage] {
   return choices[Math.floor(share * choices.length)] ?? ['own', cutOff]
 }
 
-async function stop(site: Site, host: ChaosHost): Promise<void> {
+async function stop(site: ChaosCluster, host: ChaosHost): Promise<void> {
   await pidOf(host)
   await site.docker.run('stop', '--time', '10', host.agent)
 }
 
-async function again(site: Site, host: ChaosHost): Promise<void> {
+async function again(site: ChaosCluster, host: ChaosHost): Promise<void> {
   // Restart explicitly, to bypass Docker's growing backoff for a failing container.
   await site.docker.run('restart', '--time', '10', host.agent)
 }
 
 /** Waits for the agent to exit with an error or report a storage problem. Resolves with undefined on timeout. */
-function refuses(site: Site, host: ChaosHost): Promise<true | undefined> {
+function refuses(site: ChaosCluster, host: ChaosHost): Promise<true | undefined> {
   return poll(async () => {
     // 0 while the container is running.
     if ((await site.docker.inspect(host.agent, '{{.State.ExitCode}}')) !== '0') return true

@@ -5,11 +5,11 @@ import { lstatSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { doneLine, type Facts } from '../../hostile/facts.ts'
+import { type AttackerConfig, attackFinishedLine } from '../../hostile/facts.ts'
 import { poll } from '../../lab/poll.ts'
-import { end } from '../../lab/programs.ts'
-import { Stranger } from '../stranger.ts'
-import { effectMs, type Play } from './fault.ts'
+import { stopProcess } from '../../lab/programs.ts'
+import { ForeignDevice } from '../stranger.ts'
+import { faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const port = 7871
 const attackProgram = new URL('../../hostile/attack.ts', import.meta.url).pathname
@@ -28,8 +28,8 @@ const attacks = [
 const twinAddress = (id: number): string => `192.168.77.${120 + (id % 60)}`
 const attackerAddress = (id: number): string => `192.168.77.${180 + (id % 60)}`
 
-export const takenAddress: Play = async ({ site, fault, host }) => {
-  const thief = await Stranger.arrive(site, fault.id, [host.address])
+export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
+  const thief = await ForeignDevice.arrive(site, fault.id, [host.address])
   return async () => {
     const count = await thief.sent()
     await thief.leave()
@@ -37,10 +37,10 @@ export const takenAddress: Play = async ({ site, fault, host }) => {
   }
 }
 
-export const hostileMember: Play = async ({ site, fault, hosts }) => {
+export const hostileMember: InjectFault = async ({ site, fault, hosts }) => {
   const address = attackerAddress(fault.id)
-  const attacker = await Stranger.arrive(site, fault.id, [address])
-  const facts: Facts = {
+  const attacker = await ForeignDevice.arrive(site, fault.id, [address])
+  const facts: AttackerConfig = {
     attack: attacks[Math.floor(fault.share * attacks.length)] ?? '',
     cluster: 'starling',
     port,
@@ -55,18 +55,18 @@ export const hostileMember: Play = async ({ site, fault, hosts }) => {
   })
   let isDone = false
   createInterface({ input: child.stdout }).on('line', (line) => {
-    if (line === doneLine) isDone = true
+    if (line === attackFinishedLine) isDone = true
   })
   return async () => {
     const count = await attacker.sent()
-    await end(child, 'SIGKILL')
+    await stopProcess(child, 'SIGKILL')
     await attacker.leave()
     return { what: `frames of ${facts.attack}${isDone ? '' : ', not done'}`, count }
   }
 }
 
 /** Starts a second agent, on a separate host, with a copy of this host's state and identity. */
-export const copiedIdentity: Play = async ({ site, fault, host }) => {
+export const copiedIdentity: InjectFault = async ({ site, fault, host }) => {
   const copy = join(site.project.directory, `copy${fault.id}`)
   await mkdir(copy, { mode: 0o700 })
   // Skip the socket that locks the state directory, because Node cannot copy sockets.
@@ -82,7 +82,10 @@ export const copiedIdentity: Play = async ({ site, fault, host }) => {
   await site.docker.run('run', '--detach', '--name', twin, ...options, site.project.image)
   return async () => {
     const log = async () => (await site.docker.attempt(['logs', twin])).stderr
-    const gaveWay = await poll(async () => (await log()).includes('duplicate-identity'), effectMs)
+    const gaveWay = await poll(
+      async () => (await log()).includes('duplicate-identity'),
+      faultEffectTimeoutMs,
+    )
     await site.docker.run('rm', '--force', twin)
     await rm(copy, { recursive: true })
     return { what: 'the twin gave way', count: gaveWay ? 1 : 0 }

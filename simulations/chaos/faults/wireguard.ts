@@ -3,23 +3,23 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { restartAgent } from './agents.ts'
-import { type Play, unanswered } from './fault.ts'
-import { cut } from './lines.ts'
+import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
+import { dropFrames } from './lines.ts'
 
 /** Sets the WireGuard device down. The kernel then drops its routes, which leaves only the default route. */
-export const downWireguard: Play = async ({ host }) => {
+export const takeWireguardDown: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
   await host.ip('link set starling-w down')
   return async () => ({ what: 'routes that were lost', count })
 }
 
-export const blockWireguard: Play = ({ site, fault, host }) =>
-  cut(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
+export const blockWireguard: InjectFault = ({ site, fault, host }) =>
+  dropFrames(site, fault.id, [`ether daddr ${host.mac} udp dport 7873 counter drop`])
 
 /** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
-export const newKey: Play = async (victims) => {
+export const replaceWireguardKey: InjectFault = async (victims) => {
   const { host } = victims
-  const before = (await host.ask('Status').catch(unanswered)).encryption?.publicKey
+  const before = (await host.ask('Status').catch(skipUnresponsiveAgent)).encryption?.publicKey
   await rm(join(host.state, 'wireguard-secret'))
   const restarted = await restartAgent(victims)
   return async () => {

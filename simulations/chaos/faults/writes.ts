@@ -10,7 +10,7 @@ const leaseCallMs = 2_000
  * Repeatedly allocates and releases a lease, which forces disk writes. `stop` resolves with the number of failed
  * attempts.
  */
-export function writes(host: ChaosHost): { stop(): Promise<number> } {
+export function startLeaseChurn(host: ChaosHost): { stop(): Promise<number> } {
   let refused = 0
   const stop = repeat(async (turn) => {
     await leaseBriefly(host, `write-${turn}`, leaseCallMs).catch(() => {

@@ -5,12 +5,12 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { type FaultName, kindOf } from '../plan/catalogue.ts'
-import { isApart } from '../plan/ring.ts'
-import type { Fault } from '../plan/schedule.ts'
+import { areSeparatedInRing } from '../plan/ring.ts'
+import type { ScheduledFault } from '../plan/schedule.ts'
 
 /** An injected fault with its recorded times. */
-export interface Played {
-  readonly fault: Fault
+export interface InjectedFault {
+  readonly fault: ScheduledFault
   readonly begunAtMs: Millis
   readonly bittenAtMs: Millis
   /** When the repair started. */
@@ -21,13 +21,13 @@ export interface Played {
   readonly healedAtMs: Millis | undefined
 }
 
-export interface Span {
+export interface TimeSpan {
   readonly fromMs: Millis
   readonly toMs: Millis
 }
 
 /** Identifies a stream of echoes: source host, destination host, and whether they are full-size. */
-export interface GatewayProbe {
+export interface EchoStream {
   readonly from: number
   readonly to: number
   readonly isFull: boolean
@@ -40,12 +40,12 @@ const lateMs = 300
 /** How long frames may be lost at the start and end of a fault that only reroutes them. */
 const edgeMs = 1_000
 
-export interface Excuse extends Span {
+export interface ExcusedPeriod extends TimeSpan {
   readonly name: FaultName
 }
 
 /** Returns the periods in which the faults excuse losses in this stream of echoes. */
-export function excuses(played: readonly Played[], way: GatewayProbe): Excuse[] {
+export function excusedPeriods(played: readonly InjectedFault[], way: EchoStream): ExcusedPeriod[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
       kindOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
@@ -67,10 +67,10 @@ function excusesOf(
     bittenAtMs,
     mendingAtMs = Number.POSITIVE_INFINITY,
     healedAtMs: mendedAtMs = Number.POSITIVE_INFINITY,
-  }: Played,
-  { from, to, isFull }: GatewayProbe,
+  }: InjectedFault,
+  { from, to, isFull }: EchoStream,
   pending: Millis,
-): readonly Span[] {
+): readonly TimeSpan[] {
   const { costs, rightWithinMs } = kindOf(fault.name)
   if (costs === 'full' && !isFull) return []
   if (!isHit(costs, fault.hosts, from, to)) return []
@@ -101,18 +101,18 @@ function isHit(
     case 'between':
       return hits === 2
     case 'ring':
-      return isApart(hosts, from, to)
+      return areSeparatedInRing(hosts, from, to)
   }
 }
 
 /** Returns the parts of `span` that `others` do not cover. A span may have zero length. */
-export function uncovered(span: Span, others: readonly Span[]): Span[] {
+export function uncoveredSpans(span: TimeSpan, others: readonly TimeSpan[]): TimeSpan[] {
   let rest = [span]
   for (const other of others) rest = rest.flatMap((each) => without(each, other))
   return rest
 }
 
-function without(span: Span, other: Span): Span[] {
+function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
   if (other.toMs < span.fromMs || other.fromMs > span.toMs) return [span]
   return [
     ...(span.fromMs < other.fromMs ? [{ fromMs: span.fromMs, toMs: other.fromMs }] : []),
@@ -124,20 +124,24 @@ function without(span: Span, other: Span): Span[] {
 const perSecond = 21
 
 /** Returns how many echoes these faults could excuse at most. */
-export function allowance(played: readonly Played[], hosts: number, endMs: Millis): number {
+export function maxExcusableEchoes(
+  played: readonly InjectedFault[],
+  hosts: number,
+  endMs: Millis,
+): number {
   let allowedMs = 0
   for (let from = 0; from < hosts; from += 1) {
     for (let to = 0; to < hosts; to += 1) {
       if (from === to) continue
-      allowedMs += covered(excuses(played, { from, to, isFull: true }), endMs)
+      allowedMs += covered(excusedPeriods(played, { from, to, isFull: true }), endMs)
     }
   }
   return Math.ceil((allowedMs / 1_000) * perSecond)
 }
 
 /** Returns the total time covered until `endMs`. */
-function covered(spans: readonly Span[], endMs: Millis): Millis {
+function covered(spans: readonly TimeSpan[], endMs: Millis): Millis {
   const whole = { fromMs: Math.min(endMs, ...spans.map(({ fromMs }) => fromMs)), toMs: endMs }
-  const left = uncovered(whole, spans)
+  const left = uncoveredSpans(whole, spans)
   return left.reduce((sum, { fromMs, toMs }) => sum - (toMs - fromMs), whole.toMs - whole.fromMs)
 }

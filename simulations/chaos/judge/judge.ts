@@ -3,19 +3,19 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
 import { catalogueOf } from '../../../src/messages/catalogue.ts'
-import { type FaultName, kindOf, rightMs } from '../plan/catalogue.ts'
-import type { Fault, Schedule } from '../plan/schedule.ts'
-import { allowance, type Played } from './excuse.ts'
-import { lossesOf, streamTrouble } from './losses.ts'
-import { probes } from './probes.ts'
-import type { Line } from './record.ts'
-import { plaintext, safety } from './safety.ts'
-import type { Violation } from './violation.ts'
+import { type FaultName, kindOf, recoveryMs } from '../plan/catalogue.ts'
+import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
+import { type InjectedFault, maxExcusableEchoes } from './excuse.ts'
+import { checkEchoLosses, checkTcpStreams } from './losses.ts'
+import { checkUnreachableProbes } from './probes.ts'
+import type { ChaosLogLine } from './record.ts'
+import { checkInvariants, checkPlaintextLeaks } from './safety.ts'
+import type { ChaosViolation } from './violation.ts'
 
 const { messages } = catalogueOf(features)
 
-export interface Verdict {
-  readonly violations: readonly Violation[]
+export interface ChaosResult {
+  readonly violations: readonly ChaosViolation[]
   readonly echoes: {
     readonly sent: number
     readonly good: number
@@ -40,22 +40,22 @@ export interface Verdict {
 }
 
 /** Runs all checkers on a run's log. Throws if the log has no schedule. */
-export function judge(lines: readonly Line[]): Verdict {
+export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
   const schedule = lines.find((line) => line.type === 'run')?.schedule
   if (!schedule) throw new Error('this is no run of chaos: it has no schedule')
-  const played = playedOf(lines, schedule)
+  const played = injectedFaultsOf(lines, schedule)
   const rounds = lines.flatMap((line) => (line.type === 'round' ? [line] : []))
-  const roundAt = ({ atMs = 0 }: Violation): number | undefined =>
+  const roundAt = ({ atMs = 0 }: ChaosViolation): number | undefined =>
     rounds.findLast((round) => round.atMs <= atMs)?.number
   const seen = new Set(lines.flatMap((line) => (line.type === 'event' ? [line.code] : [])))
-  const losses = lossesOf(lines, played)
+  const losses = checkEchoLosses(lines, played)
   return {
     violations: [
       ...losses.violations,
-      ...streamTrouble(lines, played),
-      ...probes(lines, played),
-      ...safety(lines, played),
-      ...(schedule.isEncrypted ? plaintext(lines) : []),
+      ...checkTcpStreams(lines, played),
+      ...checkUnreachableProbes(lines, played),
+      ...checkInvariants(lines, played),
+      ...(schedule.isEncrypted ? checkPlaintextLeaks(lines) : []),
       ...settling(lines, schedule),
       ...unwitnessed(lines, schedule),
     ].map((violation) => ({ round: roundAt(violation), ...violation })),
@@ -63,7 +63,7 @@ export function judge(lines: readonly Line[]): Verdict {
       ...totals(lines),
       excused: losses.excused,
       unexcused: losses.unexcused,
-      allowed: allowance(played, schedule.hosts, endOf(lines)),
+      allowed: maxExcusableEchoes(played, schedule.hosts, endOf(lines)),
     },
     recoveries: recoveriesOf(lines, schedule, played),
     played: counted(played.map(({ fault }) => fault.name)),
@@ -73,7 +73,10 @@ export function judge(lines: readonly Line[]): Verdict {
   }
 }
 
-export function playedOf(lines: readonly Line[], schedule: Schedule): Played[] {
+export function injectedFaultsOf(
+  lines: readonly ChaosLogLine[],
+  schedule: ChaosSchedule,
+): InjectedFault[] {
   const { rounds } = schedule
   const faults = new Map(rounds.flatMap((round) => round.faults.map((each) => [each.id, each])))
   const fixes = new Map(
@@ -96,9 +99,9 @@ export function playedOf(lines: readonly Line[], schedule: Schedule): Played[] {
  * after the round, and another fault may have stopped the agent that must restore the kernel's state.
  */
 function healedAtMs(
-  { fault, mendedAtMs }: Omit<Played, 'healedAtMs'>,
-  played: readonly Omit<Played, 'healedAtMs'>[],
-  { rounds }: Schedule,
+  { fault, mendedAtMs }: Omit<InjectedFault, 'healedAtMs'>,
+  played: readonly Omit<InjectedFault, 'healedAtMs'>[],
+  { rounds }: ChaosSchedule,
 ): Millis | undefined {
   const { realm, takesContainer } = kindOf(fault.name)
   if (mendedAtMs === undefined || !(realm === 'kernel' || takesContainer)) return mendedAtMs
@@ -113,11 +116,11 @@ function healedAtMs(
   )
   if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
   const bounds = hindering.map((other) => kindOf(other.fault.name).rightWithinMs)
-  return Math.max(...fixes) + Math.max(...bounds) - rightMs
+  return Math.max(...fixes) + Math.max(...bounds) - recoveryMs
 }
 
-function settling(lines: readonly Line[], schedule: Schedule): Violation[] {
-  return lines.flatMap((line): Violation[] => {
+function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): ChaosViolation[] {
+  return lines.flatMap((line): ChaosViolation[] => {
     if (line.type === 'quiet' && line.changes > 0) {
       const what = `${line.changes} route changes while nothing happened`
       return [{ checker: 'quiet', what, atMs: undefined, round: line.round, hosts: [] }]
@@ -134,25 +137,25 @@ function settling(lines: readonly Line[], schedule: Schedule): Violation[] {
       }))
     }
     const tookMs = rightAtMs - mendedAtMs
-    const withinMs = boundOf(schedule, round)
+    const withinMs = recoveryLimitOf(schedule, round)
     const what = `all was right ${(tookMs / 1_000).toFixed(1)} s after the last fault was mended, not within ${withinMs / 1_000} s`
     return tookMs <= withinMs ? [] : [{ checker: 'right', what, atMs: rightAtMs, round, hosts: [] }]
   })
 }
 
 /** Returns the longest recovery time allowed for any fault of the round. */
-export function boundOf({ rounds }: Schedule, number: number): Millis {
+export function recoveryLimitOf({ rounds }: ChaosSchedule, number: number): Millis {
   const faults = rounds.find((round) => round.number === number)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {
     const { rightWithinMs, rightPerHostMs } = kindOf(name)
     return rightWithinMs + rightPerHostMs * hosts.length
   })
-  return Math.max(rightMs, ...bounds)
+  return Math.max(recoveryMs, ...bounds)
 }
 
 /** Reports faults that had no observable effect, because surviving them proves nothing. */
-function unwitnessed(lines: readonly Line[], { rounds }: Schedule): Violation[] {
-  return lines.flatMap((line): Violation[] => {
+function unwitnessed(lines: readonly ChaosLogLine[], { rounds }: ChaosSchedule): ChaosViolation[] {
+  return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'mended' || line.witness.count > 0) return []
     const round = rounds.find(({ faults }) => faults.some(({ id }) => id === line.fault))
     const fault = round?.faults.find(({ id }) => id === line.fault)
@@ -162,7 +165,7 @@ function unwitnessed(lines: readonly Line[], { rounds }: Schedule): Violation[] 
   })
 }
 
-function totals(lines: readonly Line[]) {
+function totals(lines: readonly ChaosLogLine[]) {
   let sent = 0
   let good = 0
   for (const line of lines) {
@@ -173,11 +176,15 @@ function totals(lines: readonly Line[]) {
   return { sent, good }
 }
 
-function recoveriesOf(lines: readonly Line[], { rounds }: Schedule, played: readonly Played[]) {
+function recoveriesOf(
+  lines: readonly ChaosLogLine[],
+  { rounds }: ChaosSchedule,
+  played: readonly InjectedFault[],
+) {
   const recoveries = new Map<FaultName, Millis[]>()
   for (const line of lines) {
     if (line.type !== 'settled' || line.rightAtMs === undefined) continue
-    const faults: readonly Fault[] =
+    const faults: readonly ScheduledFault[] =
       rounds.find(({ number }) => number === line.round)?.faults ?? []
     const names = new Set(faults.map(({ name }) => name))
     for (const name of names) {
@@ -190,7 +197,7 @@ function recoveriesOf(lines: readonly Line[], { rounds }: Schedule, played: read
 }
 
 /** Returns the time of the last observation. */
-const endOf = (lines: readonly Line[]): Millis =>
+const endOf = (lines: readonly ChaosLogLine[]): Millis =>
   lines.reduce((end, line) => ('atMs' in line ? Math.max(end, line.atMs) : end), 0)
 
 function counted<T>(items: readonly T[]): Map<T, number> {

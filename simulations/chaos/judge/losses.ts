@@ -4,20 +4,20 @@
  */
 
 import type { FaultName } from '../plan/catalogue.ts'
-import { excuses, type Played, type Span, uncovered } from './excuse.ts'
-import type { Line } from './record.ts'
-import type { Violation } from './violation.ts'
+import { excusedPeriods, type InjectedFault, type TimeSpan, uncoveredSpans } from './excuse.ts'
+import type { ChaosLogLine } from './record.ts'
+import type { ChaosViolation } from './violation.ts'
 
-type Lost = Extract<Line, { type: 'lost' }>
+type Lost = Extract<ChaosLogLine, { type: 'lost' }>
 
-export function lossesOf(lines: readonly Line[], played: readonly Played[]) {
-  const violations: Violation[] = []
+export function checkEchoLosses(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]) {
+  const violations: ChaosViolation[] = []
   const excused = new Map<FaultName, number>()
   let unexcused = 0
   for (const line of lines) {
     // Late answers were already reported as lost.
     if (line.type !== 'lost' || line.isProbe || line.kind === 'late') continue
-    const { rest, by } = judged(line, played)
+    const { rest, by } = classifyLoss(line, played)
     if (by) excused.set(by, (excused.get(by) ?? 0) + line.count - rest)
     if (rest === 0) continue
     unexcused += rest
@@ -32,23 +32,26 @@ export function lossesOf(lines: readonly Line[], played: readonly Played[]) {
 }
 
 /** Returns the number of unexcused echoes, and the fault that excuses the others. */
-function judged(line: Lost, played: readonly Played[]): { rest: number; by?: FaultName } {
-  const whole: Span = { fromMs: line.firstMs, toMs: line.lastMs }
+function classifyLoss(
+  line: Lost,
+  played: readonly InjectedFault[],
+): { rest: number; by?: FaultName } {
+  const whole: TimeSpan = { fromMs: line.firstMs, toMs: line.lastMs }
   // No fault makes another container answer, or changes the source address.
   if (line.kind === 'wrong-responder' || line.kind === 'source-changed') return { rest: line.count }
-  const found = excuses(played, line).filter(
+  const found = excusedPeriods(played, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
   )
   const [first] = found
   if (!first) return { rest: line.count }
-  const left = uncovered(whole, found)
+  const left = uncoveredSpans(whole, found)
   const lengthMs = whole.toMs - whole.fromMs
   const leftMs = left.reduce((sum, { fromMs, toMs }) => sum + toMs - fromMs, 0)
   const rest = left.length === 0 ? 0 : Math.ceil((line.count * leftMs) / Math.max(1, lengthMs))
   return { rest, by: first.name }
 }
 
-function checkerOf({ kind }: Lost): Violation['checker'] {
+function checkerOf({ kind }: Lost): ChaosViolation['checker'] {
   if (kind === 'wrong-responder') return 'responder'
   return kind === 'source-changed' ? 'source' : 'echo'
 }
@@ -64,12 +67,15 @@ function lossText(line: Lost, count: number): string {
  * Reports TCP problems that began outside any excused period. Only the start counts, because retransmission backoff can
  * make a stall last twice as long as the fault.
  */
-export function streamTrouble(lines: readonly Line[], played: readonly Played[]): Violation[] {
-  return lines.flatMap((line): Violation[] => {
+export function checkTcpStreams(
+  lines: readonly ChaosLogLine[],
+  played: readonly InjectedFault[],
+): ChaosViolation[] {
+  return lines.flatMap((line): ChaosViolation[] => {
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
     // Treat TCP as full-size traffic, because the loss of frames of any size affects it.
-    const isExcused = excuses(played, { from, to, isFull: true }).some(
+    const isExcused = excusedPeriods(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
     if (isExcused && kind !== 'disordered') return []

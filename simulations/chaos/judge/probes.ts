@@ -5,11 +5,11 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { kindOf } from '../plan/catalogue.ts'
-import { excuses, type Played, uncovered } from './excuse.ts'
-import { type Line, nobody } from './record.ts'
-import type { Violation } from './violation.ts'
+import { excusedPeriods, type InjectedFault, uncoveredSpans } from './excuse.ts'
+import { type ChaosLogLine, unclaimedHostNumber } from './record.ts'
+import type { ChaosViolation } from './violation.ts'
 
-type Probe = Extract<Line, { type: 'lost' }>
+type Probe = Extract<ChaosLogLine, { type: 'lost' }>
 
 /** How long until the subnet of a dead host is unreachable everywhere. */
 const deadMs = 6_000
@@ -17,19 +17,27 @@ const answerMs = 1_000
 /** How long the kernel's ICMP rate limit for one sender takes to recover. */
 const emptiedMs = 10_000
 
-export function probes(lines: readonly Line[], played: readonly Played[]): Violation[] {
+export function checkUnreachableProbes(
+  lines: readonly ChaosLogLine[],
+  played: readonly InjectedFault[],
+): ChaosViolation[] {
   const free = lines.find((line) => line.type === 'free')?.prefix ?? ''
   const wasClaimed = lines.some((line) => line.type === 'node' && line.claims.includes(free))
   const silent = lines.flatMap((line) =>
     line.type === 'lost' && line.isProbe && line.kind === 'silence' ? [line] : [],
   )
   return [
-    ...silent.flatMap((line): Violation[] => {
+    ...silent.flatMap((line): ChaosViolation[] => {
       const { from, to, firstMs } = line
       const rest =
-        to === nobody ? (wasClaimed ? [] : unexcused(line, played)) : ofDead(line, played)
+        to === unclaimedHostNumber
+          ? wasClaimed
+            ? []
+            : unexcused(line, played)
+          : ofDead(line, played)
       if (rest.length === 0) return []
-      const whom = to === nobody ? 'an address that nobody has' : `host ${to}, which is dead,`
+      const whom =
+        to === unclaimedHostNumber ? 'an address that nobody has' : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
       return [{ checker: 'probe', what, atMs: firstMs, hosts: [from] }]
     }),
@@ -38,18 +46,18 @@ export function probes(lines: readonly Line[], played: readonly Played[]): Viola
 }
 
 /** Returns the periods of unanswered probes that no fault on the sending host explains. */
-function unexcused({ from, firstMs, lastMs }: Probe, played: readonly Played[]) {
+function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
-  const way = { from, to: nobody, isFull: false }
-  const spans = excuses(played, way)
-  return uncovered({ fromMs: firstMs, toMs: lastMs }, spans)
+  const way = { from, to: unclaimedHostNumber, isFull: false }
+  const spans = excusedPeriods(played, way)
+  return uncoveredSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 
 /**
  * True if several hosts were unreachable at once, so that ICMP errors may have been rate-limited. Linux sends each
  * sender only one error every 2 s, because ip_error() and icmp_send() share a limit.
  */
-function isFlooded(played: readonly Played[], fromMs: Millis, toMs: Millis): boolean {
+function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Millis): boolean {
   const gone = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
     const isMeanwhile = begunAtMs <= toMs && mendedAtMs + emptiedMs >= fromMs
     return isMeanwhile && !['nothing', 'full'].includes(kindOf(fault.name).costs)
@@ -61,7 +69,7 @@ function isFlooded(played: readonly Played[], fromMs: Millis, toMs: Millis): boo
  * Returns the faults during which these probes to a dead host should have got an error. A fault is left out if another
  * fault could have kept the sender from learning of the death.
  */
-function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly Played[]) {
+function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   return played.filter(({ fault, bittenAtMs, mendingAtMs }) => {
     if (!kindOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
@@ -76,7 +84,7 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly Pl
   })
 }
 
-function hinders(other: Played, from: number, fromMs: Millis, toMs: Millis): boolean {
+function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Millis): boolean {
   const { realm, rightWithinMs } = kindOf(other.fault.name)
   const { fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY } = other
   const isMeanwhile = begunAtMs < toMs && mendedAtMs + rightWithinMs > fromMs
@@ -84,10 +92,10 @@ function hinders(other: Played, from: number, fromMs: Millis, toMs: Millis): boo
 }
 
 /** Finds packets to the pool that reached the gateway although no fault touched routes. */
-function leaks(lines: readonly Line[], played: readonly Played[]): Violation[] {
+function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   const touching = played.filter(({ fault }) => kindOf(fault.name).costs === 'own')
-  return samples.flatMap((sample, at): Violation[] => {
+  return samples.flatMap((sample, at): ChaosViolation[] => {
     const before = samples[at - 1]
     if (!before || sample.leaked <= before.leaked) return []
     const isExcused = touching.some(

@@ -1,24 +1,24 @@
 /** The log format of a chaos run: lines of JSON with a common clock, so that the run can be evaluated again later. */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import type { Schedule } from '../plan/schedule.ts'
+import type { ChaosSchedule } from '../plan/schedule.ts'
 
 /** The host number that stands for an unclaimed subnet. It is the last of the echo program's 64 peer slots. */
-export const nobody = 63
+export const unclaimedHostNumber = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
-export interface Witness {
+export interface FaultEvidence {
   readonly what: string
   readonly count: number
 }
 
 export type LossKind = 'silence' | 'unreachable' | 'wrong-responder' | 'source-changed' | 'late'
 
-export type StreamTrouble = 'stalled' | 'broken' | 'disordered'
+export type StreamFailure = 'stalled' | 'broken' | 'disordered'
 
 /** One line of the log. Times are in ms of CLOCK_MONOTONIC, and hosts are identified by number. */
-export type Line =
-  | { readonly type: 'run'; readonly schedule: Schedule }
+export type ChaosLogLine =
+  | { readonly type: 'run'; readonly schedule: ChaosSchedule }
   | { readonly type: 'round'; readonly number: number; readonly atMs: Millis }
   /** A fault was injected. `atMs` is when injection started, and `bittenAtMs` when it took effect. */
   | {
@@ -34,7 +34,7 @@ export type Line =
       readonly fault: number
       readonly sinceMs: Millis
       readonly atMs: Millis
-      readonly witness: Witness
+      readonly witness: FaultEvidence
     }
   /**
    * The outcome of a round, after all its faults were repaired. `wrong` lists the checks that still failed at the time
@@ -131,7 +131,7 @@ export type Line =
       readonly type: 'stream'
       readonly from: number
       readonly to: number
-      readonly kind: StreamTrouble
+      readonly kind: StreamFailure
       readonly fromMs: Millis
       readonly toMs: Millis
       readonly why: string
@@ -149,12 +149,12 @@ export type Line =
       readonly text: string
     }
 
-export const printed = (line: Line): string => `${JSON.stringify(line)}\n`
+export const formatChaosLogLine = (line: ChaosLogLine): string => `${JSON.stringify(line)}\n`
 
 /** Parses a log. Throws on invalid JSON, but does not check that the lines form a run. */
-export function parsed(text: string): Line[] {
+export function parseChaosLog(text: string): ChaosLogLine[] {
   return text
     .split('\n')
     .filter((line) => line !== '')
-    .map((line) => JSON.parse(line) as Line)
+    .map((line) => JSON.parse(line) as ChaosLogLine)
 }

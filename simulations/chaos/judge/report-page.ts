@@ -4,38 +4,42 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import {
   type Chart,
   chartSvg,
-  escaped,
-  highest,
+  escapeHtml,
   legend,
+  maxY,
   type Point,
   rates,
 } from '../../report/chart.ts'
-import { page, table, violationList } from '../../report/page.ts'
+import { renderPage, renderTable, violationList } from '../../report/page.ts'
 import { median, percentile } from '../../statistics.ts'
-import { catalogue, kindOf } from '../plan/catalogue.ts'
-import { faultText, type Schedule } from '../plan/schedule.ts'
-import type { Played, Span } from './excuse.ts'
-import { boundOf, playedOf, type Verdict } from './judge.ts'
-import type { Line } from './record.ts'
-import type { Violation } from './violation.ts'
+import { faultCatalogue, kindOf } from '../plan/catalogue.ts'
+import { type ChaosSchedule, formatFault } from '../plan/schedule.ts'
+import type { InjectedFault, TimeSpan } from './excuse.ts'
+import { type ChaosResult, injectedFaultsOf, recoveryLimitOf } from './judge.ts'
+import type { ChaosLogLine } from './record.ts'
+import type { ChaosViolation } from './violation.ts'
 
-type Lost = Extract<Line, { type: 'lost' }>
-type Sample = Extract<Line, { type: 'sample' }>
+type Lost = Extract<ChaosLogLine, { type: 'lost' }>
+type Sample = Extract<ChaosLogLine, { type: 'sample' }>
 
 const evidenceMs = 5_000
 const eventsMax = 30
 /** The fault categories. A category's index selects its colour. */
-const realms = [...new Set(Object.values(catalogue).map(({ realm }) => realm))]
+const realms = [...new Set(Object.values(faultCatalogue).map(({ realm }) => realm))]
 
 /** Renders the report. Throws if the log has no schedule. */
-export function reportPage(lines: readonly Line[], verdict: Verdict, again: string): string {
+export function renderChaosReport(
+  lines: readonly ChaosLogLine[],
+  verdict: ChaosResult,
+  again: string,
+): string {
   const run = lines.find((line) => line.type === 'run')
   if (run?.type !== 'run') throw new Error('this is no run of chaos: it has no schedule')
   const { schedule } = run
-  const played = playedOf(lines, schedule)
+  const played = injectedFaultsOf(lines, schedule)
   const time = timeOf(lines)
   const title = `chaos: ${schedule.scenario}, ${schedule.hosts} hosts, seed ${schedule.seed}`
-  return page(title, [
+  return renderPage(title, [
     header(verdict, schedule, again, time),
     violationList(verdict.violations, (each) => violation(each, lines, time)),
     `<h2>What was done</h2><p>${legend(realms)}</p>`,
@@ -50,7 +54,7 @@ export function reportPage(lines: readonly Line[], verdict: Verdict, again: stri
 }
 
 /** Returns the time from the first to the last line. */
-function timeOf(lines: readonly Line[]): Span {
+function timeOf(lines: readonly ChaosLogLine[]): TimeSpan {
   let fromMs = Number.POSITIVE_INFINITY
   let toMs = 0
   for (const line of lines) {
@@ -61,7 +65,12 @@ function timeOf(lines: readonly Line[]): Span {
   return { fromMs, toMs }
 }
 
-function header(verdict: Verdict, schedule: Schedule, again: string, time: Span): string {
+function header(
+  verdict: ChaosResult,
+  schedule: ChaosSchedule,
+  again: string,
+  time: TimeSpan,
+): string {
   const { echoes, skipped } = verdict
   const excused = [...echoes.excused.values()].reduce((sum, count) => sum + count, 0)
   const share = (count: number) => (echoes.sent === 0 ? 0 : (100 * count) / echoes.sent).toFixed(1)
@@ -69,14 +78,14 @@ function header(verdict: Verdict, schedule: Schedule, again: string, time: Span)
   return `<dl><dt>played</dt><dd>${schedule.rounds.length} rounds with ${faults} faults, ${[...skipped.values()].reduce((sum, count) => sum + count, 0)} of them skipped, in ${Math.round((time.toMs - time.fromMs) / 1_000)} s</dd>
 <dt>echoes</dt><dd>${echoes.sent} sent, ${echoes.good} answered, ${excused} (${share(excused)} %) lost with an excuse, ${echoes.unexcused} without; what was played allows ${share(echoes.allowed)} %</dd>
 <dt>by TCP</dt><dd>${verdict.moved} numbers went and came back</dd>
-<dt>again</dt><dd><code>npm run chaos -- ${escaped(again)}</code></dd></dl>`
+<dt>again</dt><dd><code>npm run chaos -- ${escapeHtml(again)}</code></dd></dl>`
 }
 
 function charts(
-  lines: readonly Line[],
-  { hosts }: Schedule,
-  played: readonly Played[],
-  time: Span,
+  lines: readonly ChaosLogLine[],
+  { hosts }: ChaosSchedule,
+  played: readonly InjectedFault[],
+  time: TimeSpan,
 ): Chart[] {
   const seconds = (ms: Millis) => (ms - time.fromMs) / 1_000
   const x = { label: 's', to: seconds(time.toMs) }
@@ -84,7 +93,7 @@ function charts(
     from: seconds(begunAtMs),
     to: seconds(mendedAtMs),
     colour: realms.indexOf(kindOf(fault.name).realm),
-    what: faultText(fault),
+    what: formatFault(fault),
     hosts: fault.hosts,
   }))
   const samples = lines.filter((line) => line.type === 'sample')
@@ -111,7 +120,7 @@ function charts(
       title: 'different digests',
       lines: { 'agents that answer': digests },
       // Round up to a multiple of five, so that the ticks are whole numbers.
-      y: { to: 5 * Math.ceil(highest(digests) / 5) },
+      y: { to: 5 * Math.ceil(maxY(digests) / 5) },
     },
     {
       title: 'packets between agents, each second',
@@ -126,7 +135,7 @@ function charts(
 }
 
 /** The share of host pairs without losses, for each half second. */
-function reached(lines: readonly Line[], hosts: number, time: Span): Point[] {
+function reached(lines: readonly ChaosLogLine[], hosts: number, time: TimeSpan): Point[] {
   const stepMs = 500
   const count = Math.ceil((time.toMs - time.fromMs) / stepMs)
   const failing = Array.from({ length: count }, () => new Set<string>())
@@ -143,7 +152,7 @@ function reached(lines: readonly Line[], hosts: number, time: Span): Point[] {
   ])
 }
 
-function matrix(lines: readonly Line[], { hosts }: Schedule): string {
+function matrix(lines: readonly ChaosLogLine[], { hosts }: ChaosSchedule): string {
   const numbers = Array.from({ length: hosts }, (_, host) => host)
   const lost = lines.filter(
     (line): line is Lost => line.type === 'lost' && !line.isProbe && line.kind !== 'late',
@@ -155,28 +164,32 @@ function matrix(lines: readonly Line[], { hosts }: Schedule): string {
       .reduce((sum, line) => sum + line.count, 0)
     return count === 0 ? '' : count
   }
-  return table('from the host of the row to that of the column, excused or not', [
+  return renderTable('from the host of the row to that of the column, excused or not', [
     ['', ...numbers],
     ...numbers.map((from) => [from, ...numbers.map((to) => cell(from, to))]),
   ])
 }
 
-function recoveries({ recoveries: all }: Verdict, schedule: Schedule): string {
+function recoveries({ recoveries: all }: ChaosResult, schedule: ChaosSchedule): string {
   const rows = [...all].map(([name, times]) => {
     const boundMs = Math.max(
       ...schedule.rounds
         .filter(({ faults }) => faults.some((fault) => fault.name === name))
-        .map(({ number }) => boundOf(schedule, number)),
+        .map(({ number }) => recoveryLimitOf(schedule, number)),
     )
     const cells = [median(times), percentile(times, 99), Math.max(...times), boundMs]
     return [name, times.length, ...cells.map((ms) => `${(ms / 1_000).toFixed(1)} s`)]
   })
   const headings = ['rounds that had', 'n', 'median', 'p99', 'most', 'bound']
-  return table('after the last fault of a round was mended', [headings, ...rows])
+  return renderTable('after the last fault of a round was mended', [headings, ...rows])
 }
 
 /** Describes a violation, followed by the events on the affected hosts around that time. */
-function violation({ checker, what, atMs, hosts }: Violation, lines: readonly Line[], time: Span) {
+function violation(
+  { checker, what, atMs, hosts }: ChaosViolation,
+  lines: readonly ChaosLogLine[],
+  time: TimeSpan,
+) {
   const when = atMs === undefined ? '' : ` at ${((atMs - time.fromMs) / 1_000).toFixed(1)} s`
   const events =
     atMs === undefined

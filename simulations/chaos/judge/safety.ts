@@ -3,12 +3,12 @@
 import { overlaps, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { kindOf } from '../plan/catalogue.ts'
-import type { Played } from './excuse.ts'
-import type { Line } from './record.ts'
-import type { Checker, Violation } from './violation.ts'
+import type { InjectedFault } from './excuse.ts'
+import type { ChaosLogLine } from './record.ts'
+import type { ChaosViolation, CheckerName } from './violation.ts'
 
-type NodeLine = Extract<Line, { type: 'node' }>
-type RouteLine = Extract<Line, { type: 'route' }>
+type NodeLine = Extract<ChaosLogLine, { type: 'node' }>
+type RouteLine = Extract<ChaosLogLine, { type: 'route' }>
 
 /** The limit on resident memory. An agent in a small cluster uses 170 MB. */
 const residentMbMax = 400
@@ -26,7 +26,10 @@ const stormPrefix = '10.200.'
 /** How long after a fault's repair an agent may still log errors. */
 const errorMs = 30_000
 
-export function safety(lines: readonly Line[], played: readonly Played[]): Violation[] {
+export function checkInvariants(
+  lines: readonly ChaosLogLine[],
+  played: readonly InjectedFault[],
+): ChaosViolation[] {
   const nodes = lines.flatMap((line) => (line.type === 'node' ? [line] : []))
   const routes = lines.flatMap((line) => (line.type === 'route' ? [line] : []))
   // An agent that has just started has no claim yet.
@@ -56,7 +59,7 @@ export function safety(lines: readonly Line[], played: readonly Played[]): Viola
 }
 
 /** Reports unencrypted pool traffic, which is a violation during any fault. */
-export function plaintext(lines: readonly Line[]): Violation[] {
+export function checkPlaintextLeaks(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
   return samples
     .filter((sample, at) => sample.plaintext > (samples[at - 1]?.plaintext ?? 0))
@@ -68,12 +71,12 @@ export function plaintext(lines: readonly Line[]): Violation[] {
     }))
 }
 
-function found(checker: Checker, atMs: Millis, host: number, what: string): Violation {
+function found(checker: CheckerName, atMs: Millis, host: number, what: string): ChaosViolation {
   return { checker, what: `host${host}: ${what}`, atMs, hosts: [host] }
 }
 
 /** Reports agent processes whose memory grew too much, once per process. */
-function growing(nodes: readonly NodeLine[]): Violation[] {
+function growing(nodes: readonly NodeLine[]): ChaosViolation[] {
   // Key by host as well as pid, because pids may be reused within half an hour.
   const processes = new Map<string, { readonly first: NodeLine; isReported: boolean }>()
   return nodes.flatMap((node) => {
@@ -88,7 +91,7 @@ function growing(nodes: readonly NodeLine[]): Violation[] {
   })
 }
 
-function chatter(lines: readonly Line[]): Violation[] {
+function chatter(lines: readonly ChaosLogLine[]): ChaosViolation[] {
   const counts = new Map<string, number>()
   return lines.flatMap((line) => {
     if (line.type !== 'event') return []
@@ -110,7 +113,11 @@ function successions(nodes: readonly NodeLine[]): readonly (readonly [NodeLine, 
   })
 }
 
-function succession(before: NodeLine, after: NodeLine, played: readonly Played[]): Violation[] {
+function succession(
+  before: NodeLine,
+  after: NodeLine,
+  played: readonly InjectedFault[],
+): ChaosViolation[] {
   const { host, atMs } = after
   const meanwhile = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
     const untilMs = mendedAtMs + kindOf(fault.name).rightWithinMs
@@ -118,7 +125,7 @@ function succession(before: NodeLine, after: NodeLine, played: readonly Played[]
   })
   const isLost = meanwhile.some(({ fault }) => kindOf(fault.name).agents === 'lost')
   const isEnded = meanwhile.some(({ fault }) => kindOf(fault.name).agents !== 'none')
-  const violations: Violation[] = []
+  const violations: ChaosViolation[] = []
   const had = before.claims.join(' ')
   const has = after.claims.join(' ')
   if (!isLost && (had !== has || before.node !== after.node)) {
@@ -152,7 +159,7 @@ function routing(
   route: RouteLine,
   nodes: readonly NodeLine[],
   left: readonly string[],
-): Violation[] {
+): ChaosViolation[] {
   const { host, atMs, destination, change, isOwned } = route
   if (!isOwned) return [found('alien', atMs, host, `somebody else's route to ${destination} went`)]
   if (change === 'removed' || destination.startsWith(stormPrefix)) return []
@@ -168,7 +175,7 @@ function routing(
   return isOwn ? [found('own-subnet', atMs, host, `a route to ${destination}, its own`)] : []
 }
 
-const isDuring = (played: readonly Played[], atMs: Millis): boolean =>
+const isDuring = (played: readonly InjectedFault[], atMs: Millis): boolean =>
   played.some(
     ({ begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) =>
       begunAtMs <= atMs && atMs <= mendedAtMs + errorMs,

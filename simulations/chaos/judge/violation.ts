@@ -2,7 +2,7 @@
 
 import type { Millis } from '../../../src/core/step/rng.ts'
 
-export type Checker =
+export type CheckerName =
   // A packet was lost, or a TCP connection stalled for 1 s or broke, without a fault that explains it.
   | ('echo' | 'stream')
   // The wrong container answered, or the sender's address changed.
@@ -26,8 +26,8 @@ export type Checker =
   // An agent used over 400 MB or grew by 100 MB, held 600 files, or logged 1,000 events a minute.
   | ('memory' | 'descriptors' | 'chatter')
 
-export interface Violation {
-  readonly checker: Checker
+export interface ChaosViolation {
+  readonly checker: CheckerName
   readonly what: string
   /** When the violation occurred, if it has a specific time. */
   readonly atMs: Millis | undefined

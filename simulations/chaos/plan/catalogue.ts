@@ -4,13 +4,13 @@ import type { ProblemCode } from '../../../src/core/note.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 
 export interface FaultKind {
-  readonly realm: Realm
+  readonly realm: FaultCategory
   /** A description, shown by `--list` and in plans. */
   readonly what: string
   /** Minimum and maximum duration. Both are 0 if the fault is over at once. */
   readonly lastsMs: readonly [Millis, Millis]
-  readonly hits: Hits
-  readonly costs: Cost
+  readonly hits: FaultScope
+  readonly costs: AllowedLoss
   /**
    * The affected hosts cannot have another fault in the same round, because this one removes their agents or
    * namespaces.
@@ -30,16 +30,16 @@ export interface FaultKind {
    * Problems that agents deliberately keep reporting for a while after the fault. All other checks keep the normal time
    * limit.
    */
-  readonly lingering?: Lingering
+  readonly lingering?: LingeringProblems
 }
 
-export interface Lingering {
+export interface LingeringProblems {
   readonly codes: readonly ProblemCode[]
   readonly forMs: Millis
 }
 
 /** The part of a host that is affected. */
-export type Realm =
+export type FaultCategory =
   | 'agent'
   | 'host'
   | 'line'
@@ -60,7 +60,7 @@ export type AgentHarm = 'none' | 'ended' | 'lost'
  * Which hosts a fault targets. `minority` is fewer than half. `pair` is two hosts and `ring` is all hosts, both in a
  * significant order.
  */
-export type Hits = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
+export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 
 /**
  * Which echoes may be lost during a fault and the recovery from it:
@@ -71,10 +71,10 @@ export type Hits = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
  * - `full`: like `own`, but only full-size echoes.
  * - `edges`: like `across`, but only as the fault starts and ends.
  */
-export type Cost = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
+export type AllowedLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
 /** The recovery time that every round is allowed at least. */
-export const rightMs = 10_000
+export const recoveryMs = 10_000
 /** Long enough to notice that a node was displaced and to evict it. */
 const evictedMs = 20_000
 
@@ -85,7 +85,7 @@ const common = {
   takesContainer: false,
   isDeath: false,
   agents: 'none',
-  rightWithinMs: rightMs,
+  rightWithinMs: recoveryMs,
   rightPerHostMs: 0,
 } as const
 const agent = { ...common, realm: 'agent', isAlone: true, agents: 'ended' } as const
@@ -104,7 +104,7 @@ const names = { ...agent, realm: 'names' } as const
 const operator = { ...common, realm: 'operator' } as const
 const kernel = { ...common, realm: 'kernel', costs: 'own' } as const
 
-export const catalogue = {
+export const faultCatalogue = {
   'kill-agent': { ...agent, what: 'kill -9 of an agent; Docker starts it again', lastsMs: [0, 0] },
   'kill-reader': {
     ...agent,
@@ -453,6 +453,6 @@ export const catalogue = {
   },
 } as const satisfies Record<string, FaultKind>
 
-export type FaultName = keyof typeof catalogue
+export type FaultName = keyof typeof faultCatalogue
 
-export const kindOf = (name: FaultName): FaultKind => catalogue[name]
+export const kindOf = (name: FaultName): FaultKind => faultCatalogue[name]

@@ -1,8 +1,8 @@
 /** Scenarios: which faults are drawn, and how many overlap. */
 
-import { catalogue, type FaultName } from './catalogue.ts'
+import { type FaultName, faultCatalogue } from './catalogue.ts'
 
-export interface Scenario {
+export interface ChaosScenario {
   readonly name: string
   readonly promise: string
   readonly faults: readonly FaultName[]
@@ -68,7 +68,7 @@ const disks: readonly FaultName[] = [
 ]
 const wireguard: readonly FaultName[] = ['down-wireguard', 'block-wireguard', 'new-key']
 
-export const scenarios: readonly Scenario[] = [
+export const scenarios: readonly ChaosScenario[] = [
   {
     name: 'kill-peers',
     promise: 'agents that are killed, stopped, frozen and starved cost not one echo',
@@ -150,7 +150,9 @@ export const scenarios: readonly Scenario[] = [
   {
     name: 'everything',
     promise: 'all of it together, without encryption',
-    faults: (Object.keys(catalogue) as FaultName[]).filter((name) => !wireguard.includes(name)),
+    faults: (Object.keys(faultCatalogue) as FaultName[]).filter(
+      (name) => !wireguard.includes(name),
+    ),
     faultsMax: 4,
   },
 ]

@@ -5,10 +5,10 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { Reduction } from '../../shrink.ts'
 import { Random } from '../../sim/random.ts'
-import { type FaultName, type Hits, kindOf } from './catalogue.ts'
-import type { Scenario } from './scenarios.ts'
+import { type FaultName, type FaultScope, kindOf } from './catalogue.ts'
+import type { ChaosScenario } from './scenarios.ts'
 
-export interface Fault {
+export interface ScheduledFault {
   /** The fault's number within the whole schedule, starting at 1. */
   readonly id: number
   readonly name: FaultName
@@ -22,20 +22,20 @@ export interface Fault {
 }
 
 /** A group of overlapping faults. After all are repaired, the cluster must recover and then stay unchanged. */
-export interface Round {
+export interface FaultRound {
   /** The round's number, starting at 1. */
   readonly number: number
   readonly forMs: Millis
-  readonly faults: readonly Fault[]
+  readonly faults: readonly ScheduledFault[]
 }
 
-export interface Schedule {
+export interface ChaosSchedule {
   readonly seed: number
   readonly hosts: number
   readonly durationMs: Millis
   readonly scenario: string
   readonly isEncrypted?: true
-  readonly rounds: readonly Round[]
+  readonly rounds: readonly FaultRound[]
   /** The number of faults originally drawn, including any that were filtered out afterwards. */
   readonly drawn: number
 }
@@ -44,23 +44,28 @@ export interface ScheduleOptions {
   readonly seed: number
   readonly hosts: number
   readonly durationMs: Millis
-  readonly scenario: Scenario
+  readonly scenario: ChaosScenario
 }
 
 const roundMs: readonly [Millis, Millis] = [5_000, 30_000]
 /** The planned time for recovery and the quiet period. */
-export const mendedMs = 12_000
+export const recoveryPeriodMs = 12_000
 
 /** Draws rounds until the duration is over, but at least one. */
-export function drawSchedule({ seed, hosts, durationMs, scenario }: ScheduleOptions): Schedule {
+export function randomSchedule({
+  seed,
+  hosts,
+  durationMs,
+  scenario,
+}: ScheduleOptions): ChaosSchedule {
   const random = new Random(seed)
-  const rounds: Round[] = []
+  const rounds: FaultRound[] = []
   let id = 1
   for (let elapsedMs = 0; rounds.length === 0 || elapsedMs < durationMs; ) {
     const round = drawRound(rounds.length + 1, { random: random.fork(), hosts, scenario, id })
     rounds.push(round)
     id += round.faults.length
-    elapsedMs += round.forMs + mendedMs
+    elapsedMs += round.forMs + recoveryPeriodMs
   }
   const { name, isEncrypted } = scenario
   return {
@@ -75,10 +80,10 @@ export function drawSchedule({ seed, hosts, durationMs, scenario }: ScheduleOpti
 }
 
 /** Keeps only some faults, and removes empty rounds. */
-export function reduced(
-  schedule: Schedule,
-  keeps: (fault: Fault, round: Round) => boolean,
-): Schedule {
+export function filterSchedule(
+  schedule: ChaosSchedule,
+  keeps: (fault: ScheduledFault, round: FaultRound) => boolean,
+): ChaosSchedule {
   const rounds = schedule.rounds
     .map((round) => ({ ...round, faults: round.faults.filter((fault) => keeps(fault, round)) }))
     .filter(({ faults }) => faults.length > 0)
@@ -86,16 +91,23 @@ export function reduced(
 }
 
 /** Returns the options that play the same schedule again. */
-export function replay({ scenario, hosts, durationMs, seed, rounds, drawn }: Schedule): string {
+export function replayArguments({
+  scenario,
+  hosts,
+  durationMs,
+  seed,
+  rounds,
+  drawn,
+}: ChaosSchedule): string {
   const ids = rounds.flatMap(({ faults }) => faults.map(({ id }) => id))
   const only = ids.length === drawn ? '' : ` --only ${ids.join()}`
   return `--scenario ${scenario} --hosts ${hosts} --duration ${durationMs / 1_000} --seed ${seed}${only}`
 }
 
-export function scheduleText(schedule: Schedule): string {
+export function formatSchedule(schedule: ChaosSchedule): string {
   const seconds = (ms: Millis) => `${(ms / 1_000).toFixed(1)} s`
   return [
-    replay(schedule),
+    replayArguments(schedule),
     ...schedule.rounds.flatMap(({ number, forMs, faults }) => [
       `round ${number}, ${seconds(forMs)}`,
       ...faults.map(
@@ -111,16 +123,16 @@ function drawRound(
   around: {
     readonly random: Random
     readonly hosts: number
-    readonly scenario: Scenario
+    readonly scenario: ChaosScenario
     readonly id: number
   },
-): Round {
+): FaultRound {
   const { random, hosts, scenario } = around
   const forMs = Math.round(random.between(...roundMs))
   const count = 1 + random.below(scenario.faultsMax)
   const taken = new Set<number>()
   const touched = new Set<number>()
-  const drawn: Omit<Fault, 'id'>[] = []
+  const drawn: Omit<ScheduledFault, 'id'>[] = []
   for (let index = 0; index < count; index += 1) {
     const [name] = random.sample(scenario.faults, 1)
     if (name === undefined) break
@@ -145,7 +157,7 @@ function drawFault(
     /** Hosts whose network or kernel is affected, and whose namespace must therefore stay. */
     readonly touched: Set<number>
   },
-): Omit<Fault, 'id'> | undefined {
+): Omit<ScheduledFault, 'id'> | undefined {
   const { random, taken, touched } = around
   const kind = kindOf(name)
   const [least, greatest] = kind.lastsMs
@@ -168,7 +180,7 @@ function drawFault(
 
 /** Picks a fault's target hosts from `free`. Returns an empty list if there are too few. */
 function hitBy(
-  hits: Hits,
+  hits: FaultScope,
   free: readonly number[],
   hosts: number,
   share: number,
@@ -192,17 +204,17 @@ function hitBy(
   }
 }
 
-export const faultsOf = ({ rounds }: Schedule): readonly Fault[] =>
+export const faultsOf = ({ rounds }: ChaosSchedule): readonly ScheduledFault[] =>
   rounds.flatMap(({ faults }) => faults)
 
-export const faultText = ({ id, name, hosts }: Fault): string =>
+export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
   `#${id} ${name} of ${hosts.join(' ')}: ${kindOf(name).what}`
 
 /** Returns the steps for shrinking a schedule: first dropping whole rounds, then single faults. */
-export function reductionsOf(schedule: Schedule): Reduction<Schedule>[] {
+export function smallerSchedules(schedule: ChaosSchedule): Reduction<ChaosSchedule>[] {
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
-    const fewer = reduced(each, ({ id }) => !ids.includes(id))
+    const fewer = filterSchedule(each, ({ id }) => !ids.includes(id))
     const { length } = faultsOf(fewer)
     return length > 0 && length < faultsOf(each).length ? fewer : undefined
   })

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { release } from 'node:os'
 import { promisify } from 'node:util'
 import { gunzip } from 'node:zlib'
-import { seesHost, textOf } from './fact.ts'
+import { canSeeHostProcesses, tryReadText } from './fact.ts'
 
 /** Maps each module to its kernel config option. */
 const options = {
@@ -27,17 +27,17 @@ const options = {
   xt_comment: 'NETFILTER_XT_MATCH_COMMENT',
 } as const
 
-export type Module = keyof typeof options
+export type KernelModule = keyof typeof options
 
 /**
  * A module's availability. `replaced` means that an upgrade removed the running kernel's module files, and `unknown`
  * that this process cannot see enough to tell.
  */
-export type Presence = 'there' | 'not-built' | 'not-installed' | 'replaced' | 'unknown'
+export type ModuleAvailability = 'there' | 'not-built' | 'not-installed' | 'replaced' | 'unknown'
 
-export interface Kernel {
+export interface KernelModules {
   readonly release: string
-  readonly modules: Readonly<Record<Module, Presence>>
+  readonly modules: Readonly<Record<KernelModule, ModuleAvailability>>
 }
 
 /** A field is undefined if this process cannot read its file. */
@@ -51,26 +51,28 @@ export interface KernelFiles {
   readonly hasOtherKernel: boolean
 }
 
-export async function readKernel(): Promise<Kernel> {
+export async function readKernelModules(): Promise<KernelModules> {
   const directory = `/lib/modules/${release()}`
   const others = globSync('/lib/modules/*/modules.dep')
   const files: KernelFiles = {
     config: await readConfig(),
-    loaded: await textOf('/proc/modules'),
-    installed: await textOf(`${directory}/modules.dep`),
-    builtIn: await textOf(`${directory}/modules.builtin`),
+    loaded: await tryReadText('/proc/modules'),
+    installed: await tryReadText(`${directory}/modules.dep`),
+    builtIn: await tryReadText(`${directory}/modules.builtin`),
     // Only meaningful on the host: a container image may contain the modules of an unrelated kernel.
-    hasOtherKernel: others.length > 0 && (await seesHost()),
+    hasOtherKernel: others.length > 0 && (await canSeeHostProcesses()),
   }
-  return { release: release(), modules: modulesOf((module) => presenceOf(module, files)) }
+  return { release: release(), modules: mapModules((module) => availabilityOf(module, files)) }
 }
 
-export const modulesOf = (presence: (module: Module) => Presence): Kernel['modules'] =>
+export const mapModules = (
+  presence: (module: KernelModule) => ModuleAvailability,
+): KernelModules['modules'] =>
   Object.fromEntries(
-    Object.keys(options).map((name) => [name, presence(name as Module)]),
-  ) as Kernel['modules']
+    Object.keys(options).map((name) => [name, presence(name as KernelModule)]),
+  ) as KernelModules['modules']
 
-export function presenceOf(module: Module, files: KernelFiles): Presence {
+export function availabilityOf(module: KernelModule, files: KernelFiles): ModuleAvailability {
   const { config, loaded = '', installed, builtIn } = files
   const value = config && (config.get(options[module]) ?? 'n')
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { hasNetAdmin } from '../host/abilities.ts'
-import { type Fact, known, textOf, unknown } from './fact.ts'
+import { type HostFact, knownFact, tryReadText, unknownFact } from './fact.ts'
 
 /** The checked settings by their path below /proc/sys/net. Undefined if the kernel does not have the setting. */
 export type Sysctls = ReadonlyMap<string, string | undefined>
@@ -24,22 +24,24 @@ export async function readSysctls(links: readonly string[]): Promise<Sysctls> {
       `ipv6/conf/${link}/accept_ra`,
     ]),
   ]
-  const read = paths.map(async (path) => [path, await textOf(`/proc/sys/net/${path}`)] as const)
+  const read = paths.map(
+    async (path) => [path, await tryReadText(`/proc/sys/net/${path}`)] as const,
+  )
   return new Map(await Promise.all(read))
 }
 
-export async function readLinks(): Promise<ReadonlyMap<string, number>> {
+export async function readLinkMtus(): Promise<ReadonlyMap<string, number>> {
   const names = await readdir('/sys/class/net').catch(() => [])
   const read = names.map(
-    async (name) => [name, Number(await textOf(`/sys/class/net/${name}/mtu`))] as const,
+    async (name) => [name, Number(await tryReadText(`/sys/class/net/${name}/mtu`))] as const,
   )
   // Entries without an MTU, such as bonding_masters, are not interfaces.
   return new Map((await Promise.all(read)).filter(([, mtu]) => Number.isInteger(mtu)))
 }
 
 /** True if the socket at `path` was created in this network namespace and under this path. */
-export async function isSocketHere(path: string): Promise<boolean> {
-  const sockets = await textOf('/proc/net/unix')
+export async function isSocketInThisNamespace(path: string): Promise<boolean> {
+  const sockets = await tryReadText('/proc/net/unix')
   // The columns are Num, RefCount, Protocol, Flags, Type, St, Inode and Path. Match only listening sockets, because an
   // accepted connection is listed in its client's namespace.
   const listens = (line: string): boolean =>
@@ -47,7 +49,7 @@ export async function isSocketHere(path: string): Promise<boolean> {
   return (sockets ?? '').split('\n').some(listens)
 }
 
-export const readNetAdmin = async (): Promise<Fact<boolean>> =>
+export const readNetAdmin = async (): Promise<HostFact<boolean>> =>
   existsSync('/proc/self/status')
-    ? known(hasNetAdmin())
-    : unknown('/proc does not show capabilities', 'mount /proc')
+    ? knownFact(hasNetAdmin())
+    : unknownFact('/proc does not show capabilities', 'mount /proc')

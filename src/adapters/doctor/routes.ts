@@ -2,7 +2,7 @@
 
 import { parseAddress } from '../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parsePrefix, prefix } from '../../core/ip/prefix.ts'
-import { ask, textOf } from './fact.ts'
+import { readProgramOutput, tryReadText } from './fact.ts'
 
 export interface HostRoute {
   readonly prefix: Prefix
@@ -23,7 +23,8 @@ export interface HostRoutes {
 
 export async function readRoutes(): Promise<HostRoutes> {
   // -N prints protocols as numbers, because the names depend on a file.
-  const show = (family: string) => ask('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')
+  const show = (family: string) =>
+    readProgramOutput('ip', '-N', '-j', family, 'route', 'show', 'table', 'all')
   const [v4, v6] = await Promise.all([show('-4'), show('-6')])
   return v4.isKnown && v6.isKnown
     ? { routes: [...parseIpRoutes(v4.value, 4), ...parseIpRoutes(v6.value, 6)], isWhole: true }
@@ -111,7 +112,7 @@ async function ofProc6(): Promise<HostRoute[]> {
 }
 
 async function rows(path: string): Promise<string[][]> {
-  const lines = (await textOf(path))?.split('\n').filter((line) => line !== '') ?? []
+  const lines = (await tryReadText(path))?.split('\n').filter((line) => line !== '') ?? []
   return lines.map((line) => line.trim().split(/\s+/))
 }
 

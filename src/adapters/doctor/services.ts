@@ -4,28 +4,35 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { parseJson } from '../../wire/files/json.ts'
-import { type Fact, known, readText, seesHost, textOf, unknown } from './fact.ts'
+import {
+  canSeeHostProcesses,
+  type HostFact,
+  knownFact,
+  readText,
+  tryReadText,
+  unknownFact,
+} from './fact.ts'
 
-export interface Networkd {
+export interface NetworkdFacts {
   readonly isRunning: boolean
   readonly managesForeignRoutes: boolean
   /** The .network file that systemd-networkd applies to the container bridge. Empty if there is none. */
   readonly bridgeFile: string
 }
 
-export interface NetworkManager {
+export interface NetworkManagerFacts {
   readonly isRunning: boolean
   /** Name patterns of the interfaces that NetworkManager does not manage. */
   readonly unmanaged: readonly string[]
 }
 
-export interface Docker {
+export interface DockerFacts {
   readonly isThere: boolean
   /** The pools for networks without an explicit subnet. Undefined for Docker's defaults. */
   readonly pools: readonly string[] | undefined
 }
 
-export async function readNetworkd(bridge: string): Promise<Fact<Networkd>> {
+export async function readNetworkd(bridge: string): Promise<HostFact<NetworkdFacts>> {
   const running = await runs('/run/systemd/netif/state', 'systemd-networkd')
   if (!running.isKnown) return running
   const places = ['/etc/systemd', '/run/systemd', '/usr/local/lib/systemd', '/usr/lib/systemd']
@@ -35,17 +42,17 @@ export async function readNetworkd(bridge: string): Promise<Fact<Networkd>> {
   )
   const isOff = /^(no|false|off|n|f|0)$/i.test(values.at(-1) ?? 'yes')
   const bridgeFile = await networkFileOf(bridge)
-  return known({ isRunning: running.value, managesForeignRoutes: !isOff, bridgeFile })
+  return knownFact({ isRunning: running.value, managesForeignRoutes: !isOff, bridgeFile })
 }
 
 async function networkFileOf(link: string): Promise<string> {
-  const index = await textOf(`/sys/class/net/${link}/ifindex`)
-  const text = (await textOf(`/run/systemd/netif/links/${index ?? ''}`)) ?? ''
+  const index = await tryReadText(`/sys/class/net/${link}/ifindex`)
+  const text = (await tryReadText(`/run/systemd/netif/links/${index ?? ''}`)) ?? ''
   const isLeftAlone = /^ADMIN_STATE=unmanaged$/m.test(text)
   return isLeftAlone ? '' : (/^NETWORK_FILE=(.+)$/m.exec(text)?.[1] ?? '')
 }
 
-export async function readNetworkManager(): Promise<Fact<NetworkManager>> {
+export async function readNetworkManager(): Promise<HostFact<NetworkManagerFacts>> {
   const running = await runs('/run/NetworkManager', 'NetworkManager')
   if (!running.isKnown) return running
   const places = ['/etc/NetworkManager', '/run/NetworkManager', '/usr/lib/NetworkManager']
@@ -55,21 +62,23 @@ export async function readNetworkManager(): Promise<Fact<NetworkManager>> {
       [...list.matchAll(/interface-name:=?([^;,\s]+)/g)].map(([, name = '']) => name),
     ),
   )
-  return known({ isRunning: running.value, unmanaged })
+  return knownFact({ isRunning: running.value, unmanaged })
 }
 
-export async function readDocker(links: ReadonlyMap<string, number>): Promise<Fact<Docker>> {
+export async function readDocker(
+  links: ReadonlyMap<string, number>,
+): Promise<HostFact<DockerFacts>> {
   const text = await readText('/etc/docker/daemon.json')
   if (!text.isKnown) return text
   const isThere = existsSync('/var/run/docker.sock') || links.has('docker0')
   if (text.value === undefined) {
     // Inside a container, the file may exist on the host without being visible.
-    if (isThere && !(await seesHost())) return elsewhere("Docker's settings")
-    return known({ isThere, pools: undefined })
+    if (isThere && !(await canSeeHostProcesses())) return elsewhere("Docker's settings")
+    return knownFact({ isThere, pools: undefined })
   }
   const parsed = parseJson(text.value || '{}')
   if ('faultAt' in parsed) {
-    return unknown(
+    return unknownFact(
       `/etc/docker/daemon.json is not JSON: ${parsed.faultAt}`,
       'correct it: dockerd does not start with it',
     )
@@ -77,17 +86,17 @@ export async function readDocker(links: ReadonlyMap<string, number>): Promise<Fa
   const { 'default-address-pools': pools } = (parsed.value ?? {}) as {
     'default-address-pools'?: { base?: string }[]
   }
-  return known({ isThere, pools: pools?.map(({ base }) => String(base)) })
+  return knownFact({ isThere, pools: pools?.map(({ base }) => String(base)) })
 }
 
 /** Detects a running program by a file that it creates. */
-async function runs(trace: string, name: string): Promise<Fact<boolean>> {
-  if (existsSync(trace)) return known(true)
-  return (await seesHost()) ? known(false) : elsewhere(`whether ${name} runs`)
+async function runs(trace: string, name: string): Promise<HostFact<boolean>> {
+  if (existsSync(trace)) return knownFact(true)
+  return (await canSeeHostProcesses()) ? knownFact(false) : elsewhere(`whether ${name} runs`)
 }
 
-const elsewhere = (what: string): Fact<never> =>
-  unknown(`this container cannot see ${what}`, 'run starling doctor on the host itself')
+const elsewhere = (what: string): HostFact<never> =>
+  unknownFact(`this container cannot see ${what}`, 'run starling doctor on the host itself')
 
 /** Reads a configuration file and the files in its drop-in directories. Later ones take precedence. */
 async function configurations(
@@ -105,7 +114,7 @@ async function configurations(
   const later = [...named.values()].sort((a, b) => (basename(a) < basename(b) ? -1 : 1))
   const texts: string[] = []
   for (const path of [...places.map((place) => `${place}/${file}`), ...later]) {
-    const text = await textOf(path)
+    const text = await tryReadText(path)
     const isSecondMain = !later.includes(path) && texts.length > 0
     if (text !== undefined && !isSecondMain) texts.push(text)
   }

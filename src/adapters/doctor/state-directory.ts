@@ -5,10 +5,10 @@ import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { codeOf } from '../../ports/thrown.ts'
-import { type Fact, known, unknown } from './fact.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { type HostFact, knownFact, unknownFact } from './fact.ts'
 
-export interface StateDirectory {
+export interface StateDirectorySpace {
   /** The directory, or its closest existing parent. */
   readonly path: string
   readonly freeBytes: number
@@ -16,35 +16,35 @@ export interface StateDirectory {
   readonly freeFiles: number | undefined
 }
 
-export async function readStateDirectory(wanted: string): Promise<Fact<StateDirectory>> {
+export async function readStateDirectory(wanted: string): Promise<HostFact<StateDirectorySpace>> {
   for (let path = wanted; ; path = dirname(path)) {
     try {
       const { bavail, bsize, files, ffree } = await statfs(path)
       const freeFiles = files === 0 ? undefined : ffree
-      return known({ path, freeBytes: bavail * bsize, freeFiles })
+      return knownFact({ path, freeBytes: bavail * bsize, freeFiles })
     } catch (thrown) {
-      const code = codeOf(thrown)
+      const code = errorCodeOf(thrown)
       if (code !== 'ENOENT' || path === dirname(path)) {
-        return unknown(`${path} cannot be inspected (${code})`, 'run it as root')
+        return unknownFact(`${path} cannot be inspected (${code})`, 'run it as root')
       }
     }
   }
 }
 
-/** The duration of one fsync, or an error code. ETIMEDOUT if it took longer than `patienceMs`. */
-export type Write = { readonly ms: number } | { readonly error: string }
+/** The duration of one fsync, or an error code. ETIMEDOUT if it took longer than `fsyncTimeoutMs`. */
+export type FsyncResult = { readonly ms: number } | { readonly error: string }
 
-export const patienceMs = 5_000
+export const fsyncTimeoutMs = 5_000
 
 /**
  * Times the fsync of a temporary file. Uses a child process, because a process that is blocked on a hung disk cannot
  * exit.
  */
-export async function writeOnce(directory: string): Promise<Write> {
+export async function measureFsync(directory: string): Promise<FsyncResult> {
   const path = join(directory, `.doctor-${process.pid}-${Date.now()}`)
   const child = spawn(process.execPath, ['-e', program, path], {
     stdio: ['ignore', 'pipe', 'ignore'],
-    signal: AbortSignal.timeout(patienceMs),
+    signal: AbortSignal.timeout(fsyncTimeoutMs),
     killSignal: 'SIGKILL',
   })
   try {
@@ -54,7 +54,7 @@ export async function writeOnce(directory: string): Promise<Write> {
   } catch (thrown) {
     child.unref()
     child.stdout.destroy()
-    return { error: codeOf(thrown) === 'ABORT_ERR' ? 'ETIMEDOUT' : codeOf(thrown) }
+    return { error: errorCodeOf(thrown) === 'ABORT_ERR' ? 'ETIMEDOUT' : errorCodeOf(thrown) }
   }
 }
 

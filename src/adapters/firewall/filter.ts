@@ -1,39 +1,39 @@
 /** Computes the changes to the iptables `filter` table that allow forwarding to and from the bridge. */
 
-import type { Opening } from '../../core/kernel/resources.ts'
-import type { SavedTable as Filter } from './flavours.ts'
+import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { IptablesTable as Filter } from './flavours.ts'
 import { bridgeRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
 
-export interface OwnRules {
+export interface OwnIptablesRules {
   readonly chain: string
   readonly jump: string
 }
 
-export const ownRulesOf = (name: string): OwnRules => {
+export const ownRulesOf = (name: string): OwnIptablesRules => {
   const chain = name.toUpperCase()
   return { chain, jump: `-m comment --comment ${name} -j ${chain}` }
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const isRestrictive = (filter: Filter, ours: OwnRules): boolean =>
+export const isRestrictive = (filter: Filter, ours: OwnIptablesRules): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
 
-export const isOpened = (filter: Filter, ours: OwnRules): boolean =>
+export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesRules): boolean =>
   jumpsIn(filter, ours).length > 0
 
 /**
  * Whether a rule jumps to our chain. Ignores the rule's comment, which nft drops when it saves and restores rules. The
  * restored copy may exist alongside the original.
  */
-const leadsTo = ({ chain }: OwnRules, rule: string): boolean =>
+const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /** Returns the input for `iptables-restore --noflush`. Empty if nothing has to change. */
-export function openingLines(
+export function openForwardScript(
   filter: Filter,
-  ours: OwnRules,
-  { bridge, relay, pools }: Opening,
+  ours: OwnIptablesRules,
+  { bridge, relay, pools }: ForwardOpening,
 ): string {
   const { chain, jump } = ours
   const hasDockersPolicy = hasDockerChains(filter) || hasPassChain(filter)
@@ -64,9 +64,9 @@ export function openingLines(
 }
 
 /** Returns the `iptables-restore` input that removes our chain and the jumps to it. Empty if neither exists. */
-export function closingLines(filter: Filter, ours: OwnRules): string {
+export function closeForwardScript(filter: Filter, ours: OwnIptablesRules): string {
   const { chain } = ours
-  if (!filter.chains.has(chain) && !isOpened(filter, ours)) return ''
+  if (!filter.chains.has(chain) && !hasJumpToOwnChain(filter, ours)) return ''
   return lines([
     ...jumpsIn(filter, ours).map((each) => `-D ${each}`),
     ...(filter.chains.has(chain) ? [`-F ${chain}`, `-X ${chain}`] : []),
@@ -77,7 +77,7 @@ export function closingLines(filter: Filter, ours: OwnRules): string {
  * Chooses the chains that should jump to ours. DOCKER-USER, which Docker reserves for operators, is preferred. It is
  * avoided with kube-proxy, because it may run before kube-proxy's chains.
  */
-function parentsIn(filter: Filter, ours: OwnRules): string[] {
+function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
   const forward = rulesIn(filter, 'FORWARD')
   const isAsked = forward.includes('-j DOCKER-USER') && filter.chains.has('DOCKER-USER')
   if (!isAsked || forward.some((rule) => /-j KUBE-/.test(rule))) return ['FORWARD']
@@ -115,7 +115,7 @@ function lastPlaceAmong(others: readonly string[]): number {
 }
 
 /** Returns all rules that jump to our chain, each prefixed with the name of the chain that contains it. */
-const jumpsIn = ({ rules }: Filter, ours: OwnRules): string[] =>
+const jumpsIn = ({ rules }: Filter, ours: OwnIptablesRules): string[] =>
   [...rules].flatMap(([parent, all]) =>
     all.filter((rule) => leadsTo(ours, rule)).map((rule) => `${parent} ${rule}`),
   )

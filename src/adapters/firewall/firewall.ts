@@ -4,49 +4,55 @@
 
 import type {
   FirewallRequest,
+  FirewallSurveyRequest,
   ResourceOutcome,
-  Survey,
-  Transit,
+  TransitPolicy,
 } from '../../core/kernel/resources.ts'
-import { isNameable, type Table } from '../../core/kernel/tables/table.ts'
+import { isNameUsableInRules, type TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { ListenToNftables, NftChange, NftListener } from '../../ports/nftables.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { HostRules } from './host-rules.ts'
-import { KeptTables } from './kept-tables.ts'
-import { withMissingModules } from './missing-modules.ts'
-import { OpeningRule } from './opening.ts'
-import { endSpare, ProgramError, run, startSpare, type Write } from './program.ts'
-import { type Remains, remainsOf } from './remains.ts'
-import { survey } from './survey.ts'
-import { AbsentTable, kernelNames, removeTable, type TableOutcome } from './table.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import { HostRulesCache } from './host-rules.ts'
+import { ManagedTables } from './kept-tables.ts'
+import { explainMissingModules } from './missing-modules.ts'
+import { ForwardOpener } from './opening.ts'
+import {
+  ProgramError,
+  runProgram,
+  startSpareNft,
+  stopSpareNft,
+  type WriteRules,
+} from './program.ts'
+import { type FirewallLeftovers, findFirewallLeftovers } from './remains.ts'
+import { surveyHostRules } from './survey.ts'
+import { kernelTableNames, removeTable, TableMissingError, type TableOutcome } from './table.ts'
 import { doesDockerStartAtBoot } from './transit/host-settings.ts'
-import { TransitRules } from './transit/transit.ts'
+import { ForwardPolicyRules } from './transit/transit.ts'
 
 export interface FirewallOptions {
   readonly name: string
-  readonly ownTables: readonly Table[]
+  readonly ownTables: readonly TableDefinition[]
   readonly clock: Clock
   /** Subscribes to nftables changes. If absent, every request rewrites a whole table. */
   readonly listen?: ListenToNftables
   /** Runs the programs that change the firewall. A dry run only records them. */
-  readonly write?: Write
+  readonly write?: WriteRules
 }
 
 const spareMs = 500
 
 type Outcome = TableOutcome | 'removed'
 
-export function programFirewall({
+export function createFirewall({
   name,
   ownTables,
   clock,
   listen,
   write: dryWrite,
 }: FirewallOptions): Firewall {
-  const write = dryWrite ?? run
+  const write = dryWrite ?? runProgram
   let changed = (): void => {}
   let listener: NftListener | undefined
   let isStopped = false
@@ -54,8 +60,8 @@ export function programFirewall({
     if (!isStopped) listener ??= listen?.({ committed, missed: (n) => keptTables.missed(n) })
     return (await listener?.catchUp()) ?? false
   }
-  const rules = new HostRules(clock, ownTables, () => changed())
-  const keptTables = new KeptTables({
+  const rules = new HostRulesCache(clock, ownTables, () => changed())
+  const keptTables = new ManagedTables({
     clock,
     write,
     catchUp,
@@ -66,17 +72,17 @@ export function programFirewall({
     },
   })
   // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
-  const opening = new OpeningRule(name, ownTables, (...args) =>
+  const opening = new ForwardOpener(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
-  const transit = new TransitRules({
+  const transit = new ForwardPolicyRules({
     name,
     write: dryWrite,
     expectsDocker: doesDockerStartAtBoot(),
   })
   /** The resources that this run may have written. */
   const kept = new Set<string>()
-  let listing: Promise<Remains> | undefined
+  let listing: Promise<FirewallLeftovers> | undefined
   let isSurveying = false
   let tables: OwnTables = {}
   const committed = (changes: readonly NftChange[]): void => {
@@ -102,35 +108,37 @@ export function programFirewall({
     const isWanted =
       !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && kept.has(name))
     cancelSpare()
-    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, startSpare)
-    else endSpare()
+    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, startSpareNft)
+    else stopSpareNft()
   }
   const stopIfIdle = async (): Promise<void> => {
     if (kept.size === 0 && !isSurveying && !transit.hasChain) await stopListening()
   }
-  const inspect = async (asked: Survey | undefined): Promise<ResourceOutcome> => {
-    isSurveying = asked !== undefined
-    if (!asked) {
+  const inspect = async (
+    surveyRequest: FirewallSurveyRequest | undefined,
+  ): Promise<ResourceOutcome> => {
+    isSurveying = surveyRequest !== undefined
+    if (!surveyRequest) {
       rules.markDirty()
       await stopIfIdle()
       return {}
     }
     await rules.refresh({ isWatched: await catchUp() })
-    return { findings: await survey(rules, asked) }
+    return { findings: await surveyHostRules(rules, surveyRequest) }
   }
-  const keepTransit = async (desired: Transit): Promise<ResourceOutcome> => {
+  const keepTransit = async (desired: TransitPolicy): Promise<ResourceOutcome> => {
     await transit.keep(desired)
     if (transit.hasChain) await catchUp()
     return {}
   }
   const remove = async ({ resource, table }: FirewallRequest): Promise<Outcome> => {
     // Concurrent requests share one run of nft.
-    listing ??= remainsOf(name, ownTables).finally(() => {
+    listing ??= findFirewallLeftovers(name, ownTables).finally(() => {
       listing = undefined
     })
     const remains = await listing
     const isThere = kept.has(resource) || (table ? remains.hasTable(table) : remains.hasOpening)
-    if (table) keptTables.forget(kernelNames(name, table))
+    if (table) keptTables.forget(kernelTableNames(name, table))
     if (isThere) await (table ? removeTable(name, table, write) : opening.remove())
     kept.delete(resource)
     await stopIfIdle()
@@ -143,7 +151,7 @@ export function programFirewall({
     kept.add(request.resource)
     if (request.table) {
       const contents = checked(request.table.contents(request.desired))
-      return keptTables.keep(kernelNames(name, request.table), contents, request)
+      return keptTables.keep(kernelTableNames(name, request.table), contents, request)
     }
     await catchUp()
     return opening.keep(checked(request.desired))
@@ -163,8 +171,8 @@ export function programFirewall({
         const contents = () =>
           request.desired ? request.table?.contents(request.desired) : undefined
         return {
-          error: await withMissingModules(reasonOf(thrown), contents),
-          isAbsent: thrown instanceof AbsentTable,
+          error: await explainMissingModules(errorMessageOf(thrown), contents),
+          isAbsent: thrown instanceof TableMissingError,
           isProgramMissing,
         }
       }
@@ -183,6 +191,6 @@ export function programFirewall({
 }
 
 function checked<T extends { readonly bridge?: string }>(wanted: T): T {
-  if (isNameable(wanted.bridge ?? '')) return wanted
+  if (isNameUsableInRules(wanted.bridge ?? '')) return wanted
   throw new ProgramError(`no rule can name the bridge ${JSON.stringify(wanted.bridge)}`)
 }

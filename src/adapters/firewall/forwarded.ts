@@ -4,17 +4,22 @@
  */
 
 import type { Family } from '../../core/ip/address.ts'
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
-import { flavoursOf, tablesSeenBy } from './flavours.ts'
-import { parseSaved } from './iptables-chains.ts'
-import { basesIn, type IptablesTables, type NftBaseChain, tableIn } from './nft-chains.ts'
+import { readIptablesVariants, tablesSeenBy } from './flavours.ts'
+import { parseIptablesChains } from './iptables-chains.ts'
+import {
+  type IptablesTableNames,
+  type NftBaseChain,
+  parseBaseChains,
+  parseNftTable,
+} from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
-import { ProgramError, run } from './program.ts'
-import { type BaseChain, hooks, isForwarding, judge } from './verdict.ts'
+import { ProgramError, runProgram } from './program.ts'
+import { type BaseChain, evaluateChains, netfilterHooks, seesForwardedPackets } from './verdict.ts'
 
 /** The size limit for a rule listing. Parsing a longer listing would block the agent. */
-export const charactersMax = 1_000_000
+export const listingCharactersMax = 1_000_000
 
 /** Listings in progress, which simultaneous callers share. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
@@ -23,18 +28,19 @@ const listings = new Map<Family, Promise<readonly BaseChain[]>>()
  * Evaluates a forwarded packet against the host's firewall. `unopened` is the bridge that `--open-forward` would open,
  * or an empty string if there is no bridge or it is already open.
  */
-export async function judgeForwarded(
+export async function evaluateForwardedPacket(
   packet: Packet,
   unopened: string,
-  ownTables: readonly Table[],
+  ownTables: readonly TableDefinition[],
 ): Promise<FirewallVerdict> {
   const { family, iif, oif } = packet
-  const chains = listings.get(family) ?? chainsOf(family, ownTables, listing, isForwarding)
+  const chains =
+    listings.get(family) ?? readBaseChains(family, ownTables, listing, seesForwardedPackets)
   listings.set(family, chains)
   try {
-    const { isOpenable, ...judged } = judge(await chains, packet)
+    const { isOpenable, ...evaluated } = evaluateChains(await chains, packet)
     const isOfBridge = unopened !== '' && [iif, oif].includes(unopened)
-    return { ...judged, isOpenable: isOpenable === true && isOfBridge }
+    return { ...evaluated, isOpenable: isOpenable === true && isOfBridge }
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown
     return { verdict: 'unknown', by: thrown.message }
@@ -43,41 +49,41 @@ export async function judgeForwarded(
   }
 }
 
-export type Read = (words: readonly [string, ...string[]]) => Promise<string>
+export type ReadRules = (words: readonly [string, ...string[]]) => Promise<string>
 
 /** Reads other programs' base chains from iptables and nftables, in hook order. Rejects with a ProgramError. */
-export async function chainsOf(
+export async function readBaseChains(
   family: Family,
-  ownTables: readonly Table[],
-  read: Read,
-  isWanted: typeof isForwarding = () => true,
+  ownTables: readonly TableDefinition[],
+  read: ReadRules,
+  isWanted: typeof seesForwardedPackets = () => true,
 ): Promise<readonly BaseChain[]> {
-  const { found, unread } = await flavoursOf(family, { read })
+  const { found, unread } = await readIptablesVariants(family, { read })
   if (unread !== undefined) throw new ProgramError(unread, true)
   const chains = [
-    ...found.flatMap(({ saved }) => parseSaved(saved, isWanted)),
-    ...(await nftChainsOf([family], tablesSeenBy(found), ownTables, { read, isWanted })),
+    ...found.flatMap(({ saved }) => parseIptablesChains(saved, isWanted)),
+    ...(await readNftBaseChains([family], tablesSeenBy(found), ownTables, { read, isWanted })),
   ]
-  return chains.sort((a, b) => hooks.indexOf(a.hook) - hooks.indexOf(b.hook))
+  return chains.sort((a, b) => netfilterHooks.indexOf(a.hook) - netfilterHooks.indexOf(b.hook))
 }
 
 /** Reads the chains that iptables does not show. Rejects with a ProgramError. */
-export async function nftChainsOf(
+export async function readNftBaseChains(
   families: readonly Family[],
-  shown: IptablesTables,
-  ownTables: readonly Table[],
-  { read = listing, isWanted = isForwarding } = {},
+  shown: IptablesTableNames,
+  ownTables: readonly TableDefinition[],
+  { read = listing, isWanted = seesForwardedPackets } = {},
 ): Promise<NftBaseChain[]> {
   const listed = await read(['nft', '--json', 'list', 'chains'])
-  const bases = families.flatMap((family) => basesIn(listed, family, shown, isWanted))
+  const bases = families.flatMap((family) => parseBaseChains(listed, family, shown, isWanted))
   const tables = new Map(bases.map((base) => [`${base.family} ${base.table}`, base]))
   const chains: NftBaseChain[] = []
   for (const { family, table } of tables.values()) {
     if (isOwnTable(table, ownTables)) continue
     const rules = await read(['nft', '--json', 'list', 'table', family, table])
-    chains.push(...tableIn(rules, shown, isWanted).bases)
+    chains.push(...parseNftTable(rules, shown, isWanted).bases)
   }
   return chains
 }
 
-const listing: Read = (words) => run(words, '', charactersMax)
+const listing: ReadRules = (words) => runProgram(words, '', listingCharactersMax)

@@ -1,13 +1,13 @@
 /** Caches other programs' firewall rules, so that an idle agent neither lists nor parses them. */
 
 import type { Family } from '../../core/ip/address.ts'
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { legacyTables } from './flavours.ts'
-import { chainsOf, charactersMax, type Read } from './forwarded.ts'
+import { listingCharactersMax, type ReadRules, readBaseChains } from './forwarded.ts'
 import { isOwnTable } from './own-tables.ts'
-import { ProgramError, run } from './program.ts'
+import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
 
 /** Minimum time between two listings of rules that change without a notification. */
@@ -15,9 +15,9 @@ const pollMs = 15_000
 /** The minimum pause between listings, which grows with the rule set: 95 s for a megabyte. */
 const restMsOf = (characters: number): number => (characters - 50_000) / 10
 
-export class HostRules {
+export class HostRulesCache {
   readonly #clock: Clock
-  readonly #ownTables: readonly Table[]
+  readonly #ownTables: readonly TableDefinition[]
   readonly #changed: () => void
   /** The output of each command. */
   readonly #listings = new Map<string, string | ProgramError>()
@@ -27,7 +27,7 @@ export class HostRules {
   #polledAt = 0
 
   /** `changed` is called for changes that only polling finds. */
-  constructor(clock: Clock, ownTables: readonly Table[], changed: () => void) {
+  constructor(clock: Clock, ownTables: readonly TableDefinition[], changed: () => void) {
     this.#ownTables = ownTables
     this.#clock = clock
     this.#changed = changed
@@ -73,7 +73,7 @@ export class HostRules {
   /** Undefined if the rules cannot be read. */
   async chains(family: Family): Promise<readonly BaseChain[] | undefined> {
     if (!this.#chains.has(family)) {
-      const chains = await chainsOf(family, this.#ownTables, this.#read).catch(asValue)
+      const chains = await readBaseChains(family, this.#ownTables, this.#read).catch(asValue)
       this.#chains.set(family, chains instanceof ProgramError ? undefined : chains)
     }
     return this.#chains.get(family)
@@ -91,12 +91,12 @@ export class HostRules {
           : before.isAbsent || isTooLong(before)
       if (isWatched && isSettled) continue
       this.#polledAt = now
-      if (essenceOf(await list(command)) !== essenceOf(before)) return true
+      if (normalizeListing(await list(command)) !== normalizeListing(before)) return true
     }
     return false
   }
 
-  readonly #read: Read = async (words) => {
+  readonly #read: ReadRules = async (words) => {
     const command = words.join(' ')
     const listing = this.#listings.get(command) ?? (await list(command))
     this.#listings.set(command, listing)
@@ -109,7 +109,7 @@ export class HostRules {
 
 function list(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
-  return run([program, ...args], '', charactersMax).catch(asValue)
+  return runProgram([program, ...args], '', listingCharactersMax).catch(asValue)
 }
 
 /**
@@ -127,9 +127,9 @@ const isTooLong = ({ message }: ProgramError): boolean => message.endsWith('more
 
 function sizeOf(listing: string | ProgramError): number {
   if (typeof listing === 'string') return listing.length
-  return isTooLong(listing) ? 5 * charactersMax : 0
+  return isTooLong(listing) ? 5 * listingCharactersMax : 0
 }
 
 /** Strips timestamps and counters from a listing, so that listings can be compared. */
-const essenceOf = (listing: string | ProgramError): string =>
+const normalizeListing = (listing: string | ProgramError): string =>
   String(listing).replaceAll(/^#.*|\[\d+:\d+\]|"(?:packets|bytes)": \d+/gm, '')

@@ -1,22 +1,22 @@
 /** Parses the chains that may drop packets from the output of `iptables-save`. */
 
-import { savedTable } from './flavours.ts'
+import { parseIptablesTable } from './flavours.ts'
 import {
-  type Action,
-  all,
-  any,
+  allOrUnknown,
+  anyOrUnknown,
   type BaseChain,
-  type Chain,
-  type Flow,
+  conntrackStateOf,
+  type FirewallChain,
+  type FirewallFlow,
+  type FirewallRule,
   hasAddressType,
-  isForwarding,
   isWithin,
-  type Rule,
-  stateOf,
+  type RuleAction,
+  seesForwardedPackets,
 } from './verdict.ts'
 
 /** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
-const asked = [
+const builtInChains = [
   ['raw', 'PREROUTING', 'prerouting', -300],
   ['mangle', 'PREROUTING', 'prerouting', -150],
   ['mangle', 'INPUT', 'input', -150],
@@ -34,13 +34,13 @@ const asked = [
  * True if this nftables base chain is an iptables built-in chain. iptables ignores other base chains, even in its own
  * tables.
  */
-export const isOfIptables = (chain: {
+export const isIptablesChain = (chain: {
   readonly table: string
   readonly name: string
   readonly hook: string
   readonly priority: number
 }): boolean =>
-  asked.some(
+  builtInChains.some(
     ([table, name, hook, priority]) =>
       chain.table === table &&
       chain.name === name &&
@@ -48,14 +48,14 @@ export const isOfIptables = (chain: {
       chain.priority === priority,
   )
 
-export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] =>
-  asked.flatMap(([table, chain, hook]): BaseChain[] => {
+export const parseIptablesChains = (saved: string, isWanted = seesForwardedPackets): BaseChain[] =>
+  builtInChains.flatMap(([table, chain, hook]): BaseChain[] => {
     if (!isWanted({ hook })) return []
-    const { chains, rules } = savedTable(saved, table)
+    const { chains, rules } = parseIptablesTable(saved, table)
     const rulesOf = (name: string) => (rules.get(name) ?? []).map((rule) => ruleOf(name, rule))
     const given = chains.get(chain)
     if (given === undefined) return []
-    const others = new Map<string, Chain>(
+    const others = new Map<string, FirewallChain>(
       [...chains.keys()].map((name) => [name, { name, rules: rulesOf(name) }]),
     )
     return [
@@ -71,7 +71,7 @@ export const parseSaved = (saved: string, isWanted = isForwarding): BaseChain[] 
   })
 
 /** Creates a rule that is parsed lazily, because evaluation never reaches most rules of a large firewall. */
-function ruleOf(chain: string, text: string): Rule {
+function ruleOf(chain: string, text: string): FirewallRule {
   let parsed: Parsed | undefined
   const read = () => {
     parsed ??= parse(chain, text)
@@ -79,7 +79,7 @@ function ruleOf(chain: string, text: string): Rule {
   }
   return {
     text: `iptables -A ${chain} ${text}`,
-    matches: (packet) => all(read().conditions.map((condition) => condition(packet))),
+    matches: (packet) => allOrUnknown(read().conditions.map((condition) => condition(packet))),
     readsConntrack: /-m (conn|state|helper)/.test(text),
     get action() {
       return read().action
@@ -87,11 +87,11 @@ function ruleOf(chain: string, text: string): Rule {
   }
 }
 
-type Condition = (packet: Flow) => boolean | undefined
+type Condition = (packet: FirewallFlow) => boolean | undefined
 
 interface Parsed {
   readonly conditions: readonly Condition[]
-  readonly action: Action
+  readonly action: RuleAction
 }
 
 const unknown: Condition = () => undefined
@@ -102,7 +102,7 @@ function parse(chain: string, text: string): Parsed {
   // kube-proxy marks only the packets that it translates, and the flows evaluated here are never translated.
   const needsKubeMark = chain.startsWith('KUBE-') && text.includes('-m mark --mark ')
   const conditions: Condition[] = needsKubeMark ? [never] : []
-  let action: Action = { type: 'pass-on' }
+  let action: RuleAction = { type: 'pass-on' }
   let isNot = false
   for (let at = 0; at < words.length; at += 1) {
     const word = words[at] ?? ''
@@ -144,7 +144,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       return ({ to }) => isWithin(value, to)
     case '--ctstate':
     case '--state':
-      return (flow) => value.toLowerCase().split(',').includes(stateOf(flow))
+      return (flow) => value.toLowerCase().split(',').includes(conntrackStateOf(flow))
     case '-p':
       return ({ protocol = 'tcp' }) => value === protocol || value === 'all'
     case '--dport':
@@ -155,7 +155,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       // With these options the type depends on an interface.
       if (rest.some((each) => each.startsWith('--limit-iface'))) return unknown
       return (flow) =>
-        any(
+        anyOrUnknown(
           value
             .toLowerCase()
             .split(',')
@@ -209,7 +209,7 @@ const isListed = (port: number, ranges: string): boolean =>
 const passing: ReadonlySet<string> = new Set([
   ...['LOG', 'NFLOG', 'MARK', 'CONNMARK', 'TCPMSS', 'TOS', 'DSCP', 'CT', 'NOTRACK', 'CLASSIFY'],
 ])
-const ends: ReadonlyMap<string, Action> = new Map([
+const ends: ReadonlyMap<string, RuleAction> = new Map([
   ['ACCEPT', { type: 'accept' }],
   ['DROP', { type: 'drop' }],
   ['REJECT', { type: 'drop' }],
@@ -217,7 +217,7 @@ const ends: ReadonlyMap<string, Action> = new Map([
   ['NFQUEUE', { type: 'unknown' }],
 ])
 
-function actionOf(word: string, target: string): Action {
+function actionOf(word: string, target: string): RuleAction {
   if (word === '-g') return { type: 'goto', chain: target }
   if (passing.has(target)) return { type: 'pass-on' }
   return ends.get(target) ?? { type: 'jump', chain: target }

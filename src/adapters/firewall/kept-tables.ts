@@ -8,12 +8,12 @@
 import type { TableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ProgramError, type Write } from './program.ts'
-import { KeptTable, type TableOutcome } from './table.ts'
+import { ProgramError, type WriteRules } from './program.ts'
+import { ManagedTable, type TableOutcome } from './table.ts'
 
-export interface KeptTablesWorld {
+export interface ManagedTablesDeps {
   readonly clock: Clock
-  readonly write: Write
+  readonly write: WriteRules
   /** Waits until all finished transactions have been reported. See `NftListener`. */
   catchUp(): Promise<boolean>
   /** Called when a table needs repair. */
@@ -24,7 +24,7 @@ export interface KeptTablesWorld {
 
 interface Entry {
   readonly names: readonly string[]
-  readonly table: KeptTable
+  readonly table: ManagedTable
   /** True while a write is in progress whose transaction has not been reported. */
   isExpecting: boolean
   /** The sets changed by the first transaction seen during the current write, which is presumed to be ours. */
@@ -39,27 +39,27 @@ interface Entry {
  */
 const pacing = { repairsFree: 3, calmMs: 10_000, restMsMin: 1_000, restPerWork: 4 } as const
 
-export class KeptTables {
-  readonly #world: KeptTablesWorld
+export class ManagedTables {
+  readonly #deps: ManagedTablesDeps
   /** The maintained tables, keyed by their first kernel name. */
   readonly #entries = new Map<string | undefined, Entry>()
   /** How many missed transactions could still turn out to be our own writes in progress. */
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 
-  constructor(world: KeptTablesWorld) {
-    this.#world = world
+  constructor(deps: ManagedTablesDeps) {
+    this.#deps = deps
   }
 
   /**
-   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or an `AbsentTable`.
+   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or an `TableMissingError`.
    */
   async keep(
     names: readonly string[],
     contents: TableContents,
     { isResync = false } = {},
   ): Promise<TableOutcome> {
-    const { clock, catchUp } = this.#world
+    const { clock, catchUp } = this.#deps
     const isWatched = await catchUp()
     const entry = this.#entryOf(names)
     const { table, repairs } = entry
@@ -98,7 +98,7 @@ export class KeptTables {
       }
       // If two transactions arrived during one write, either may be the foreign one, so distrust the sets of both.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
-      this.#world.changed()
+      this.#deps.changed()
     }
     this.#checkMissed()
     return rest
@@ -117,7 +117,7 @@ export class KeptTables {
   #entryOf(names: readonly string[]): Entry {
     const entry: Entry = this.#entries.get(names[0]) ?? {
       names,
-      table: new KeptTable(names, (...words) => this.#write(entry, words)),
+      table: new ManagedTable(names, (...words) => this.#write(entry, words)),
       isExpecting: false,
       presumedOwn: [],
       repairs: { count: 0, endedAt: 0, tookMs: 0 },
@@ -126,8 +126,8 @@ export class KeptTables {
     return entry
   }
 
-  async #write(entry: Entry, words: Parameters<Write>): Promise<void> {
-    const { write, catchUp } = this.#world
+  async #write(entry: Entry, words: Parameters<WriteRules>): Promise<void> {
+    const { write, catchUp } = this.#deps
     entry.isExpecting = true
     const [outcome] = await Promise.allSettled([write(...words)])
     await catchUp()
@@ -148,12 +148,12 @@ export class KeptTables {
     if (this.#unexplained <= entries.filter(({ isExpecting }) => isExpecting).length) return
     this.#unexplained = 0
     for (const { table } of entries) table.markInDoubt()
-    this.#world.missed()
+    this.#deps.missed()
   }
 
   #restUntil(at: number): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const cancel = this.#world.clock.schedule(at, resolve)
+    const cancel = this.#deps.clock.schedule(at, resolve)
     const end = (): void => {
       cancel()
       reject(new ProgramError('the agent is stopping'))

@@ -5,10 +5,10 @@
 
 import { existsSync } from 'node:fs'
 import { release } from 'node:os'
-import { joined } from '../../core/kernel/tables/parts.ts'
+import { flattenTableParts } from '../../core/kernel/tables/parts.ts'
 import type { TableContents } from '../../core/kernel/tables/table.ts'
-import { lackText } from '../../core/text/kernel-modules.ts'
-import { attempt } from './program.ts'
+import { formatMissingModules } from '../../core/text/kernel-modules.ts'
+import { tryRunProgram } from './program.ts'
 
 interface Probe {
   /** Matches the tables that need the module. */
@@ -43,14 +43,14 @@ const unknownToKernel =
  * Replaces an nft or iptables error with a message that names the missing modules. Returns it unchanged if none are
  * found.
  */
-export async function withMissingModules(
+export async function explainMissingModules(
   error: string,
   contents: () => TableContents | undefined,
 ): Promise<string> {
   if (!unknownToKernel.test(error)) return error
   const table = contents()
   const modules = await missingModules(error, table ? textOf(table) : '')
-  return modules.length > 0 ? lackText({ release: release(), modules }) : error
+  return modules.length > 0 ? formatMissingModules({ release: release(), modules }) : error
 }
 
 async function missingModules(error: string, rules: string): Promise<string[]> {
@@ -74,11 +74,14 @@ async function lacksConntrack(): Promise<boolean> {
 /** Tests a chain with `nft --check`, which sends it to the kernel without committing it. */
 async function isRefused({ family, chain }: Omit<Probe, 'use'>): Promise<boolean> {
   const script = `table ${family ?? 'inet'} starling-probe { chain probe { ${chain && `${chain};`} }; }`
-  const outcome = await attempt(['nft', '--check', script]).catch(() => undefined)
+  const outcome = await tryRunProgram(['nft', '--check', script]).catch(() => undefined)
   return outcome?.exitCode !== 0 && unknownToKernel.test(outcome?.stderr ?? '')
 }
 
 function textOf(contents: TableContents): string {
-  const lines = joined(contents).chains.flatMap(({ base = '', rules }) => [base, ...rules])
+  const lines = flattenTableParts(contents).chains.flatMap(({ base = '', rules }) => [
+    base,
+    ...rules,
+  ])
   return [...lines, contents.frames ? 'frames' : ''].join('\n')
 }

@@ -2,64 +2,67 @@
 
 import type { Family } from '../../core/ip/address.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
-import { isOfIptables } from './iptables-chains.ts'
+import { isIptablesChain } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
 import {
-  type Action,
-  all,
-  any,
+  allOrUnknown,
+  anyOrUnknown,
   type BaseChain,
-  type Chain,
-  type Flow,
-  type Hook,
+  conntrackStateOf,
+  evaluateChains,
+  type FirewallChain,
+  type FirewallFlow,
+  type FirewallRule,
   hasAddressType,
-  hooks,
-  isForwarding,
   isWithin,
-  judge,
-  type Rule,
-  stateOf,
+  type NetfilterHook,
+  netfilterHooks,
+  type RuleAction,
+  seesForwardedPackets,
 } from './verdict.ts'
 
 /** Identifies a base chain: a chain that is attached to a netfilter hook. */
-export interface NftBase {
+export interface NftBaseChainInfo {
   readonly family: string
   readonly table: string
   readonly name: string
-  readonly hook: Hook
+  readonly hook: NetfilterHook
   readonly priority: number
 }
 
 /** The nftables tables that `iptables-save` and `ip6tables-save` print, such as `ip filter`. */
-export type IptablesTables = ReadonlySet<string>
+export type IptablesTableNames = ReadonlySet<string>
 
 /**
  * Returns the base chains that may drop packets, from `nft --json list chains`. Excludes those that iptables
  * shows.
  */
-export const basesIn = (
+export const parseBaseChains = (
   listed: string,
   family: Family,
-  shown: IptablesTables,
-  isWanted = isForwarding,
-): NftBase[] =>
+  shown: IptablesTableNames,
+  isWanted = seesForwardedPackets,
+): NftBaseChainInfo[] =>
   objectsIn(listed).flatMap(({ chain }) => {
     const base = chain && baseOf(chain, shown)
     return base && isWanted(base) && families[family].has(base.family) ? [base] : []
   })
 
 /** Returns the tables that contain a chain called `name`, given the output of `nft --json list chains`. */
-export const tablesWith = (listed: string, name: string): Pick<NftBase, 'family' | 'table'>[] =>
+export const tablesWithChain = (
+  listed: string,
+  name: string,
+): Pick<NftBaseChainInfo, 'family' | 'table'>[] =>
   objectsIn(listed).flatMap(({ chain }) =>
     chain?.name === name ? [{ family: `${chain.family}`, table: `${chain.table}` }] : [],
   )
 
-export interface NftRule extends Rule {
+export interface NftRule extends FirewallRule {
   readonly handle: number
 }
 
 export interface NftBaseChain extends BaseChain {
-  readonly base: NftBase
+  readonly base: NftBaseChainInfo
 }
 
 export interface NftTable {
@@ -67,14 +70,20 @@ export interface NftTable {
   readonly bases: readonly NftBaseChain[]
 }
 
-export function tableIn(listed: string, shown: IptablesTables, isWanted = isForwarding): NftTable {
+export function parseNftTable(
+  listed: string,
+  shown: IptablesTableNames,
+  isWanted = seesForwardedPackets,
+): NftTable {
   const objects = objectsIn(listed)
   const rules = new Map<string, NftRule[]>()
   for (const { chain, rule } of objects) {
     if (chain) rules.set(String(chain.name), [])
     if (rule) rules.get(String(rule.chain))?.push(...branchesOf(rule).map(ruleOf))
   }
-  const others = new Map<string, Chain>([...rules].map(([name, of]) => [name, { name, rules: of }]))
+  const others = new Map<string, FirewallChain>(
+    [...rules].map(([name, of]) => [name, { name, rules: of }]),
+  )
   // A table with the `owner` flag can only be changed by the program that created it.
   const isOwned = objects.some(({ table }) => [table?.flags].flat().includes('owner'))
   const bases = objects.flatMap(({ chain }): NftBaseChain[] => {
@@ -90,9 +99,12 @@ export function tableIn(listed: string, shown: IptablesTables, isWanted = isForw
 }
 
 /** Evaluates a packet against a single base chain. A chain of the other address family lets it pass. */
-export const judgeIn = ({ base, ...chain }: NftBaseChain, packet: Flow): FirewallVerdict =>
+export const evaluateNftChain = (
+  { base, ...chain }: NftBaseChain,
+  packet: FirewallFlow,
+): FirewallVerdict =>
   families[packet.family].has(base.family)
-    ? judge([chain], packet)
+    ? evaluateChains([chain], packet)
     : { verdict: 'pass', by: 'it is asked of the other family' }
 
 const families = { 4: new Set(['ip', 'inet']), 6: new Set(['ip6', 'inet']) } as const
@@ -109,14 +121,14 @@ function objectsIn(listed: string): readonly Listed[] {
   }
 }
 
-function baseOf(chain: Fields, shown: IptablesTables): NftBase | undefined {
-  const hook = hooks.find((each) => each === chain.hook)
+function baseOf(chain: Fields, shown: IptablesTableNames): NftBaseChainInfo | undefined {
+  const hook = netfilterHooks.find((each) => each === chain.hook)
   if (chain.type === 'nat' || !hook) return undefined
   const family = `${chain.family}`
   const table = `${chain.table}`
   const name = `${chain.name}`
   const base = { family, table, name, hook, priority: Number(chain.prio) }
-  return shown.has(`${family} ${table}`) && isOfIptables(base) ? undefined : base
+  return shown.has(`${family} ${table}`) && isIptablesChain(base) ? undefined : base
 }
 
 /** Turns a rule such as `ct state vmap { established : accept, invalid : drop }` into one rule for each state. */
@@ -136,7 +148,7 @@ function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
   return {
     handle: Number(handle),
     text: `nft ${family} ${table} ${chain}: ${statements.map(textOf).filter(Boolean).join(' ')}`,
-    matches: (packet) => all(statements.map((each) => conditionOf(each, packet))),
+    matches: (packet) => allOrUnknown(statements.map((each) => conditionOf(each, packet))),
     action: actionOf(last),
     // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
     readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
@@ -148,7 +160,7 @@ const verdicts: ReadonlySet<string> = new Set([
   ...['accept', 'drop', 'return', 'reject', 'jump', 'goto'],
 ])
 
-function actionOf(statement: Fields): Action {
+function actionOf(statement: Fields): RuleAction {
   const [name = ''] = Object.keys(statement)
   const target = (statement[name] as Fields | null)?.target
   if (name === 'jump' || name === 'goto') return { type: name, chain: String(target) }
@@ -158,7 +170,7 @@ function actionOf(statement: Fields): Action {
 }
 
 /** Whether a packet satisfies a statement. Returns undefined for rate limits and unsupported conditions. */
-function conditionOf(statement: Fields, packet: Flow): boolean | undefined {
+function conditionOf(statement: Fields, packet: FirewallFlow): boolean | undefined {
   const [name = ''] = Object.keys(statement)
   if (name === 'limit') return undefined
   if (name !== 'match') return verdicts.has(name) || silent.has(name) ? true : undefined
@@ -170,14 +182,14 @@ function conditionOf(statement: Fields, packet: Flow): boolean | undefined {
   return op === '!=' ? !is : op === '==' || op === 'in' ? is : undefined
 }
 
-const lacksHeader = ({ family, protocol = 'tcp' }: Flow, header: unknown): boolean =>
+const lacksHeader = ({ family, protocol = 'tcp' }: FirewallFlow, header: unknown): boolean =>
   header === (family === 4 ? 'ip6' : 'ip') || (header !== protocol && transports.has(header))
 
-function isOneOf(left: Fields, right: unknown, packet: Flow): boolean | undefined {
+function isOneOf(left: Fields, right: unknown, packet: FirewallFlow): boolean | undefined {
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const { fib } = left
-  return any(
+  return anyOrUnknown(
     values.map((value) =>
       fib ? isOfType(fib as Fields, value, packet) : isOne(left, value, packet),
     ),
@@ -188,13 +200,21 @@ function isOneOf(left: Fields, right: unknown, packet: Flow): boolean | undefine
  * Evaluates a `fib saddr type` or `fib daddr type` match. Returns undefined with further flags, which make it depend on
  * an interface or a mark.
  */
-function isOfType({ result, flags }: Fields, value: unknown, packet: Flow): boolean | undefined {
+function isOfType(
+  { result, flags }: Fields,
+  value: unknown,
+  packet: FirewallFlow,
+): boolean | undefined {
   const field = String(flags)
   if (result !== 'type' || !/^[sd]addr$/.test(field) || !isWord(value)) return undefined
   return hasAddressType(packet, field === 'saddr' ? 'from' : 'to', value)
 }
 
-function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Flow): boolean | undefined {
+function isOne(
+  { meta, payload, ct }: Fields,
+  value: unknown,
+  packet: FirewallFlow,
+): boolean | undefined {
   const { key } = (meta ?? ct ?? {}) as Fields
   if (meta && (key === 'iifname' || key === 'iif')) return isNamed(packet.iif, value)
   if (meta && (key === 'oifname' || key === 'oif')) return isNamed(packet.oif, value)
@@ -205,7 +225,7 @@ function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Flow): boo
   // Packets between containers of the cluster are not translated.
   if (ct && key === 'status') return isWord(value) && /^[sd]nat$/.test(value) ? false : undefined
   if (ct && key === 'state') {
-    return isWord(value) ? value === stateOf(packet) : undefined
+    return isWord(value) ? value === conntrackStateOf(packet) : undefined
   }
   return isInHeader((payload ?? {}) as Fields, value, packet)
 }
@@ -213,7 +233,7 @@ function isOne({ meta, payload, ct }: Fields, value: unknown, packet: Flow): boo
 function isInHeader(
   { protocol, field }: Fields,
   value: unknown,
-  packet: Flow,
+  packet: FirewallFlow,
 ): boolean | undefined {
   if (protocol === (packet.protocol ?? 'tcp') || protocol === 'th') {
     return field === 'dport' ? isPort(value, packet) : undefined
@@ -229,13 +249,13 @@ const familyWords = {
   6: { nfproto: 'ipv6', protocol: 'ip6' },
 } as const
 
-function isProtocol(value: unknown, { protocol = 'tcp' }: Flow): boolean | undefined {
+function isProtocol(value: unknown, { protocol = 'tcp' }: FirewallFlow): boolean | undefined {
   // nft prints a number if the host has no name for it.
   if (typeof value === 'number') return value === (protocol === 'tcp' ? 6 : 17)
   return isWord(value) ? value === protocol : undefined
 }
 
-function isPort(value: unknown, { port }: Flow): boolean | undefined {
+function isPort(value: unknown, { port }: FirewallFlow): boolean | undefined {
   const [first, last] = (value as { range?: unknown[] } | null)?.range ?? [value, value]
   if (port === undefined || typeof first !== 'number' || typeof last !== 'number') return undefined
   return first <= port && port <= last
@@ -252,7 +272,7 @@ function isNamed(name: string | undefined, value: unknown): boolean | undefined 
   return value.endsWith('*') ? name.startsWith(value.slice(0, -1)) : name === value
 }
 
-function isInside(value: unknown, address: Flow['from']): boolean | undefined {
+function isInside(value: unknown, address: FirewallFlow['from']): boolean | undefined {
   const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
   return isWithin(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }

@@ -4,25 +4,25 @@
  */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
-import type { Opening } from '../../core/kernel/resources.ts'
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { ownRulesOf } from './filter.ts'
 import {
-  basesIn,
-  type IptablesTables,
-  judgeIn,
+  evaluateNftChain,
+  type IptablesTableNames,
   type NftBaseChain,
   type NftTable,
-  tableIn,
-  tablesWith,
+  parseBaseChains,
+  parseNftTable,
+  tablesWithChain,
 } from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
-import { attempt, ProgramError, run, type Write } from './program.ts'
+import { ProgramError, runProgram, tryRunProgram, type WriteRules } from './program.ts'
 import type { TableOutcome } from './table.ts'
 
-export const openingChain = (name: string): string => `${name}-opening`
+export const openingChainName = (name: string): string => `${name}-opening`
 
 /** The iptables tables that are never opened, because a drop rule outside `filter` is deliberate. */
 const untouched = ['ip', 'ip6'].flatMap((family) =>
@@ -32,23 +32,23 @@ const untouched = ['ip', 'ip6'].flatMap((family) =>
 interface Wanted {
   readonly rules: readonly string[]
   /** Tables whose iptables chains are left alone. */
-  readonly known: IptablesTables
+  readonly known: IptablesTableNames
   readonly packets: readonly Packet[]
 }
 
-export class NftOpening {
+export class NftForwardOpener {
   readonly #name: string
   readonly #ours: string
-  readonly #ownTables: readonly Table[]
-  readonly #write: Write
+  readonly #ownTables: readonly TableDefinition[]
+  readonly #write: WriteRules
   /** For each table, the chains that jumped to our chain at the last check. */
   readonly #opened = new Map<string, readonly string[]>()
   #watched: ReadonlySet<string> = new Set()
 
-  constructor(name: string, ownTables: readonly Table[], write: Write = run) {
+  constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
     this.#ownTables = ownTables
     this.#name = name
-    this.#ours = openingChain(name)
+    this.#ours = openingChainName(name)
     this.#write = write
   }
 
@@ -56,11 +56,11 @@ export class NftOpening {
    * Opens every table that it can, and only then rejects with a ProgramError if any failed. `shown` lists the tables
    * that iptables manages.
    */
-  async keep(opening: Opening, shown: IptablesTables): Promise<TableOutcome> {
+  async keep(opening: ForwardOpening, shown: IptablesTableNames): Promise<TableOutcome> {
     const { families } = opening
     const known = new Set([...shown, ...untouched])
     const listed = await chainsListed()
-    const bases = families.flatMap((family) => basesIn(listed, family, known))
+    const bases = families.flatMap((family) => parseBaseChains(listed, family, known))
     // Skip kube-proxy's table: its drops are all intended, and listing it can take megabytes.
     const forwarding = bases.filter(
       ({ hook, table }) =>
@@ -74,7 +74,7 @@ export class NftOpening {
     }
     const kept = new Set<TableOutcome>()
     let failure: ProgramError | undefined
-    for (const place of placesOf([...forwarding, ...tablesWith(listed, this.#ours)])) {
+    for (const place of placesOf([...forwarding, ...tablesWithChain(listed, this.#ours)])) {
       try {
         kept.add(await this.#keepTable(place, wanted))
       } catch (thrown) {
@@ -90,7 +90,7 @@ export class NftOpening {
 
   async #keepTable(place: string, { rules, known, packets }: Wanted): Promise<TableOutcome> {
     const ours = this.#ours
-    const table = tableIn(await tableListed(place), known)
+    const table = parseNftTable(await tableListed(place), known)
     const closed = closedIn(table, ours, packets)
     const before = this.#opened.get(place) ?? []
     if (isRight(table, ours, { closed, packets, rules })) {
@@ -119,18 +119,20 @@ export class NftOpening {
    * Removes our chains. That includes chains created through iptables in tables that are not in `shown`, because
    * iptables stops listing a table once it has rules that iptables cannot parse. Rejects with a ProgramError.
    */
-  async remove(shown: IptablesTables): Promise<void> {
+  async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
     const byIptables = ownRulesOf(this.#name).chain
     const remains = [
-      ...[...placesOf(tablesWith(listed, this.#ours))].map((place) => [place, this.#ours] as const),
-      ...[...placesOf(tablesWith(listed, byIptables))]
+      ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
+        (place) => [place, this.#ours] as const,
+      ),
+      ...[...placesOf(tablesWithChain(listed, byIptables))]
         .filter((place) => !shown.has(place))
         .map((place) => [place, byIptables] as const),
     ]
     for (const [place, ours] of remains) {
-      const table = tableIn(await tableListed(place), new Set())
+      const table = parseNftTable(await tableListed(place), new Set())
       await this.#write(['nft', '-f', '-'], removalOf(ours, place, table).join('\n'))
     }
   }
@@ -144,7 +146,7 @@ const removalOf = (ours: string, place: string, table: NftTable): string[] => [
   `delete chain ${place} ${ours}`,
 ]
 
-const rulesOf = ({ bridge, relay }: Opening): string[] => [
+const rulesOf = ({ bridge, relay }: ForwardOpening): string[] => [
   `iifname "${bridge}"`,
   `oifname "${bridge}"`,
   ...(relay ? [`iifname "${relay}" oifname "${relay}"`] : []),
@@ -175,7 +177,7 @@ const closedIn = ({ bases }: NftTable, ours: string, packets: readonly Packet[])
  */
 const isClosed = (chain: NftBaseChain, packets: readonly Packet[]): boolean =>
   packets.some((packet) => {
-    const { verdict } = judgeIn(chain, packet)
+    const { verdict } = evaluateNftChain(chain, packet)
     return verdict === 'drop' || (verdict === 'unknown' && chain.policy === 'drop')
   })
 
@@ -211,15 +213,15 @@ const placesOf = (tables: readonly { readonly family: string; readonly table: st
  * reports it.
  */
 async function chainsListed(): Promise<string> {
-  const { exitCode, stdout } = await attempt(['nft', '--json', 'list', 'chains'])
+  const { exitCode, stdout } = await tryRunProgram(['nft', '--json', 'list', 'chains'])
   return exitCode === 0 ? stdout : '{}'
 }
 
 const tableListed = (place: string): Promise<string> =>
-  run(['nft', '--json', 'list', 'table', ...place.split(' ')])
+  runProgram(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
 /** Sample packets: from a container, to a container, and relayed by this host. */
-function packetsOf({ bridge, relay }: Opening, family: Family): Packet[] {
+function packetsOf({ bridge, relay }: ForwardOpening, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []
   return [

@@ -8,16 +8,16 @@
 
 import { nftCrash } from '../../core/text/nft-crash.ts'
 
-export type Words = readonly [string, ...string[]]
+export type CommandLine = readonly [string, ...string[]]
 
-export interface Outcome {
+export interface ProgramResult {
   /** Follows the shell convention: 128 plus the signal number if the program was killed. */
   readonly exitCode: number
   readonly stdout: string
   readonly stderr: string
 }
 
-type Execute = (words: Words, input: string) => Promise<Outcome>
+type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
 
 export const crashExitCode = 139
 
@@ -33,7 +33,7 @@ export async function attemptNft(
   execute: Execute,
   args: readonly string[],
   input: string,
-): Promise<Outcome> {
+): Promise<ProgramResult> {
   const used = program
   const declaresSets = declaration.test(input)
   if (declaresSets && used === 'nft') isNewer ??= await isNewerNft(execute, used)

@@ -3,56 +3,62 @@
  * use.
  */
 
-import type { Opening } from '../../core/kernel/resources.ts'
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
-  closingLines,
-  isOpened,
+  closeForwardScript,
+  hasJumpToOwnChain,
   isRestrictive,
-  type OwnRules,
-  openingLines,
+  type OwnIptablesRules,
+  openForwardScript,
   ownRulesOf,
 } from './filter.ts'
-import { type Flavour, flavoursOf, savedTable, tablesSeenBy } from './flavours.ts'
-import { NftOpening } from './nft-opening.ts'
-import { ProgramError, run, unlessMissing, type Write } from './program.ts'
+import {
+  type IptablesVariant,
+  parseIptablesTable,
+  readIptablesVariants,
+  tablesSeenBy,
+} from './flavours.ts'
+import { NftForwardOpener } from './nft-opening.ts'
+import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from './program.ts'
 import type { TableOutcome } from './table.ts'
 
-export class OpeningRule {
-  readonly #ours: OwnRules
-  readonly #write: Write
-  readonly #inNftables: NftOpening
+export class ForwardOpener {
+  readonly #ours: OwnIptablesRules
+  readonly #write: WriteRules
+  readonly #inNftables: NftForwardOpener
   /** The iptables variants in which our rule is known to be installed. */
-  readonly #stands = new Set<string>()
+  readonly #installedIn = new Set<string>()
 
-  constructor(name: string, ownTables: readonly Table[], write: Write = run) {
+  constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
     this.#ours = ownRulesOf(name)
     this.#write = write
-    this.#inNftables = new NftOpening(name, ownTables, write)
+    this.#inNftables = new NftForwardOpener(name, ownTables, write)
   }
 
   /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError. */
-  async keep(opening: Opening): Promise<TableOutcome> {
+  async keep(opening: ForwardOpening): Promise<TableOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
     let kept: TableOutcome = 'as it was'
     for (const { family, program, saved } of flavours) {
       const pools = opening.pools?.filter((pool) => pool.family === family)
-      const filter = savedTable(saved, 'filter')
+      const filter = parseIptablesTable(saved, 'filter')
       const isNeeded = isRestrictive(filter, this.#ours)
       const input = isNeeded
-        ? openingLines(filter, this.#ours, { ...opening, ...(pools && { pools }) })
-        : closingLines(filter, this.#ours)
+        ? openForwardScript(filter, this.#ours, { ...opening, ...(pools && { pools }) })
+        : closeForwardScript(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
-      const wasTaken = isNeeded && this.#stands.has(program) && !isOpened(filter, this.#ours)
+      const wasTaken =
+        isNeeded && this.#installedIn.has(program) && !hasJumpToOwnChain(filter, this.#ours)
       if (wasTaken) kept = 'restored'
       else if (input !== '' && kept === 'as it was') kept = 'written'
-      if (isNeeded) this.#stands.add(program)
-      else this.#stands.delete(program)
+      if (isNeeded) this.#installedIn.add(program)
+      else this.#installedIn.delete(program)
     }
     const seen = tablesSeenBy(flavours)
-    const inNftables = await this.#inNftables.keep(opening, seen).catch(unlessMissing)
+    const inNftables = await this.#inNftables.keep(opening, seen).catch(ignoreMissingProgram)
     if (flavours.length === 0 && inNftables === undefined)
       throw new ProgramError('the program iptables is not there', true)
     return kept === 'restored' ? kept : (inNftables ?? kept)
@@ -60,13 +66,13 @@ export class OpeningRule {
 
   /** Removes the accept rules. Does nothing if neither iptables nor nft is installed. Rejects with a ProgramError. */
   async remove(): Promise<void> {
-    this.#stands.clear()
+    this.#installedIn.clear()
     const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()
     for (const { program, saved } of flavours) {
-      const input = closingLines(savedTable(saved, 'filter'), this.#ours)
+      const input = closeForwardScript(parseIptablesTable(saved, 'filter'), this.#ours)
       if (input !== '') await this.#restore(program, input)
     }
-    await this.#inNftables.remove(tablesSeenBy(flavours)).catch(unlessMissing)
+    await this.#inNftables.remove(tablesSeenBy(flavours)).catch(ignoreMissingProgram)
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */
@@ -80,5 +86,5 @@ export class OpeningRule {
 }
 
 /** Returns the `filter` table of each variant in use. */
-const filtersOf = async (family: 4 | 6): Promise<readonly Flavour[]> =>
-  (await flavoursOf(family, { table: 'filter' })).found
+const filtersOf = async (family: 4 | 6): Promise<readonly IptablesVariant[]> =>
+  (await readIptablesVariants(family, { table: 'filter' })).found

@@ -1,14 +1,14 @@
 /** Lists all nftables tables that an agent can create, including those of disabled features. */
 
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import { baseTables } from '../../core/kernel/tables/tables.ts'
 
 export interface FeatureTables {
   /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
-  readonly tables?: readonly Table[]
+  readonly tables?: readonly TableDefinition[]
 }
 
-export const ownTablesOf = (features: readonly FeatureTables[]): readonly Table[] => [
+export const ownTablesOf = (features: readonly FeatureTables[]): readonly TableDefinition[] => [
   ...baseTables,
   ...features.flatMap(({ tables = [] }) => tables),
 ]
@@ -17,7 +17,7 @@ export const ownTablesOf = (features: readonly FeatureTables[]): readonly Table[
  * True for a table of any starling agent on this host. Callers skip these tables, which are large and whose effect is
  * known.
  */
-export function isOwnTable(name: string, ownTables: readonly Table[]): boolean {
+export function isOwnTable(name: string, ownTables: readonly TableDefinition[]): boolean {
   const suffix = /^starling(?:-\d+)?(.*)$/.exec(name)?.[1]
   return ownTables.some((table) => table.suffix === suffix)
 }

@@ -1,7 +1,7 @@
 /** Runs one of the host's firewall programs. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
-import { attemptNft, crashExitCode, type Outcome, type Words } from './nft.ts'
+import { attemptNft, type CommandLine, crashExitCode, type ProgramResult } from './nft.ts'
 
 export class ProgramError extends Error {
   readonly isAbsent: boolean
@@ -14,19 +14,19 @@ export class ProgramError extends Error {
 }
 
 /** The program ran to completion and reported an error, as opposed to crashing or timing out. */
-export class Refusal extends ProgramError {}
+export class ProgramExitError extends ProgramError {}
 
 /**
  * Runs a program and resolves regardless of its exit code. Rejects with a ProgramError if it cannot start, crashes,
  * times out or prints too much.
  */
-export async function attempt(
-  words: Words,
+export async function tryRunProgram(
+  words: CommandLine,
   input = '',
   charactersMax = Number.POSITIVE_INFINITY,
-): Promise<Outcome> {
+): Promise<ProgramResult> {
   const [program, ...args] = words
-  const limited = (all: Words, text: string) => execute(all, text, charactersMax)
+  const limited = (all: CommandLine, text: string) => execute(all, text, charactersMax)
   const outcome = await (program === 'nft'
     ? attemptNft(limited, args, input)
     : limited(words, input))
@@ -34,16 +34,16 @@ export async function attempt(
   throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)
 }
 
-function execute(words: Words, input: string, charactersMax: number): Promise<Outcome> {
+function execute(words: CommandLine, input: string, charactersMax: number): Promise<ProgramResult> {
   const [program, ...args] = words
   return new Promise((resolve, reject) => {
-    const child = takeSpare(words) ?? spawn(program, args, { env })
-    const patience = setTimeout(() => {
+    const child = takeSpare(words) ?? spawn(program, args, { env: programEnvironment })
+    const timeout = setTimeout(() => {
       child.kill('SIGKILL')
       reject(
-        new ProgramError(`the program ${program} did not end within ${endsWithinMs / 1_000} s`),
+        new ProgramError(`the program ${program} did not end within ${programTimeoutMs / 1_000} s`),
       )
-    }, endsWithinMs).unref()
+    }, programTimeoutMs).unref()
     const output = { stdout: '', stderr: '' }
     for (const name of ['stdout', 'stderr'] as const) {
       child[name].setEncoding('utf8').on('data', (text: string) => {
@@ -58,7 +58,7 @@ function execute(words: Words, input: string, charactersMax: number): Promise<Ou
       reject(new ProgramError(`the program ${program} ${failureText(error)}`, isAbsent))
     })
     child.on('close', (exitCode, ending) => {
-      clearTimeout(patience)
+      clearTimeout(timeout)
       if (exitCode !== null) return resolve({ exitCode, ...output })
       if (ending === 'SIGSEGV') return resolve({ exitCode: crashExitCode, stdout: '', stderr: '' })
       reject(new ProgramError(`the program ${program} was ended by ${ending}`))
@@ -73,51 +73,55 @@ const scriptReader = ['nft', '-f', '-'] as const
 let spare: ChildProcessWithoutNullStreams | undefined
 
 /** Pre-spawns an nft process for the next script, because forking the agent is the slowest part of a small change. */
-export function startSpare(): void {
+export function startSpareNft(): void {
   const [program, ...args] = scriptReader
   if (spare) return
-  const child = spawn(program, args, { env })
+  const child = spawn(program, args, { env: programEnvironment })
   const drop = (): void => {
     if (spare === child) spare = undefined
   }
   spare = child.on('error', drop).on('exit', drop)
 }
 
-export function endSpare(): void {
+export function stopSpareNft(): void {
   takeSpare(scriptReader)?.kill('SIGKILL')
 }
 
-function takeSpare(words: Words): typeof spare {
+function takeSpare(words: CommandLine): typeof spare {
   const taken = words.join() === scriptReader.join() ? spare : undefined
   if (taken) spare = undefined
   return taken
 }
 
-export type Write = (words: Words, input?: string) => Promise<unknown>
+export type WriteRules = (words: CommandLine, input?: string) => Promise<unknown>
 
 /**
  * Runs a program and returns its stdout. On failure, rejects with a ProgramError that includes the program's error
  * message.
  */
-export async function run(words: Words, input = '', charactersMax?: number): Promise<string> {
-  const outcome = await attempt(words, input, charactersMax)
+export async function runProgram(
+  words: CommandLine,
+  input = '',
+  charactersMax?: number,
+): Promise<string> {
+  const outcome = await tryRunProgram(words, input, charactersMax)
   if (outcome.exitCode === 0) return outcome.stdout
-  const message = `${words.join(' ')}: ${complaint(outcome)}`
+  const message = `${words.join(' ')}: ${firstErrorLine(outcome)}`
   // An exit code above 128 is how a shell reports that the program was killed by a signal.
-  throw outcome.exitCode > 128 ? new ProgramError(message) : new Refusal(message)
+  throw outcome.exitCode > 128 ? new ProgramError(message) : new ProgramExitError(message)
 }
 
 /**
  * The environment for child programs. It adds the sbin directories to PATH, and sets the locale that the parsers
  * expect.
  */
-export const env: NodeJS.ProcessEnv = {
+export const programEnvironment: NodeJS.ProcessEnv = {
   ...process.env,
   PATH: `${process.env.PATH ?? ''}:/usr/sbin:/sbin`,
   LC_ALL: 'C',
 }
 
-export const complaint = ({ exitCode, stdout, stderr }: Outcome): string =>
+export const firstErrorLine = ({ exitCode, stdout, stderr }: ProgramResult): string =>
   (stderr.trim() || stdout.trim()).split('\n')[0] || `exit code ${exitCode}`
 
 function failureText(error: NodeJS.ErrnoException): string {
@@ -125,10 +129,10 @@ function failureText(error: NodeJS.ErrnoException): string {
   return `cannot be run (${error.message})`
 }
 
-const endsWithinMs = 10_000
+const programTimeoutMs = 10_000
 
 /** A `catch` handler that turns "program not installed" into undefined and rethrows any other error. */
-export function unlessMissing(thrown: unknown): undefined {
+export function ignoreMissingProgram(thrown: unknown): undefined {
   if (thrown instanceof ProgramError && thrown.isAbsent) return undefined
   throw thrown
 }

@@ -1,48 +1,54 @@
 /** Finds and removes the rules of an earlier run. */
 
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import { ownRulesOf } from './filter.ts'
 import { legacyTables } from './flavours.ts'
-import { openingChain } from './nft-opening.ts'
-import { OpeningRule } from './opening.ts'
-import { attempt, unlessMissing } from './program.ts'
-import { kernelNames, removeTable } from './table.ts'
-import { passChainOf } from './transit/pass-chain.ts'
-import { isIpv6Limited, removeTransit } from './transit/transit.ts'
+import { openingChainName } from './nft-opening.ts'
+import { ForwardOpener } from './opening.ts'
+import { ignoreMissingProgram, tryRunProgram } from './program.ts'
+import { kernelTableNames, removeTable } from './table.ts'
+import { passChainName } from './transit/pass-chain.ts'
+import { isIpv6Limited, removeForwardPolicyRules } from './transit/transit.ts'
 
-export interface Remains {
+export interface FirewallLeftovers {
   /** True if the rule that opens the firewall may exist. */
   readonly hasOpening: boolean
   readonly hasAny: boolean
   /** True if one of the existing tables required enabling netfilter on the bridge. */
   readonly filtersBridge: boolean
-  hasTable(table: Table): boolean
+  hasTable(table: TableDefinition): boolean
 }
 
 /**
  * Finds leftover rules by querying the kernel, because they can also reappear when another program restores a saved
  * rule set.
  */
-export async function remainsOf(name: string, ownTables: readonly Table[]): Promise<Remains> {
+export async function findFirewallLeftovers(
+  name: string,
+  ownTables: readonly TableDefinition[],
+): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [ownRulesOf(name).chain, openingChain(name)]
+  const chains = [ownRulesOf(name).chain, openingChainName(name)]
   // Without nft the chains cannot be listed, but iptables may still have added ours, so assume that it exists.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
-  const hasTable = (table: Table): boolean =>
-    kernelNames(name, table).some((each) => lines?.has(`table ${each} {`))
+  const hasTable = (table: TableDefinition): boolean =>
+    kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  const hasTransit = lines?.has(`chain ${passChainOf(name)} {`) || isIpv6Limited()
+  const hasTransit = lines?.has(`chain ${passChainName(name)} {`) || isIpv6Limited()
   const hasAny = hasOpening || hasTransit || tables.length > 0
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }
 
 /** Removes all of the agent's tables and rules. Rejects with a ProgramError. */
-export async function removeRules(name: string, ownTables: readonly Table[]): Promise<void> {
+export async function removeRules(
+  name: string,
+  ownTables: readonly TableDefinition[],
+): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
-  await new OpeningRule(name, ownTables).remove()
-  await removeTransit(name)
+  await new ForwardOpener(name, ownTables).remove()
+  await removeForwardPolicyRules(name)
 }
 
 /**
@@ -56,6 +62,6 @@ async function isInLegacy(): Promise<boolean> {
 
 /** Reads only the names of chains, which is fast even for a large firewall. Undefined without nft. */
 async function listChains(): Promise<ReadonlySet<string> | undefined> {
-  const listed = await attempt(['nft', 'list', 'chains']).catch(unlessMissing)
+  const listed = await tryRunProgram(['nft', 'list', 'chains']).catch(ignoreMissingProgram)
   return listed && new Set(listed.stdout.split('\n').map((line) => line.trim()))
 }

@@ -6,22 +6,31 @@
 import type { Family } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type {
-  Blockage,
-  Inbound,
+  FirewallBlockage,
+  FirewallSurveyFindings,
+  FirewallSurveyRequest,
+  InboundTraffic,
   OuterPackets,
-  Survey,
-  SurveyFindings,
 } from '../../core/kernel/resources.ts'
-import type { HostRules } from './host-rules.ts'
-import { type BaseChain, type Chain, type Flow, isForwarding, judge } from './verdict.ts'
+import type { HostRulesCache } from './host-rules.ts'
+import {
+  type BaseChain,
+  evaluateChains,
+  type FirewallChain,
+  type FirewallFlow,
+  seesForwardedPackets,
+} from './verdict.ts'
 
-export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFindings> {
-  const { pools, bridge, links, outer, relay, inbound = [] } = asked
-  let blockage: Blockage | undefined
+export async function surveyHostRules(
+  rules: HostRulesCache,
+  surveyRequest: FirewallSurveyRequest,
+): Promise<FirewallSurveyFindings> {
+  const { pools, bridge, links, outer, relay, inbound = [] } = surveyRequest
+  let blockage: FirewallBlockage | undefined
   for (const pool of pools) {
     const chains = (await rules.chains(pool.family)) ?? []
-    for (const link of links) blockage ??= blockageOf(chains, { pool, bridge, link })
-    const ofRelay = relay && blockageOf(chains, { pool, bridge: relay, link: relay })
+    for (const link of links) blockage ??= findForwardBlockage(chains, { pool, bridge, link })
+    const ofRelay = relay && findForwardBlockage(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
   const untracked: OuterPackets[] = []
@@ -29,9 +38,9 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
     const chains = await rules.chains(family)
     if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
   }
-  let inboundBlockage: SurveyFindings['inboundBlockage']
+  let inboundBlockage: FirewallSurveyFindings['inboundBlockage']
   for (const flow of inbound)
-    inboundBlockage ??= inboundBlockageOf((await rules.chains(flow.to.family)) ?? [], flow)
+    inboundBlockage ??= findInboundBlockage((await rules.chains(flow.to.family)) ?? [], flow)
   return {
     blockage,
     untracked: rules.isCurrent ? untracked : [],
@@ -39,10 +48,10 @@ export async function survey(rules: HostRules, asked: Survey): Promise<SurveyFin
   }
 }
 
-export function inboundBlockageOf(
+export function findInboundBlockage(
   chains: readonly BaseChain[],
-  { bridge, from, to, port }: Inbound,
-): SurveyFindings['inboundBlockage'] {
+  { bridge, from, to, port }: InboundTraffic,
+): FirewallSurveyFindings['inboundBlockage'] {
   const { family } = to
   const arriving = chains.filter(({ hook }) => hook === 'prerouting' || hook === 'input')
   const flow = {
@@ -55,7 +64,7 @@ export function inboundBlockageOf(
     way: 'to this host',
   } as const
   const drop = (['udp', 'tcp'] as const)
-    .map((protocol) => judge(arriving, { ...flow, protocol }))
+    .map((protocol) => evaluateChains(arriving, { ...flow, protocol }))
     .find(({ verdict }) => verdict === 'drop')
   return drop && { family, bridge, rule: drop.by }
 }
@@ -65,19 +74,19 @@ export function inboundBlockageOf(
  * other direction is taken to be a deliberate allow-list, and is not reported. ICMP is ignored, because ufw forwards
  * pings by default.
  */
-export function blockageOf(
+export function findForwardBlockage(
   chains: readonly BaseChain[],
   { pool, bridge, link }: { readonly pool: Prefix; readonly bridge: string; readonly link: string },
-): Blockage | undefined {
+): FirewallBlockage | undefined {
   const flow = { family: pool.family, from: pool, to: pool, isReply: false }
   const verdictOf = (chain: BaseChain, links: { readonly iif: string; readonly oif: string }) => {
-    const tcp = judge([chain], { ...flow, ...links })
-    const udp = judge([chain], { ...flow, ...links, protocol: 'udp' })
+    const tcp = evaluateChains([chain], { ...flow, ...links })
+    const udp = evaluateChains([chain], { ...flow, ...links, protocol: 'udp' })
     return tcp.verdict === udp.verdict && tcp.verdict !== 'unknown' ? tcp : undefined
   }
   const out = { iif: bridge, oif: link }
   const back = { iif: link, oif: bridge }
-  for (const whole of chains.filter(isForwarding)) {
+  for (const whole of chains.filter(seesForwardedPackets)) {
     // Leave out the runtimes' own accept rules, so that they are not mistaken for an allow-list. Docker accepts packets
     // to each published port, and the CNI `firewall` plugin accepts packets from each local container.
     const chain = without(whole, 'DOCKER', / --dport .*-j ACCEPT$/)
@@ -101,7 +110,7 @@ function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
 /** True if a chain may drop the tunnel's outer UDP packets when they are untracked, but not when they are tracked. */
 export function needsTracking(chains: readonly BaseChain[], family: Family, port: number): boolean {
   const anywhere = prefix(family, 0n, 0)
-  const flow: Flow = {
+  const flow: FirewallFlow = {
     family,
     from: anywhere,
     to: anywhere,
@@ -113,13 +122,13 @@ export function needsTracking(chains: readonly BaseChain[], family: Family, port
   return chains.some(
     (chain) =>
       chain.hook !== 'forward' &&
-      judge([chain], { ...flow, isUntracked: true }).verdict !== 'pass' &&
+      evaluateChains([chain], { ...flow, isUntracked: true }).verdict !== 'pass' &&
       dependsOnTracking(chain, flow),
   )
 }
 
-function dependsOnTracking(base: BaseChain, flow: Flow): boolean {
-  const reached = new Set<Chain | undefined>([base])
+function dependsOnTracking(base: BaseChain, flow: FirewallFlow): boolean {
+  const reached = new Set<FirewallChain | undefined>([base])
   for (const chain of reached) {
     if (!chain) return true
     for (const { matches, action, readsConntrack } of chain.rules) {

@@ -10,7 +10,7 @@ import { isEqual } from '../../core/step/equal.ts'
 type TableSet = TableObjects['sets'][number]
 
 /** Returns a script that deletes and recreates a table. It works whether or not the table exists. */
-export const replacingTable = (table: string, contents: TableObjects): string =>
+export const replaceTableScript = (table: string, contents: TableObjects): string =>
   `table ${table}\ndelete table ${table}\n${declaration(table, contents)}`
 
 /**
@@ -19,7 +19,7 @@ export const replacingTable = (table: string, contents: TableObjects): string =>
  *
  * `intact` lists the sets whose contents are known. They are not rewritten if they are unchanged.
  */
-export function refillingTable(
+export function refillTableScript(
   table: string,
   listing: string,
   contents: TableObjects,
@@ -49,7 +49,7 @@ export function refillingTable(
 }
 
 /** Copies the current packet counters onto the set elements. `listings` maps each set's name to its nft listing. */
-export const withCounts = (
+export const withCounters = (
   { sets, chains }: TableObjects,
   listings: ReadonlyMap<string, string>,
 ): TableObjects => ({
@@ -66,7 +66,7 @@ export const withCounts = (
  * Returns a script that turns `before` into `after` in one transaction. The commands are ordered so that a chain or set
  * exists for as long as anything refers to it.
  */
-export function changesOf(table: string, before: TableObjects, after: TableObjects): string {
+export function diffTableScript(table: string, before: TableObjects, after: TableObjects): string {
   const setsLeft = new Map(before.sets.map((set) => [set.name, set]))
   const chainsLeft = new Map(before.chains.map((chain) => [chain.name, chain.rules.join()]))
   const declared: string[] = []

@@ -3,29 +3,45 @@
  * another program has changed the table, it rewrites the whole table.
  */
 
-import { joined, withoutCommonParts } from '../../core/kernel/tables/parts.ts'
-import type { Table, TableContents, TableObjects } from '../../core/kernel/tables/table.ts'
+import { flattenTableParts, withoutCommonParts } from '../../core/kernel/tables/parts.ts'
+import type {
+  TableContents,
+  TableDefinition,
+  TableObjects,
+} from '../../core/kernel/tables/table.ts'
 import { memoized } from '../../core/step/memoized.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { attempt, complaint, Refusal, run, unlessMissing, type Write } from './program.ts'
-import { changesOf, refillingTable, replacingTable, withCounts } from './table-script.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import {
+  firstErrorLine,
+  ignoreMissingProgram,
+  ProgramExitError,
+  runProgram,
+  tryRunProgram,
+  type WriteRules,
+} from './program.ts'
+import {
+  diffTableScript,
+  refillTableScript,
+  replaceTableScript,
+  withCounters,
+} from './table-script.ts'
 
 export type TableOutcome = 'as it was' | 'written' | 'restored'
 
 /** Thrown if a write failed and the table is confirmed to be missing or to lack its main rule. */
-export class AbsentTable extends Error {}
+export class TableMissingError extends Error {}
 
-export class KeptTable {
+export class ManagedTable {
   /** The family and name of the table, and of its companion table for `frames` if it has one. */
   readonly #names: readonly string[]
-  readonly #write: Write
+  readonly #write: WriteRules
   /** The last contents written under each name. Another program may have changed them since. */
   #written: readonly TableObjects[] | undefined
   #isInDoubt = false
   /** The sets that another program has changed. Undefined if no foreign change is pending repair. */
   #altered: Set<string> | undefined
 
-  constructor(names: readonly string[], write: Write = run) {
+  constructor(names: readonly string[], write: WriteRules = runProgram) {
     this.#names = names
     this.#write = write
   }
@@ -45,13 +61,13 @@ export class KeptTable {
     this.#altered = new Set([...(this.#altered ?? []), ...sets])
   }
 
-  /** Brings the table to `contents`. Rejects with a ProgramError or an `AbsentTable`. */
+  /** Brings the table to `contents`. Rejects with a ProgramError or an `TableMissingError`. */
   async keep(contents: TableContents): Promise<TableOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
     const before = this.#written
     if (before && !this.needsRepair) {
       const changes = this.#script(wanted, (name, after, at) =>
-        changesOf(name, ...withoutCommonParts(before[at] ?? after, after)),
+        diffTableScript(name, ...withoutCommonParts(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
@@ -64,7 +80,7 @@ export class KeptTable {
     const altered = this.#altered
     // Skip the sets that are known to be intact, because refilling 100,000 elements takes seconds.
     const intact = (this.#isInDoubt ? undefined : before)?.map((objects) =>
-      joined(objects).sets.filter(({ name }) => !altered?.has(name)),
+      flattenTableParts(objects).sets.filter(({ name }) => !altered?.has(name)),
     )
     // Reset before writing, so that a foreign change during the write triggers another repair.
     this.#isInDoubt = false
@@ -84,22 +100,22 @@ export class KeptTable {
     marker: RegExp,
   ): Promise<void> {
     const listings = await Promise.all(this.#names.map(listObjects))
-    const whole = wanted.map(joined)
+    const whole = wanted.map(flattenTableParts)
     const counts = await Promise.all(whole.map((objects, at) => this.#countsIn(objects, at)))
     const refill = this.#script(whole, (name, objects, at) => {
       const listing = listings[at]
-      if (listing === undefined) return replacingTable(name, objects)
-      return refillingTable(
+      if (listing === undefined) return replaceTableScript(name, objects)
+      return refillTableScript(
         name,
         listing,
-        withCounts(objects, counts[at] ?? new Map()),
+        withCounters(objects, counts[at] ?? new Map()),
         intact[at] ?? [],
       )
     })
     await this.#commit(refill, wanted)
       .catch((thrown) => {
         unlessRefused(thrown)
-        const replace = this.#script(whole, replacingTable)
+        const replace = this.#script(whole, replaceTableScript)
         if (replace === refill) throw thrown
         // Recreate the table, because another program or an earlier run may have declared a set or chain incompatibly.
         return this.#commit(replace, wanted)
@@ -109,7 +125,7 @@ export class KeptTable {
           (listing) => !marker.test(listing ?? ''),
           () => false,
         )
-        throw isAbsent ? new AbsentTable(reasonOf(thrown)) : thrown
+        throw isAbsent ? new TableMissingError(errorMessageOf(thrown)) : thrown
       })
   }
 
@@ -123,7 +139,7 @@ export class KeptTable {
     const listings = sets
       .filter(({ type, elements }) => type.endsWith('; counter') && elements.length > 0)
       .map(async ({ name }) => {
-        const { stdout } = await attempt(['nft', 'list', 'set', ...table, name])
+        const { stdout } = await tryRunProgram(['nft', 'list', 'set', ...table, name])
         return [name, stdout] as const
       })
     return new Map(await Promise.all(listings))
@@ -167,7 +183,7 @@ const intervalsIn = memoized(({ sets, parts = [] }: TableObjects): number =>
  * was killed or timed out, which a longer script would not fix.
  */
 function unlessRefused(thrown: unknown): false {
-  if (thrown instanceof Refusal) return false
+  if (thrown instanceof ProgramExitError) return false
   throw thrown
 }
 
@@ -178,7 +194,7 @@ function unlessRefused(thrown: unknown): false {
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)
   // nft can crash on a set that a newer version created.
-  const listed = await run(['nft', '-t', commands.join('; ')]).catch(() => undefined)
+  const listed = await runProgram(['nft', '-t', commands.join('; ')]).catch(() => undefined)
   if (listed === undefined) return listTable(table)
   const parts = listed.split(/^table /m).filter((part) => part.startsWith(`${table} {`))
   return parts.length > 0 ? parts.join('') : undefined
@@ -189,20 +205,24 @@ async function listObjects(table: string): Promise<string | undefined> {
  * with a ProgramError.
  */
 async function listTable(table: string): Promise<string | undefined> {
-  const outcome = await attempt(['nft', '-st', 'list', 'table', ...table.split(' ')])
+  const outcome = await tryRunProgram(['nft', '-st', 'list', 'table', ...table.split(' ')])
   if (outcome.exitCode === 0) return outcome.stdout
   if (outcome.stderr.includes('No such file or directory')) return undefined
-  throw new Refusal(`nft list table ${table}: ${complaint(outcome)}`)
+  throw new ProgramExitError(`nft list table ${table}: ${firstErrorLine(outcome)}`)
 }
 
-/** Returns the family and name of each kernel table that makes up a `Table`. */
-export const kernelNames = (name: string, { suffix, frames }: Table): string[] =>
+/** Returns the family and name of each kernel table that makes up a `TableDefinition`. */
+export const kernelTableNames = (name: string, { suffix, frames }: TableDefinition): string[] =>
   ['inet', ...(frames ? [frames] : [])].map((family) => `${family} ${name}${suffix}`)
 
 /** Deletes a table if it exists. Does nothing if nft is not installed. Rejects with a ProgramError. */
-export async function removeTable(name: string, table: Table, write: Write = run): Promise<void> {
-  for (const each of kernelNames(name, table)) {
-    if ((await listTable(each).catch(unlessMissing)) !== undefined)
+export async function removeTable(
+  name: string,
+  table: TableDefinition,
+  write: WriteRules = runProgram,
+): Promise<void> {
+  for (const each of kernelTableNames(name, table)) {
+    if ((await listTable(each).catch(ignoreMissingProgram)) !== undefined)
       await write(['nft', 'delete', 'table', ...each.split(' ')])
   }
 }

@@ -11,12 +11,12 @@ import {
   hostPrefix,
   overlaps,
   type Prefix,
-  parseInterface,
+  parseInterfaceAddress,
 } from '../../core/ip/prefix.ts'
 import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 
 /** A packet or a class of packets. A condition that holds for only some of the packets evaluates to unknown. */
-export interface Flow {
+export interface FirewallFlow {
   readonly family: Family
   readonly from: Address | Prefix
   readonly to: Address | Prefix
@@ -32,38 +32,38 @@ export interface Flow {
   readonly port?: number
 }
 
-export interface Rule {
+export interface FirewallRule {
   readonly text: string
   /** Returns undefined if the result depends on something unknown. */
-  readonly matches: (packet: Flow) => boolean | undefined
-  readonly action: Action
+  readonly matches: (packet: FirewallFlow) => boolean | undefined
+  readonly action: RuleAction
   readonly readsConntrack: boolean
 }
 
 /** What a matching rule does. `pass-on` continues with the next rule, and `unknown` may have any effect. */
-export type Action =
+export type RuleAction =
   | { readonly type: 'accept' | 'drop' | 'return' | 'pass-on' | 'unknown' }
   | { readonly type: 'jump' | 'goto'; readonly chain: string }
 
-export interface Chain {
+export interface FirewallChain {
   readonly name: string
-  readonly rules: readonly Rule[]
+  readonly rules: readonly FirewallRule[]
 }
 
 /** The netfilter hooks, in traversal order. */
-export const hooks = ['prerouting', 'input', 'forward', 'output', 'postrouting'] as const
-export type Hook = (typeof hooks)[number]
+export const netfilterHooks = ['prerouting', 'input', 'forward', 'output', 'postrouting'] as const
+export type NetfilterHook = (typeof netfilterHooks)[number]
 
-export const isForwarding = ({ hook }: { readonly hook: Hook }): boolean =>
+export const seesForwardedPackets = ({ hook }: { readonly hook: NetfilterHook }): boolean =>
   hook !== 'input' && hook !== 'output'
 
 /** A chain that is attached to a netfilter hook, together with the other chains of its table. */
-export interface BaseChain extends Chain {
-  readonly hook: Hook
+export interface BaseChain extends FirewallChain {
+  readonly hook: NetfilterHook
   /** True if `--open-forward` can override this chain's drops. */
   readonly isOpenable: boolean
   readonly policy: 'accept' | 'drop'
-  readonly others: ReadonlyMap<string, Chain>
+  readonly others: ReadonlyMap<string, FirewallChain>
 }
 
 interface Outcome {
@@ -72,11 +72,14 @@ interface Outcome {
 }
 
 /** Evaluates a packet against all base chains. A packet that one chain accepts can still be dropped by the next. */
-export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdict {
+export function evaluateChains(
+  chains: readonly BaseChain[],
+  packet: FirewallFlow,
+): FirewallVerdict {
   let uncertain: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
-    const usual = usualEndOf(chain, packet)
+    const usual = defaultOutcomeOf(chain, packet)
     const exception = endsOf(chain, packet, undefined).find(({ type }) => type !== usual.type)
     if (exception) uncertain ??= { verdict: 'unknown', by: `it depends on ${exception.by}` }
     else if (usual.type === 'drop')
@@ -87,10 +90,14 @@ export function judge(chains: readonly BaseChain[], packet: Flow): FirewallVerdi
 }
 
 /** Evaluates a chain, skipping the rules whose match or action is unknown. */
-export const usualEndOf = (chain: BaseChain, packet: Flow): Outcome =>
+export const defaultOutcomeOf = (chain: BaseChain, packet: FirewallFlow): Outcome =>
   endsOf(chain, packet, false)[0] ?? policyOf(chain)
 
-const endsOf = (chain: BaseChain, packet: Flow, assumed: Question['assumed']): Outcome[] =>
+const endsOf = (
+  chain: BaseChain,
+  packet: FirewallFlow,
+  assumed: Evaluation['assumed'],
+): Outcome[] =>
   outcomesOf(chain, { others: chain.others, packet, assumed, known: new Map() }).map((outcome) =>
     outcome.type === 'return' ? policyOf(chain) : outcome,
   )
@@ -103,44 +110,44 @@ const policyOf = ({ name, policy }: BaseChain): Outcome => ({
 /** The maximum depth of jumps, which is the kernel's own limit. */
 const depthMax = 16
 
-interface Question {
-  readonly others: ReadonlyMap<string, Chain>
-  readonly packet: Flow
+interface Evaluation {
+  readonly others: ReadonlyMap<string, FirewallChain>
+  readonly packet: FirewallFlow
   /** How to treat a rule whose match or action is unknown: false skips it, and undefined follows both cases. */
   readonly assumed: false | undefined
   /** Cached results, because many rules may lead to the same chain. */
-  readonly known: Map<Chain, readonly Outcome[]>
+  readonly known: Map<FirewallChain, readonly Outcome[]>
 }
 
 /** Returns a chain's possible outcomes, at most one of each type. A single outcome means that the result is certain. */
-function outcomesOf(chain: Chain, asked: Question, depth = 0): readonly Outcome[] {
-  const before = asked.known.get(chain)
+function outcomesOf(chain: FirewallChain, evaluation: Evaluation, depth = 0): readonly Outcome[] {
+  const before = evaluation.known.get(chain)
   if (before) return before
   // Cache a placeholder first, so that a cycle cannot recurse forever. The kernel never allows cycles.
-  asked.known.set(chain, anything(`chain ${chain.name}`).ends)
+  evaluation.known.set(chain, anything(`chain ${chain.name}`).ends)
   const found = new Map<Outcome['type'], Outcome>()
   const add = (outcome: Outcome): void => {
     if (!found.has(outcome.type)) found.set(outcome.type, outcome)
   }
   let isOver = false
   for (const { text, matches, action } of chain.rules) {
-    const isMet = matches(asked.packet) ?? asked.assumed
-    if (isMet === false || (action.type === 'unknown' && asked.assumed === false)) continue
-    const { ends, goesOn } = consequences(action, text, asked, depth)
+    const isMet = matches(evaluation.packet) ?? evaluation.assumed
+    if (isMet === false || (action.type === 'unknown' && evaluation.assumed === false)) continue
+    const { ends, goesOn } = consequences(action, text, evaluation, depth)
     for (const end of ends) add(end)
     isOver = isMet === true && !goesOn
     if (isOver) break
   }
   if (!isOver) add({ type: 'return', by: '' })
   const outcomes = [...found.values()]
-  asked.known.set(chain, outcomes)
+  evaluation.known.set(chain, outcomes)
   return outcomes
 }
 
 function consequences(
-  action: Action,
+  action: RuleAction,
   by: string,
-  asked: Question,
+  evaluation: Evaluation,
   depth: number,
 ): { readonly ends: readonly Outcome[]; readonly goesOn: boolean } {
   switch (action.type) {
@@ -148,9 +155,9 @@ function consequences(
       return { ends: [], goesOn: true }
     case 'jump':
     case 'goto': {
-      const chain = asked.others.get(action.chain)
+      const chain = evaluation.others.get(action.chain)
       if (!chain || depth >= depthMax) return anything(by)
-      const outcomes = outcomesOf(chain, asked, depth + 1)
+      const outcomes = outcomesOf(chain, evaluation, depth + 1)
       if (action.type === 'goto') return { ends: outcomes, goesOn: false }
       return {
         ends: outcomes.filter(({ type }) => type !== 'return'),
@@ -172,14 +179,14 @@ const anything = (by: string) => ({
   goesOn: true,
 })
 
-export function stateOf({ isReply, isUntracked }: Flow): string {
+export function conntrackStateOf({ isReply, isUntracked }: FirewallFlow): string {
   if (isUntracked) return 'untracked'
   return isReply ? 'established' : 'new'
 }
 
 /** Whether one end of a flow has a routing address type, such as `local` or `broadcast`. Undefined if unknown. */
 export function hasAddressType(
-  { way }: Flow,
+  { way }: FirewallFlow,
   end: 'from' | 'to',
   type: string,
 ): boolean | undefined {
@@ -191,21 +198,21 @@ export function hasAddressType(
  * Whether `end` lies inside `text`, a rule's address or prefix. Undefined if it does so only in part, or if `text`
  * cannot be parsed.
  */
-export function isWithin(text: string, end: Flow['from']): boolean | undefined {
+export function isWithin(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)
-  const named = single ? hostPrefix(single) : parseInterface(text)?.prefix
+  const named = single ? hostPrefix(single) : parseInterfaceAddress(text)?.prefix
   if (!named) return undefined
-  const asked = 'length' in end ? end : hostPrefix(end)
-  if (contains(named, asked)) return true
-  return overlaps(named, asked) ? undefined : false
+  const evaluation = 'length' in end ? end : hostPrefix(end)
+  if (contains(named, evaluation)) return true
+  return overlaps(named, evaluation) ? undefined : false
 }
 
-export function all(conditions: readonly (boolean | undefined)[]): boolean | undefined {
+export function allOrUnknown(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(false)) return false
   return conditions.includes(undefined) ? undefined : true
 }
 
-export function any(conditions: readonly (boolean | undefined)[]): boolean | undefined {
+export function anyOrUnknown(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(true)) return true
   return conditions.includes(undefined) ? undefined : false
 }

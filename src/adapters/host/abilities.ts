@@ -4,9 +4,9 @@ import { readFileSync } from 'node:fs'
 import { readdir, readlink, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Lease } from '../../core/addresses/lease.ts'
-import { isOfProcess, seesProcesses } from './containers.ts'
+import { canInspectProcesses, isProcessNamespacePath } from './containers.ts'
 
-export interface Inability {
+export interface AgentLimitation {
   readonly code: 'see-namespaces' | 'see-processes'
   readonly message: string
   readonly mend: string
@@ -27,17 +27,17 @@ let seesAll = false
  * Returns the agent's limitations that affect any of these leases. Leases from the Docker driver, for example, are
  * never affected.
  */
-export async function readInabilities(
+export async function readLimitations(
   leases: Iterable<Pick<Lease, 'witness'>>,
-): Promise<Inability[]> {
+): Promise<AgentLimitation[]> {
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
   const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
   // systemd sets this variable. Its services see the processes of their host, even if that host is a container.
   const isService = process.env.INVOCATION_ID !== undefined
-  const found: Inability[] = []
+  const found: AgentLimitation[] = []
   if (
-    !paths.every(isOfProcess) &&
+    !paths.every(isProcessNamespacePath) &&
     !(isAmongAll && (await hasFirstMounts())) &&
     !(await seesNamespaces())
   ) {
@@ -49,8 +49,8 @@ export async function readInabilities(
         : `mount ${named}:${named}:ro,rslave into the agent's container (Compose: STARLING_NETNS_MODE=ro,rslave)`,
     })
   }
-  if (!paths.some(isOfProcess)) return found
-  seesAll ||= await seesProcesses()
+  if (!paths.some(isProcessNamespacePath)) return found
+  seesAll ||= await canInspectProcesses()
   if (seesAll && (isAmongAll || isService)) return found
   found.push({
     code: 'see-processes',

@@ -2,16 +2,17 @@
 
 import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { ContainerAnswer, ContainerQuestion } from '../../core/addresses/lease.ts'
-import type { Containers } from '../../ports/containers.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import type { ContainerLivenessQuery, ContainerLivenessResult } from '../../core/addresses/lease.ts'
+import type { ContainerInspector } from '../../ports/containers.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 
 /** True for a namespace without a name, found through a process: `/proc/4711/ns/net`. */
-export const isOfProcess = (path: string): boolean => /^\/proc\/[0-9]+\/ns\/net$/.test(path)
+export const isProcessNamespacePath = (path: string): boolean =>
+  /^\/proc\/[0-9]+\/ns\/net$/.test(path)
 
-export const hostContainers: Containers = {
+export const hostContainers: ContainerInspector = {
   async inspect(questions) {
-    const sight: Sight = { nameOf: once(readName), view: once(readView) }
+    const sight: NamespaceSnapshot = { nameOf: once(readName), view: once(readView) }
     return Promise.all(questions.map((question) => answer(question, sight)))
   },
 }
@@ -20,11 +21,14 @@ export const hostContainers: Containers = {
  * True if the agent can inspect all processes, which it needs to detect the exit of a container with an unnamed
  * namespace.
  */
-export const seesProcesses = async (): Promise<boolean> => (await readProcesses()).isWhole
+export const canInspectProcesses = async (): Promise<boolean> => (await readProcesses()).isWhole
 
-async function answer(question: ContainerQuestion, sight: Sight): Promise<ContainerAnswer> {
+async function answer(
+  question: ContainerLivenessQuery,
+  sight: NamespaceSnapshot,
+): Promise<ContainerLivenessResult> {
   const { address, path, inode } = question
-  const place = isOfProcess(path) ? processes : dirname(path)
+  const place = isProcessNamespacePath(path) ? processes : dirname(path)
   const by = await sight.nameOf(place)
   if ((await inodeOf(path)) === inode) return { address, life: 'alive', by }
   const view = await sight.view(place)
@@ -50,7 +54,7 @@ interface View {
 const blind: View = { inodes: new Set(), isWhole: false }
 
 /** A lazy snapshot of the host's namespaces. Each directory is read at most once. */
-interface Sight {
+interface NamespaceSnapshot {
   /** Returns an identifier for the agent's view of a directory, or an empty string if the directory is inaccessible. */
   nameOf(place: string): Promise<string>
   view(place: string): Promise<View>
@@ -127,6 +131,6 @@ async function inodeOrWhy(path: string): Promise<{ inode?: string; why?: string 
     const { dev, ino } = await stat(path)
     return { inode: `${dev}:${ino}` }
   } catch (error) {
-    return { why: codeOf(error) }
+    return { why: errorCodeOf(error) }
   }
 }

@@ -3,16 +3,16 @@
 import { lookup } from 'node:dns/promises'
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 
-export interface Target {
+export interface TcpProbeTarget {
   readonly host: string
   readonly port: number
   /** The address to connect from. Undefined for the kernel's choice. */
   readonly from?: string
 }
 
-export interface Answer {
+export interface TcpProbeResult {
   /**
    * - `answered`: the connection succeeded.
    * - `refused`: the host responded, but nothing listens on the port.
@@ -26,11 +26,14 @@ export interface Answer {
   readonly ms: number
 }
 
-export function probe({ host, port, from }: Target, withinMs: number): Promise<Answer> {
+export function probeTcp(
+  { host, port, from }: TcpProbeTarget,
+  withinMs: number,
+): Promise<TcpProbeResult> {
   return new Promise((resolve) => {
     const begun = performance.now()
     const socket = connect({ host, port, ...(from !== undefined && { localAddress: from }) })
-    const end = (outcome: Answer['outcome'], error = ''): void => {
+    const end = (outcome: TcpProbeResult['outcome'], error = ''): void => {
       clearTimeout(timer)
       socket.on('error', () => {})
       // A reset leaves no state on either side.
@@ -41,13 +44,13 @@ export function probe({ host, port, from }: Target, withinMs: number): Promise<A
     const timer = setTimeout(() => end('silent'), withinMs)
     socket.once('connect', () => end('answered'))
     socket.once('error', (error) => {
-      const code = codeOf(error)
+      const code = errorCodeOf(error)
       end(outcomes.get(code) ?? 'unreachable', code)
     })
   })
 }
 
-const outcomes: ReadonlyMap<string, Answer['outcome']> = new Map([
+const outcomes: ReadonlyMap<string, TcpProbeResult['outcome']> = new Map([
   ['ECONNREFUSED', 'refused'],
   ['ECONNRESET', 'refused'],
   ['ETIMEDOUT', 'silent'],
@@ -61,8 +64,14 @@ const answerMs = 1_000
  * True if `to` accepts or actively refuses a TCP connection. UDP is not used, because the kernel rate-limits its ICMP
  * replies.
  */
-export async function answers({ from, to }: Record<'from' | 'to', Address>): Promise<boolean> {
-  const { outcome } = await probe({ host: to.text, port: discardPort, from: from.text }, answerMs)
+export async function isHostResponding({
+  from,
+  to,
+}: Record<'from' | 'to', Address>): Promise<boolean> {
+  const { outcome } = await probeTcp(
+    { host: to.text, port: discardPort, from: from.text },
+    answerMs,
+  )
   return outcome === 'answered' || outcome === 'refused'
 }
 
@@ -82,7 +91,7 @@ const nameMs = 5_000
  * Calls `each` for all `items`, at most `width` at a time. Returns undefined for items that could not start within
  * `withinMs`.
  */
-export async function inTurns<Item, Result>(
+export async function mapConcurrently<Item, Result>(
   items: readonly Item[],
   { width, withinMs }: { readonly width: number; readonly withinMs: number },
   each: (item: Item) => Promise<Result>,

@@ -3,9 +3,9 @@
 import { createHmac, generateKeySync, timingSafeEqual } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Address, Family } from '../../core/ip/address.ts'
-import type { Probes } from '../../core/paths/probe.ts'
+import type { ProbeBatch } from '../../core/paths/probe.ts'
 import type { ProbeEvent, ProbePort } from '../../ports/probes.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 
 /** The datagram's first byte. The rest of the header is opaque to the receiver, which echoes it. */
 const kind = { probe: 1, echo: 2 } as const
@@ -33,7 +33,7 @@ export class UdpProbes implements ProbePort {
     this.#deliver = deliver
   }
 
-  send(probes: Probes): void {
+  send(probes: ProbeBatch): void {
     const { test, from, to, port, sizes } = probes
     const blocked = ({ message }: Error) =>
       this.#deliver({ type: 'probes-blocked', probes, error: message })
@@ -54,7 +54,7 @@ export class UdpProbes implements ProbePort {
         probe,
         port,
         to.text,
-        (error) => error && codeOf(error) === 'EPERM' && blocked(error),
+        (error) => error && errorCodeOf(error) === 'EPERM' && blocked(error),
       )
     }
   }
@@ -70,7 +70,7 @@ export class UdpProbes implements ProbePort {
     socket.on('error', (error) => {
       this.#close(text)
       // A new IPv6 address cannot be bound for a moment. The next probe tries again.
-      if (codeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
+      if (errorCodeOf(error) !== 'EADDRNOTAVAIL') this.#errors.set(family, error)
     })
     socket.on('listening', () => this.#errors.delete(family))
     this.#watchBacklog(socket)

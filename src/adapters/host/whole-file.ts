@@ -2,7 +2,7 @@
 
 import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 
 type Write = (
   path: string,
@@ -31,7 +31,7 @@ const writer =
       await using directory = await open(dirname(path))
       await directory.sync().catch((thrown) => {
         // Some filesystems cannot sync a directory.
-        if (codeOf(thrown) !== 'EINVAL') throw thrown
+        if (errorCodeOf(thrown) !== 'EINVAL') throw thrown
       })
     } finally {
       await rm(draft, { force: true })

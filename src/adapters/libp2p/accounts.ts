@@ -5,23 +5,23 @@
 
 import QuickLRU from 'quick-lru'
 import type { ProblemReport } from '../../core/event.ts'
-import type { Body, NodeId } from '../../core/records/record.ts'
-import { Bucket, type Rate } from '../../core/step/bucket.ts'
+import type { EntryBody, NodeId } from '../../core/records/record.ts'
+import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { SignatureLimit } from '../../wire/verified.ts'
 
-export interface Allowances {
+export interface PeerRateLimits {
   /** Signature checks on entries and credentials. Each check takes 75 us. */
-  readonly checks: Rate
-  readonly identities: Rate
+  readonly checks: TokenRate
+  readonly identities: TokenRate
   /** Entries with an invalid signature. A correct agent never forwards such entries. */
-  readonly forgeries: Rate
+  readonly forgeries: TokenRate
   /** How long a peer is banned after exceeding the `forgeries` limit. */
   readonly banMs: Millis
 }
 
-export const allowances: Allowances = {
+export const peerRateLimits: PeerRateLimits = {
   checks: { burst: 8_192, perMinute: 8_192 },
   identities: { burst: 1_024, perMinute: 1_024 },
   forgeries: { burst: 3, perMinute: 3 },
@@ -34,10 +34,13 @@ export const allowances: Allowances = {
  * may be dropped. A cluster has up to `nodesMax` nodes, and twice as many tombstones and fences (records of freed
  * prefixes), with two signatures each.
  */
-export const allowancesOfJoining = (nodesMax: number): Allowances => ({
-  ...allowances,
-  checks: { ...allowances.checks, burst: 9 * nodesMax + allowances.checks.burst },
-  identities: { ...allowances.identities, burst: 5 * nodesMax + allowances.identities.burst },
+export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
+  ...peerRateLimits,
+  checks: { ...peerRateLimits.checks, burst: 9 * nodesMax + peerRateLimits.checks.burst },
+  identities: {
+    ...peerRateLimits.identities,
+    burst: 5 * nodesMax + peerRateLimits.identities.burst,
+  },
 })
 
 /** Beyond this many accounts, the least recently used account is discarded. */
@@ -46,32 +49,32 @@ const accountsMax = 4_096
 /** The human-readable name of the limit that a peer exceeded. */
 type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
 
-export class Account implements SignatureLimit {
-  readonly #host: AccountsHost
+export class PeerAccount implements SignatureLimit {
+  readonly #deps: PeerAccountsDeps
   readonly #exceeds: (excess: Excess) => void
-  readonly #allowances: Allowances
-  readonly #checks: Bucket
-  readonly #identities: Bucket
-  readonly #forgeries: Bucket
+  readonly #allowances: PeerRateLimits
+  readonly #checks: TokenBucket
+  readonly #identities: TokenBucket
+  readonly #forgeries: TokenBucket
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(host: AccountsHost, given: Allowances, exceeds: (excess: Excess) => void) {
-    this.#host = host
+  constructor(deps: PeerAccountsDeps, given: PeerRateLimits, exceeds: (excess: Excess) => void) {
+    this.#deps = deps
     this.#exceeds = exceeds
     this.#allowances = given
-    this.#checks = new Bucket(given.checks)
-    this.#identities = new Bucket(given.identities)
-    this.#forgeries = new Bucket(given.forgeries)
+    this.#checks = new TokenBucket(given.checks)
+    this.#identities = new TokenBucket(given.identities)
+    this.#forgeries = new TokenBucket(given.forgeries)
   }
 
   get isBanned(): boolean {
-    return this.#host.clock.now() < this.#bannedUntil
+    return this.#deps.clock.now() < this.#bannedUntil
   }
 
-  mayCheck({ origin }: Body, signatures: number): boolean {
-    const now = this.#host.clock.now()
+  mayCheck({ origin }: EntryBody, signatures: number): boolean {
+    const now = this.#deps.clock.now()
     if (now < this.#bannedUntil) return false
-    if (!this.#host.knows(origin) && !this.#identities.use(1, now)) {
+    if (!this.#deps.knows(origin) && !this.#identities.use(1, now)) {
       this.#exceeds('new nodes')
       return false
     }
@@ -81,12 +84,12 @@ export class Account implements SignatureLimit {
   /**
    * Charges the peer for verifying `count` operator-signed credentials. Returns false if the peer is over its limit.
    */
-  mayBringSigned(count: number): boolean {
-    return !this.isBanned && this.#mayCheck(count, this.#host.clock.now())
+  mayCheckCredentials(count: number): boolean {
+    return !this.isBanned && this.#mayCheck(count, this.#deps.clock.now())
   }
 
   noteForgery(): void {
-    const now = this.#host.clock.now()
+    const now = this.#deps.clock.now()
     if (this.#forgeries.use(1, now)) return
     this.#bannedUntil = now + this.#allowances.banMs
     this.#exceeds('forged signatures')
@@ -99,7 +102,7 @@ export class Account implements SignatureLimit {
   }
 }
 
-export interface AccountsHost {
+export interface PeerAccountsDeps {
   readonly clock: Clock
   readonly knows: (node: NodeId) => boolean
   readonly joins: () => boolean
@@ -112,36 +115,36 @@ const reportedMax = 16
 /** A flood is considered over once the peer has stayed within its limits for this long. */
 const overMs = 60_000
 
-export class Accounts {
-  readonly #host: AccountsHost
-  readonly #accounts = new QuickLRU<string, Account>({ maxSize: accountsMax })
+export class PeerAccounts {
+  readonly #deps: PeerAccountsDeps
+  readonly #accounts = new QuickLRU<string, PeerAccount>({ maxSize: accountsMax })
   /** When each reported peer last exceeded a limit. */
   readonly #lastAt = new Map<string, Millis>()
   /** For each reported peer, a function that cancels the timer that clears the problem. */
   readonly #cancels = new Map<string, () => void>()
 
-  constructor(host: AccountsHost) {
-    this.#host = host
+  constructor(deps: PeerAccountsDeps) {
+    this.#deps = deps
   }
 
   stop(): void {
     for (const cancel of this.#cancels.values()) cancel()
   }
 
-  of(peer: NodeId, address: string): Account {
-    const key = this.#host.knows(peer) ? peer : address
+  of(peer: NodeId, address: string): PeerAccount {
+    const key = this.#deps.knows(peer) ? peer : address
     const known = this.#accounts.get(key)
     if (known) return known
     const subject = key === address ? address : `${peer} at ${address}`
-    const { joins, nodesMax } = this.#host
-    const given = joins() ? allowancesOfJoining(nodesMax) : allowances
-    const account = new Account(this.#host, given, (excess) => this.#exceeded(subject, excess))
+    const { joins, nodesMax } = this.#deps
+    const given = joins() ? rateLimitsWhileJoining(nodesMax) : peerRateLimits
+    const account = new PeerAccount(this.#deps, given, (excess) => this.#exceeded(subject, excess))
     this.#accounts.set(key, account)
     return account
   }
 
   #exceeded(subject: string, excess: Excess): void {
-    const { clock, report } = this.#host
+    const { clock, report } = this.#deps
     const isReported = this.#lastAt.has(subject)
     if (!isReported && this.#lastAt.size >= reportedMax) return
     this.#lastAt.set(subject, clock.now())
@@ -151,7 +154,7 @@ export class Accounts {
   }
 
   #endLater(subject: string): void {
-    const { clock, report } = this.#host
+    const { clock, report } = this.#deps
     const at = (this.#lastAt.get(subject) ?? 0) + overMs
     const cancel = clock.schedule(at, () => {
       this.#cancels.delete(subject)

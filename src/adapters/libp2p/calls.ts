@@ -2,7 +2,7 @@
 
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { errorOf } from '../../ports/thrown.ts'
+import { toError } from '../../ports/thrown.ts'
 
 const callMsMax = 5_000
 const frameBytesMax = 65_536
@@ -14,7 +14,7 @@ const answeringEachMax = 4
 export const callStreamsMax = 8
 
 /** Sends a request and returns the response. Rejects on a timeout, or if the peer does not support the protocol. */
-export async function ask(
+export async function callPeer(
   connection: Connection,
   protocol: string,
   request: Uint8Array,
@@ -28,12 +28,12 @@ export async function ask(
     await stream.close({ signal })
     return answer.subarray().slice()
   } catch (thrown) {
-    stream.abort(errorOf(thrown))
+    stream.abort(toError(thrown))
     throw thrown
   }
 }
 
-export class Answers {
+export class CallServer {
   #answer: ((request: Uint8Array) => Promise<Uint8Array>) | undefined
   #running = 0
   readonly #ofPeers = new Map<string, number>()
@@ -57,7 +57,7 @@ export class Answers {
     } catch (thrown) {
       // The peer has disconnected, timed out, or made too many calls. Aborting the stream signals the failure to the
       // peer.
-      stream.abort(errorOf(thrown))
+      stream.abort(toError(thrown))
     } finally {
       this.#running -= 1
       this.#count(peer, -1)

@@ -8,7 +8,7 @@ import { asConnection } from './internals/connection.ts'
 import type { Encrypter } from './internals/own-identity.ts'
 import { remoteAddress } from './remote-address.ts'
 
-export interface Credentials {
+export interface HandshakeCredentials {
   /** True if peers need a certificate to connect to this node. */
   readonly required: boolean
   readonly own: () => Uint8Array | undefined
@@ -19,14 +19,14 @@ export interface Credentials {
   readonly refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }
 
-export interface Refused {
+export interface RefusedPeer {
   readonly peer: NodeId
   readonly address: string
   readonly certificate: Uint8Array
 }
 
 export interface CertificateWatcher {
-  refused(refused: Refused): void
+  refused(refused: RefusedPeer): void
   admitted?(peer: NodeId, certificate: Uint8Array): void
 }
 
@@ -37,9 +37,9 @@ const notAdmitted = 'not admitted: '
  * Returns the encryption protocols in order of preference. A node that does not require certificates still presents its
  * own certificate to peers that require one.
  */
-export function encrypters(
+export function createEncrypters(
   noise: Encrypter,
-  credentials: Credentials | undefined,
+  credentials: HandshakeCredentials | undefined,
   watcher: CertificateWatcher,
 ): Encrypter[] {
   if (!credentials) return [noise]
@@ -58,12 +58,12 @@ export function encrypters(
 }
 
 /** Extracts the peer's reason from the error of a refused connection. */
-export function notAdmittedBy(message: string): string | undefined {
+export function parseRefusalReason(message: string): string | undefined {
   const at = message.indexOf(notAdmitted)
   return at < 0 ? undefined : message.slice(at + notAdmitted.length)
 }
 
-function prover({ required, own, refusal }: Credentials, watcher: CertificateWatcher) {
+function prover({ required, own, refusal }: HandshakeCredentials, watcher: CertificateWatcher) {
   return async (
     secured: SecuredConnection,
     address: string,

@@ -10,7 +10,7 @@ import {
   isUnroutable,
   parseAddress,
 } from '../../core/ip/address.ts'
-import { holds, type Prefix, prefix } from '../../core/ip/prefix.ts'
+import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 
 /** Nodes near a seed are assumed to be in the same /24 or /64. */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
@@ -54,4 +54,4 @@ export class DialNetworks {
 }
 
 const isIn = (networks: readonly Prefix[], address: Address): boolean =>
-  networks.some((network) => holds(network, address))
+  networks.some((network) => containsAddress(network, address))

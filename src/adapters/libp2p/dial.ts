@@ -2,14 +2,14 @@
 
 import type { Connection, PeerId } from '@libp2p/interface'
 import type { Multiaddr } from '@multiformats/multiaddr'
-import type { ProbeAnswer } from '../../core/liveness/watch.ts'
+import type { PeerProbeResult } from '../../core/liveness/watch.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { codeOf, reasonOf } from '../../ports/thrown.ts'
-import { notAdmittedBy } from './certified.ts'
+import { errorCodeOf, errorMessageOf } from '../../ports/thrown.ts'
+import { parseRefusalReason } from './certified.ts'
 import { isEncryptionTimeout } from './internals/error-messages.ts'
-import { ownProcess } from './internals/own-identity.ts'
-import type { Sentinels } from './sentinels.ts'
+import { selfConnectionMessage } from './internals/own-identity.ts'
+import type { SentinelConnections } from './sentinels.ts'
 
 export type DialOutcome =
   | { readonly type: 'connected'; readonly peer: NodeId }
@@ -24,7 +24,7 @@ export interface DialFailure {
   readonly keysDiffer?: true
 }
 
-export interface DialHost {
+export interface DiallerDeps {
   /** libp2p's `dial` method. */
   readonly dial: (
     addresses: readonly Multiaddr[],
@@ -39,7 +39,7 @@ export interface DialHost {
   readonly self: NodeId
   /** How many cluster keys this node can offer. */
   readonly keyCount: () => number
-  readonly sentinels: Pick<Sentinels, 'post' | 'stands'>
+  readonly sentinels: Pick<SentinelConnections, 'post' | 'stands'>
   /**
    * Waits for the peer to prove that it belongs to this cluster. Resolves with undefined on success, or with the reason
    * for the failure.
@@ -60,7 +60,7 @@ const dialsMax = 16
 const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
 export class Dialler {
-  readonly #host: DialHost
+  readonly #deps: DiallerDeps
   /** The peer found at each dialled address, known before the connection is complete. */
   readonly #identified = new Map<string, NodeId>()
   readonly #keyRefusals = new Map<string, string>()
@@ -71,8 +71,8 @@ export class Dialler {
   #running = 0
   #slowUntil = Number.NEGATIVE_INFINITY
 
-  constructor(host: DialHost) {
-    this.#host = host
+  constructor(deps: DiallerDeps) {
+    this.#deps = deps
   }
 
   /** Connects to the first address that answers. Calls `answers` when TCP connects. Dials beyond the limit wait. */
@@ -80,7 +80,7 @@ export class Dialler {
     addresses: readonly Multiaddr[],
     answers: () => void = () => undefined,
   ): Promise<DialOutcome> {
-    const { clock } = this.#host
+    const { clock } = this.#deps
     await new Promise<void>((resolve) => {
       this.#waiting.push(resolve)
       this.#admit()
@@ -99,7 +99,7 @@ export class Dialler {
   }
 
   #admit(): void {
-    const most = this.#host.clock.now() < this.#slowUntil ? slow.dialsMax : dialsMax
+    const most = this.#deps.clock.now() < this.#slowUntil ? slow.dialsMax : dialsMax
     for (const start of this.#waiting.splice(0, Math.max(0, most - this.#running))) {
       this.#running += 1
       start()
@@ -114,7 +114,7 @@ export class Dialler {
     peer: NodeId,
     addresses: readonly Multiaddr[],
     silentMs: number,
-  ): Promise<ProbeAnswer> {
+  ): Promise<PeerProbeResult> {
     if (addresses.length === 0 || this.#probed.has(peer)) return { type: 'unknown' }
     const needless = new AbortController()
     this.#probed.set(peer, needless)
@@ -142,7 +142,7 @@ export class Dialler {
     addresses: readonly Multiaddr[],
     silentMs: number,
     signal?: AbortSignal,
-  ): Promise<ProbeAnswer> {
+  ): Promise<PeerProbeResult> {
     const answers = await Promise.all(
       addresses.map((address) => this.#probeOne(peer, address, silentMs, signal)),
     )
@@ -158,23 +158,23 @@ export class Dialler {
     address: Multiaddr,
     silentMs: number,
     signal: AbortSignal | undefined,
-  ): Promise<ProbeAnswer> {
-    const { sentinels } = this.#host
+  ): Promise<PeerProbeResult> {
+    const { sentinels } = this.#deps
     const stands = sentinels.stands(address)
     if (stands && (await stands)) return { type: 'hung' }
-    const answer = await this.#ask(peer, address, silentMs, signal)
+    const answer = await this.#probeByDial(peer, address, silentMs, signal)
     if (answer.type === 'hung' && !signal?.aborted) sentinels.post(address)
     return answer
   }
 
-  async #ask(
+  async #probeByDial(
     peer: NodeId,
     address: Multiaddr,
     silentMs: number,
     signal: AbortSignal | undefined,
-  ): Promise<ProbeAnswer> {
+  ): Promise<PeerProbeResult> {
     if (signal?.aborted) return { type: 'unknown' }
-    const { clock } = this.#host
+    const { clock } = this.#deps
     const abort = new AbortController()
     signal?.addEventListener('abort', () => abort.abort())
     let answered = false
@@ -200,7 +200,7 @@ export class Dialler {
       return { type: found === peer ? 'connected' : 'displaced' }
     } catch (thrown) {
       if (isOwnProcess(thrown)) return { type: 'displaced' }
-      if (isSelf(thrown)) return { type: peer === this.#host.self ? 'connected' : 'displaced' }
+      if (isSelf(thrown)) return { type: peer === this.#deps.self ? 'connected' : 'displaced' }
       return isLate ? { type: 'unknown' } : answerOf(thrown, answered)
     } finally {
       cancel()
@@ -232,7 +232,7 @@ export class Dialler {
         if (!isReached) answers()
         isReached = true
       })
-      const fault = await this.#host.prove(peer)
+      const fault = await this.#deps.prove(peer)
       return fault === undefined
         ? { type: 'connected', peer }
         : { type: 'failed', code: 'handshake-failed', reason: fault }
@@ -254,7 +254,7 @@ export class Dialler {
       try {
         return await this.#reachOnce(addresses, answers, options)
       } catch (thrown) {
-        if (!(thrown instanceof KeyRefused) || attempts >= this.#host.keyCount()) throw thrown
+        if (!(thrown instanceof KeyRefused) || attempts >= this.#deps.keyCount()) throw thrown
       }
     }
   }
@@ -269,7 +269,7 @@ export class Dialler {
     this.#forget(keys)
     for (const key of keys) this.#answers.set(key, answers)
     try {
-      const connection = await this.#host.dial(addresses, {
+      const connection = await this.#deps.dial(addresses, {
         ...options,
         onProgress: ({ type }) => {
           if (type === 'tcp:open-connection') connects?.()
@@ -302,7 +302,7 @@ class KeyRefused extends Error {}
 
 function failure(thrown: unknown, reached: boolean): DialFailure {
   const error = rootOf(thrown)
-  const verdict = notAdmittedBy(messageOf(error))
+  const verdict = parseRefusalReason(messageOf(error))
   if (verdict !== undefined) return { type: 'failed', code: 'not-admitted', reason: verdict }
   if (!reached)
     return { type: 'failed', code: 'seed-unreachable', reason: unreachableReason(error) }
@@ -316,8 +316,8 @@ function failure(thrown: unknown, reached: boolean): DialFailure {
 /** The best result first. A peer that answers at one address is alive, even if other addresses are silent. */
 const answerOrder = ['connected', 'displaced', 'hung', 'refused', 'unknown', 'silent'] as const
 
-function answerOf(thrown: unknown, answered: boolean): ProbeAnswer {
-  if (notAdmittedBy(messageOf(rootOf(thrown))) !== undefined) return { type: 'unknown' }
+function answerOf(thrown: unknown, answered: boolean): PeerProbeResult {
+  if (parseRefusalReason(messageOf(rootOf(thrown))) !== undefined) return { type: 'unknown' }
   if (hasCode(thrown, 'ECONNREFUSED')) return { type: 'refused' }
   if (answered) return { type: 'hung' }
   const isSilent =
@@ -327,7 +327,7 @@ function answerOf(thrown: unknown, answered: boolean): ProbeAnswer {
 }
 
 function unreachableReason(error: unknown): string {
-  switch (codeOf(error)) {
+  switch (errorCodeOf(error)) {
     case 'ECONNREFUSED':
       return 'connection refused: no agent listens there'
     case 'EHOSTUNREACH':
@@ -346,7 +346,8 @@ const causesOf = (thrown: unknown): unknown[] =>
 
 const rootOf = (thrown: unknown): unknown => causesOf(thrown)[0]
 
-const isOwnProcess = (thrown: unknown): boolean => messageOf(rootOf(thrown)).includes(ownProcess)
+const isOwnProcess = (thrown: unknown): boolean =>
+  messageOf(rootOf(thrown)).includes(selfConnectionMessage)
 
 /** True if the peer has this node's identity. */
 const isSelf = (thrown: unknown): boolean => hasName(thrown, 'InvalidPeerIdError')
@@ -355,9 +356,11 @@ const hasName = (thrown: unknown, name: string): boolean =>
   causesOf(thrown).some((cause) => cause instanceof Error && cause.name === name)
 
 const hasCode = (thrown: unknown, code: string): boolean =>
-  causesOf(thrown).some((cause) => codeOf(cause) === code)
+  causesOf(thrown).some((cause) => errorCodeOf(cause) === code)
 
 const isTimeout = (error: unknown): boolean =>
-  hasName(error, 'TimeoutError') || hasName(error, 'AbortError') || codeOf(error) === 'ETIMEDOUT'
+  hasName(error, 'TimeoutError') ||
+  hasName(error, 'AbortError') ||
+  errorCodeOf(error) === 'ETIMEDOUT'
 
-const messageOf = (error: unknown): string => reasonOf(error).slice(0, 200)
+const messageOf = (error: unknown): string => errorMessageOf(error).slice(0, 200)

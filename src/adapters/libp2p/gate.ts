@@ -8,24 +8,24 @@ import type { Multiaddr } from '@multiformats/multiaddr'
 import QuickLRU from 'quick-lru'
 import { parseAddress, address as toText } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { Bucket, type Rate } from '../../core/step/bucket.ts'
+import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Accounts } from './accounts.ts'
+import type { PeerAccounts } from './accounts.ts'
 import { socketOf } from './internals/connection.ts'
-import { Shares, type SharesLimits } from './shares.ts'
+import { FairSlots, type SlotLimits } from './shares.ts'
 
 export interface GateLimits {
   /**
    * Limits on connections that are still in their handshake. A handshake takes tens of ms, so the oldest connection is
    * the least likely to be genuine and is dropped first.
    */
-  readonly halfOpen: SharesLimits
+  readonly halfOpen: SlotLimits
   /**
    * Limits on connections from unknown nodes. The newest connection is dropped first, so that a flood cannot displace
    * established connections.
    */
-  readonly strangers: SharesLimits
-  readonly handshakes: Rate
+  readonly strangers: SlotLimits
+  readonly handshakes: TokenRate
   /**
    * Maximum connections per node. Two nodes that dial each other have two connections, and a node that was cut off
    * opens another when it returns.
@@ -33,7 +33,7 @@ export interface GateLimits {
   readonly ofPeer: number
   readonly handshakeBytes: number
   /** The maximum rate at which each connection is read after its handshake. */
-  readonly bytes: Rate
+  readonly bytes: TokenRate
 }
 
 export const gateLimits: GateLimits = {
@@ -47,16 +47,16 @@ export const gateLimits: GateLimits = {
   bytes: { burst: 32 * 2 ** 20, perMinute: 30 * 2 ** 20 },
 }
 
-export interface GateHost {
+export interface ConnectionGateDeps {
   readonly clock: Clock
-  readonly accounts: Accounts
+  readonly accounts: PeerAccounts
   readonly knows: (node: NodeId) => boolean
 }
 
-interface Visitor {
+interface InboundConnection {
   readonly connection: MultiaddrConnection
   readonly address: string
-  readonly bytes: Bucket
+  readonly bytes: TokenBucket
   handshakeBytes: number
   /** Undefined until the handshake has identified the peer. */
   peer: NodeId | undefined
@@ -66,28 +66,34 @@ interface Visitor {
 const addressesMax = 4_096
 
 /** The methods implement libp2p's connection gater. */
-export class Gate {
-  readonly #host: GateHost
+export class ConnectionGate {
+  readonly #deps: ConnectionGateDeps
   readonly #limits: GateLimits
-  readonly #halfOpen: Shares<Visitor>
-  readonly #strangers: Shares<Visitor>
-  readonly #handshakes = new QuickLRU<string, Bucket>({ maxSize: addressesMax })
-  readonly #visitors = new Map<MultiaddrConnection, Visitor>()
+  readonly #halfOpen: FairSlots<InboundConnection>
+  readonly #strangers: FairSlots<InboundConnection>
+  readonly #handshakes = new QuickLRU<string, TokenBucket>({ maxSize: addressesMax })
+  readonly #visitors = new Map<MultiaddrConnection, InboundConnection>()
   readonly #connections = new Map<NodeId, number>()
 
-  constructor(host: GateHost, limits: GateLimits = gateLimits) {
-    this.#host = host
+  constructor(deps: ConnectionGateDeps, limits: GateLimits = gateLimits) {
+    this.#deps = deps
     this.#limits = limits
-    this.#halfOpen = new Shares(limits.halfOpen)
-    this.#strangers = new Shares(limits.strangers)
+    this.#halfOpen = new FairSlots(limits.halfOpen)
+    this.#strangers = new FairSlots(limits.strangers)
   }
 
   readonly denyInboundConnection = (connection: MultiaddrConnection): boolean => {
     const address = addressKey(connection.remoteAddr)
-    const now = this.#host.clock.now()
+    const now = this.#deps.clock.now()
     if (!this.#handshakesOf(address).use(1, now)) return true
-    const bytes = new Bucket(this.#limits.bytes)
-    const visitor: Visitor = { connection, address, bytes, handshakeBytes: 0, peer: undefined }
+    const bytes = new TokenBucket(this.#limits.bytes)
+    const visitor: InboundConnection = {
+      connection,
+      address,
+      bytes,
+      handshakeBytes: 0,
+      peer: undefined,
+    }
     const { admitted, displaced } = this.#halfOpen.take(address, visitor)
     displaced?.connection.abort(new Error('too many connections without a handshake'))
     if (!admitted) return true
@@ -104,7 +110,7 @@ export class Gate {
     const visitor = this.#visitors.get(connection)
     if (!visitor) return true
     const id = peer.toString() as NodeId
-    if (this.#host.accounts.of(id, visitor.address).isBanned) return true
+    if (this.#deps.accounts.of(id, visitor.address).isBanned) return true
     const others = this.#connections.get(id) ?? 0
     if (others >= this.#limits.ofPeer) return true
     visitor.peer = id
@@ -119,7 +125,7 @@ export class Gate {
     const visitor = this.#visitors.get(connection)
     if (!visitor?.peer) return true
     this.#halfOpen.free(visitor)
-    if (this.#host.knows(visitor.peer)) return false
+    if (this.#deps.knows(visitor.peer)) return false
     this.#forgetKnown()
     const { admitted, displaced } = this.#strangers.take(visitor.address, visitor)
     displaced?.connection.abort(new Error('too many strangers'))
@@ -129,17 +135,17 @@ export class Gate {
   readonly denyOutboundConnection = (
     peer: { toString(): string },
     { remoteAddr }: MultiaddrConnection,
-  ): boolean => this.#host.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isBanned
+  ): boolean => this.#deps.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isBanned
 
   /** Releases the slots held by nodes that were unknown when they connected and have since become known. */
   #forgetKnown(): void {
     if (this.#strangers.size < this.#limits.strangers.mostEach) return
     for (const visitor of [...this.#strangers.holders()]) {
-      if (visitor.peer && this.#host.knows(visitor.peer)) this.#strangers.free(visitor)
+      if (visitor.peer && this.#deps.knows(visitor.peer)) this.#strangers.free(visitor)
     }
   }
 
-  #closed(visitor: Visitor): void {
+  #closed(visitor: InboundConnection): void {
     this.#visitors.delete(visitor.connection)
     this.#halfOpen.free(visitor)
     this.#strangers.free(visitor)
@@ -149,10 +155,10 @@ export class Gate {
     else this.#connections.delete(visitor.peer)
   }
 
-  #handshakesOf(address: string): Bucket {
+  #handshakesOf(address: string): TokenBucket {
     const known = this.#handshakes.get(address)
     if (known) return known
-    const bucket = new Bucket(this.#limits.handshakes)
+    const bucket = new TokenBucket(this.#limits.handshakes)
     this.#handshakes.set(address, bucket)
     return bucket
   }
@@ -161,7 +167,7 @@ export class Gate {
    * Enforces the byte limits by pausing the socket, which applies backpressure to the sender. The upper layers do not
    * interfere: they resume a socket only if they paused it themselves.
    */
-  #limitBytes(visitor: Visitor): void {
+  #limitBytes(visitor: InboundConnection): void {
     const { connection, bytes } = visitor
     const socket = socketOf(connection)
     socket.on('data', ({ length }: Buffer) => {
@@ -171,11 +177,11 @@ export class Gate {
           connection.abort(new Error('too much without a handshake'))
         return
       }
-      const now = this.#host.clock.now()
+      const now = this.#deps.clock.now()
       const waitMs = bytes.owe(length, now)
       if (waitMs === 0 || socket.isPaused()) return
       socket.pause()
-      this.#host.clock.schedule(now + waitMs, () => socket.resume())
+      this.#deps.clock.schedule(now + waitMs, () => socket.resume())
     })
   }
 }

@@ -11,14 +11,14 @@ import {
   TopicValidatorResult,
 } from '@chainsafe/libp2p-gossipsub'
 import type { Connection } from '@libp2p/interface'
-import type { Verdict } from '../../core/effect.ts'
+import type { GossipVerdict } from '../../core/effect.ts'
 import { type Entry, type NodeId, recordLimits } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { count, type Traffic } from '../../ports/traffic.ts'
+import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
-import type { SignatureLimit, Verified } from '../../wire/verified.ts'
+import type { SignatureLimit, VerifiedEntryCache } from '../../wire/verified.ts'
 import type { Inbox } from './inbox.ts'
 import { openStreamsConcurrently } from './internals/gossip-streams.ts'
 
@@ -61,9 +61,9 @@ const limited = (topic: string) =>
     heartbeatInterval: 2_000,
     allowedTopics: [topic],
     // Size limit for one RPC, which may contain hundreds of messages for a peer that is behind. If an RPC is larger,
-    // gossipsub drops the peer and `Links` closes the connection. `decodeEntry` limits individual messages.
+    // gossipsub drops the peer and `PeerLinks` closes the connection. `decodeEntry` limits individual messages.
     maxInboundDataLength: 4 * 2 ** 20,
-    // A peer that reads too slowly loses its gossip stream, and `Links` closes the connection.
+    // A peer that reads too slowly loses its gossip stream, and `PeerLinks` closes the connection.
     maxOutboundBufferSize: 8 * 2 ** 20,
     maxInboundStreams: 4,
     maxOutboundStreams: 4,
@@ -117,19 +117,19 @@ const limited = (topic: string) =>
     scoreThresholds: { acceptPXThreshold: 1_000, opportunisticGraftThreshold: 0 },
   })
 
-export interface GossipHost {
+export interface GossipDeps {
   readonly clock: Clock
   readonly topic: string
   readonly inbox: Inbox
-  readonly verified: Verified
+  readonly verified: VerifiedEntryCache
   readonly deliver: (event: TransportEvent) => void
   readonly met: (peer: NodeId) => boolean
   readonly limitOf: (peer: NodeId) => SignatureLimit | undefined
-  readonly traffic: Traffic
+  readonly traffic: TrafficCounters
 }
 
 interface Pending {
-  readonly settle: (verdict: Verdict) => void
+  readonly settle: (verdict: GossipVerdict) => void
   readonly since: Millis
 }
 
@@ -140,7 +140,7 @@ interface Pending {
 const pendingMax = 1_024
 const pendingMsMax = 10_000
 
-const resultOf: Record<Verdict, TopicValidatorResult> = {
+const resultOf: Record<GossipVerdict, TopicValidatorResult> = {
   accept: TopicValidatorResult.Accept,
   ignore: TopicValidatorResult.Ignore,
   reject: TopicValidatorResult.Reject,
@@ -148,21 +148,21 @@ const resultOf: Record<Verdict, TopicValidatorResult> = {
 
 export class Gossip {
   readonly #router: GossipSub
-  readonly #host: GossipHost
+  readonly #deps: GossipDeps
   /** Messages awaiting validation, in order of arrival. */
   readonly #pending = new Map<number, Pending>()
   #lastId = 0
 
-  constructor(router: GossipSub, host: GossipHost) {
+  constructor(router: GossipSub, deps: GossipDeps) {
     this.#router = router
-    this.#host = host
-    router.topicValidators.set(host.topic, (peer, message) =>
-      this.#judged(peer.toString() as NodeId, message.data),
+    this.#deps = deps
+    router.topicValidators.set(deps.topic, (peer, message) =>
+      this.#awaitVerdict(peer.toString() as NodeId, message.data),
     )
   }
 
   start(): void {
-    this.#router.subscribe(this.#host.topic)
+    this.#router.subscribe(this.#deps.topic)
   }
 
   stop(): void {
@@ -172,17 +172,17 @@ export class Gossip {
 
   publish(entry: Entry): void {
     if (entry.envelope.length > recordLimits.envelopeBytes) return
-    const { sent } = this.#host.traffic.gossip
-    this.#router.publish(this.#host.topic, entry.envelope).then(
+    const { sent } = this.#deps.traffic.gossip
+    this.#router.publish(this.#deps.topic, entry.envelope).then(
       ({ recipients }) => {
-        count(sent, recipients.length * entry.envelope.length, recipients.length)
+        countMessages(sent, recipients.length * entry.envelope.length, recipients.length)
       },
       // Peers that missed the entry will get it through anti-entropy.
       () => undefined,
     )
   }
 
-  judge(id: number, verdict: Verdict): void {
+  reportVerdict(id: number, verdict: GossipVerdict): void {
     const pending = this.#pending.get(id)
     this.#pending.delete(id)
     pending?.settle(verdict)
@@ -195,15 +195,15 @@ export class Gossip {
         if (protocol.startsWith('/meshsub/')) directions.add(direction)
       }
     }
-    const subscribers = this.#router.getSubscribers(this.#host.topic)
+    const subscribers = this.#router.getSubscribers(this.#deps.topic)
     return directions.size === 2 && subscribers.some((id) => id.toString() === peer)
   }
 
-  async #judged(from: NodeId, data: Uint8Array): Promise<TopicValidatorResult> {
-    const { gossip, verdicts } = this.#host.traffic
-    count(gossip.received, data.length)
-    const verdict = await new Promise<Verdict>((settle) =>
-      this.#host.inbox.gossiped(from, data.length, () => this.#validate(from, data, settle)),
+  async #awaitVerdict(from: NodeId, data: Uint8Array): Promise<TopicValidatorResult> {
+    const { gossip, verdicts } = this.#deps.traffic
+    countMessages(gossip.received, data.length)
+    const verdict = await new Promise<GossipVerdict>((settle) =>
+      this.#deps.inbox.gossiped(from, data.length, () => this.#validate(from, data, settle)),
     )
     verdicts[verdict] += 1
     return resultOf[verdict]
@@ -211,24 +211,24 @@ export class Gossip {
 
   #validate(from: NodeId, data: Uint8Array, settle: Pending['settle']): void {
     this.#expire()
-    const decoded = decodeEntry(data, this.#host.verified, this.#host.limitOf(from))
+    const decoded = decodeEntry(data, this.#deps.verified, this.#deps.limitOf(from))
     if (!decoded.ok) {
       return settle(
         decoded.code === 'unsupported' || decoded.code === 'overdrawn' ? 'ignore' : 'reject',
       )
     }
-    if (this.#pending.size >= pendingMax || !this.#host.met(from)) return settle('ignore')
+    if (this.#pending.size >= pendingMax || !this.#deps.met(from)) return settle('ignore')
     this.#lastId += 1
     const id = this.#lastId
-    this.#pending.set(id, { settle, since: this.#host.clock.now() })
-    this.#host.deliver({ type: 'gossip-received', id, from, entry: decoded.value })
+    this.#pending.set(id, { settle, since: this.#deps.clock.now() })
+    this.#deps.deliver({ type: 'gossip-received', id, from, entry: decoded.value })
   }
 
   #expire(): void {
-    const now = this.#host.clock.now()
+    const now = this.#deps.clock.now()
     for (const [id, { since }] of this.#pending) {
       if (now - since < pendingMsMax) return
-      this.judge(id, 'ignore')
+      this.reportVerdict(id, 'ignore')
     }
   }
 }

@@ -8,12 +8,12 @@ import type { Clock } from '../../ports/clock.ts'
 import { handshakeTimeoutSetter } from './internals/handshake-timeout.ts'
 
 /** A handshake normally takes tens of ms, but seconds if a whole cluster starts on two cores. */
-export const handshakeMs = { usual: 5_000, max: 25_000 } as const
+export const handshakeTimeoutMs = { usual: 5_000, max: 25_000 } as const
 /** CPU starvation is considered over once it has not been observed for this long. */
 const calmMs = 30_000
 
-export class HandshakeLimit {
-  ms: Millis = handshakeMs.usual
+export class AdaptiveHandshakeTimeout {
+  ms: Millis = handshakeTimeoutMs.usual
   readonly #clock: Clock
   readonly #setTimeout: (timeoutMs: Millis) => void
   #since: Millis | undefined
@@ -28,11 +28,13 @@ export class HandshakeLimit {
   starved(): void {
     const now = this.#clock.now()
     this.#since ??= now
-    this.#set(Math.min(handshakeMs.max, handshakeMs.usual + Math.round(now - this.#since)))
+    this.#set(
+      Math.min(handshakeTimeoutMs.max, handshakeTimeoutMs.usual + Math.round(now - this.#since)),
+    )
     this.#cancelEnd?.()
     this.#cancelEnd = this.#clock.schedule(now + calmMs, () => {
       this.#since = undefined
-      this.#set(handshakeMs.usual)
+      this.#set(handshakeTimeoutMs.usual)
     })
   }
 

@@ -12,15 +12,15 @@ import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { count, type Traffic } from '../../ports/traffic.ts'
+import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
-import { beatBytes, decodeBeat } from './sync-stream.ts'
+import { decodeHeartbeat, heartbeatBytes } from './sync-stream.ts'
 
 export interface HeartbeatDeps {
   readonly clock: Clock
   readonly watchMs: Millis
-  readonly traffic: Traffic
+  readonly traffic: TrafficCounters
   readonly deliver: (event: TransportEvent) => void
   /** Called when an overdue peer answers again. */
   readonly recovered: (peer: NodeId) => void
@@ -101,9 +101,9 @@ export class Heartbeats {
     const { clock, traffic, deliver } = this.#deps
     if (lane.overdue) this.#recovered(peer)
     this.#noteReceipt(lane, clock.now())
-    const beat = decodeBeat(frame)
+    const beat = decodeHeartbeat(frame)
     if (!beat) return false
-    count(traffic.sync.received.beat, frame.length)
+    countMessages(traffic.sync.received.beat, frame.length)
     if (beat.asks) this.#beat(lane, 'pong')
     deliver({ type: 'digest-received', peer, root: beat.root })
     return true
@@ -209,7 +209,7 @@ export class Heartbeats {
 
   #beat({ outbox }: PeerConnection, kind: 'ping' | 'pong'): void {
     const isSent = outbox.beat({ asks: kind === 'ping', root: this.root })
-    if (isSent) count(this.#deps.traffic.sync.sent.beat, beatBytes)
+    if (isSent) countMessages(this.#deps.traffic.sync.sent.beat, heartbeatBytes)
   }
 
   #noteReceipt(lane: PeerConnection, now: Millis): void {

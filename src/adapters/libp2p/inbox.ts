@@ -9,7 +9,7 @@ import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 /** Processes one message in steps. Each step yields its cost, measured in entries. */
-export type Reading = Iterator<number, void>
+export type MessageReadSteps = Iterator<number, void>
 
 /**
  * Entries processed per turn of the event loop. An entry takes a third of a millisecond, half of which is the signature
@@ -26,7 +26,7 @@ const waitingBytesMax = 8 * 2 ** 20
 const overheadBytes = 512
 
 /** Estimates the cost of processing and answering a message, as an equivalent number of entries. */
-export function weightOf(message: SyncMessage): number {
+export function estimateMessageCost(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
   if (message.type === 'health') return message.reports.length / 2
   if (message.type === 'pages' || message.type === 'want-pages') return entriesPerTurn
@@ -35,7 +35,11 @@ export function weightOf(message: SyncMessage): number {
 }
 
 export class Inbox {
-  #waiting: { readonly peer: NodeId; readonly reading: Reading; readonly bytes: number }[] = []
+  #waiting: {
+    readonly peer: NodeId
+    readonly reading: MessageReadSteps
+    readonly bytes: number
+  }[] = []
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
   /** The entries checked in this turn of the event loop, and their limit. */
@@ -47,7 +51,7 @@ export class Inbox {
   }
 
   /** Queues a message. It is processed immediately unless this turn of the event loop has used up its budget. */
-  push(peer: NodeId, reading: Reading, bytes: number): void {
+  push(peer: NodeId, reading: MessageReadSteps, bytes: number): void {
     this.#waiting.push({ peer, reading, bytes: bytes + overheadBytes })
     this.#bytes += bytes + overheadBytes
     this.#read()
@@ -55,7 +59,7 @@ export class Inbox {
 
   /** Queues `read` for one gossiped entry. The cost is two entries, because forwarding takes as long as validation. */
   gossiped(peer: NodeId, bytes: number, read: () => void): void {
-    function* reading(): Reading {
+    function* reading(): MessageReadSteps {
       read()
       yield 2
     }

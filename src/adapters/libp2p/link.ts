@@ -3,7 +3,7 @@
 import type { Connection } from '@libp2p/interface'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Millis } from '../../core/step/rng.ts'
-import type { Outbox } from './sync-stream.ts'
+import type { FrameSendQueue } from './sync-stream.ts'
 
 export interface PeerLink {
   readonly peer: NodeId
@@ -25,7 +25,7 @@ export interface PeerLink {
 
 export interface PeerConnection {
   readonly connection: Connection
-  readonly outbox: Outbox
+  readonly outbox: FrameSendQueue
   hasReceived: boolean
   /** True if the peer did not answer a heartbeat in time. */
   overdue: boolean

@@ -6,16 +6,16 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { count, type SyncKind } from '../../ports/traffic.ts'
-import { handshakeMs } from './handshake-limit.ts'
+import { countMessages, type SyncKind } from '../../ports/traffic.ts'
+import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { type HeartbeatDeps, Heartbeats } from './heartbeats.ts'
 import type { Inbox } from './inbox.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
 import { remoteAddress } from './remote-address.ts'
 import { readSyncFrame, type SyncReaderDeps } from './sync-reader.ts'
-import { Outbox, readFrames } from './sync-stream.ts'
+import { FrameSendQueue, readFrames } from './sync-stream.ts'
 
-export interface LinksHost extends HeartbeatDeps, SyncReaderDeps {
+export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
   readonly syncProtocol: string
   readonly lost: (peer: NodeId, livedMs: number) => void
   /** Returns the credentials that the peer presented in its handshake. */
@@ -26,13 +26,13 @@ export interface LinksHost extends HeartbeatDeps, SyncReaderDeps {
 /** Silence on a new connection counts only after this time, because the peer first has to open its streams. */
 const settlingMs = 5_000
 
-export class Links {
-  readonly #deps: LinksHost
+export class PeerLinks {
+  readonly #deps: PeerLinksDeps
   readonly #links = new Map<NodeId, PeerLink>()
   readonly #heartbeats: Heartbeats
   #stopped = false
 
-  constructor(deps: LinksHost) {
+  constructor(deps: PeerLinksDeps) {
     this.#deps = deps
     this.#heartbeats = new Heartbeats(deps, this.#links, (link, reason) => this.#drop(link, reason))
   }
@@ -108,7 +108,7 @@ export class Links {
     const link = this.#links.get(peer) ?? this.#begin(peer)
     const lane: PeerConnection = {
       connection,
-      outbox: new Outbox((reason) => this.#lose(link, lane, reason)),
+      outbox: new FrameSendQueue((reason) => this.#lose(link, lane, reason)),
       hasReceived: false,
       overdue: false,
       receivedAt: this.#deps.clock.now() + settlingMs,
@@ -152,7 +152,7 @@ export class Links {
     const [oldest] = link?.lanes.values() ?? []
     const { outbox } = link?.replyLane ?? oldest ?? {}
     const isSent = word === 'delta' ? outbox?.pushDelta(frame) : outbox?.push(frame)
-    if (isSent) count(this.#deps.traffic.sync.sent[word], frame.length)
+    if (isSent) countMessages(this.#deps.traffic.sync.sent[word], frame.length)
   }
 
   read(stream: Stream, connection: Connection): void {
@@ -193,7 +193,7 @@ export class Links {
   async #openStream(link: PeerLink, lane: PeerConnection): Promise<void> {
     try {
       const stream = await lane.connection.newStream(this.#deps.syncProtocol, {
-        signal: AbortSignal.timeout(handshakeMs.max),
+        signal: AbortSignal.timeout(handshakeTimeoutMs.max),
       })
       if (this.#links.get(link.peer)?.lanes.get(lane.connection) !== lane) return
       lane.outbox.opened(stream)

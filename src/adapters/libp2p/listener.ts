@@ -11,7 +11,7 @@ import type { Transport, TransportEvent } from '../../ports/transport.ts'
  * Wraps `transport` for a dry run of the node `self`. The transport stops when the core first publishes its own record,
  * because no other node may see that record.
  */
-export function listeningTransport(transport: Transport, self: NodeId): Transport {
+export function createListenOnlyTransport(transport: Transport, self: NodeId): Transport {
   let isMute = false
   let root = ''
   return {

@@ -5,18 +5,22 @@ import type { ComponentLogger, ConnectionGater, Logger } from '@libp2p/interface
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
-import { CodedError, reasonOf } from '../../ports/thrown.ts'
+import { CodedError, errorMessageOf } from '../../ports/thrown.ts'
 import type { KeyPair } from '../../wire/signature.ts'
-import { type CertificateWatcher, type Credentials, encrypters } from './certified.ts'
+import {
+  type CertificateWatcher,
+  createEncrypters,
+  type HandshakeCredentials,
+} from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
-import { handshakeMs } from './handshake-limit.ts'
+import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { assumeProtocol } from './internals/identify.ts'
-import { selfAwareNoise } from './internals/own-identity.ts'
+import { noiseWithSelfDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
-import { addressOf } from './seeds.ts'
+import { tcpMultiaddr } from './seeds.ts'
 
-export interface NodeSetting {
+export interface Libp2pNodeSettings {
   readonly keys: KeyPair
   /**
    * The 32-byte pre-shared keys. The first key is offered when dialling. Peers that have none of the keys are rejected
@@ -24,13 +28,13 @@ export interface NodeSetting {
    */
   readonly clusterKeys: () => readonly Uint8Array[]
   /** Absent if certificates are not used. */
-  readonly credentials?: Credentials
+  readonly credentials?: HandshakeCredentials
   /** Addresses of this host, or 0.0.0.0 and :: for all. */
   readonly listen: readonly string[]
   readonly port: number
 }
 
-interface NodeOptions extends NodeSetting, CertificateWatcher {
+interface NodeOptions extends Libp2pNodeSettings, CertificateWatcher {
   readonly topic: string
   readonly gater: ConnectionGater
   readonly handshakes: HandshakeWatcher
@@ -38,7 +42,7 @@ interface NodeOptions extends NodeSetting, CertificateWatcher {
   readonly selfMet: (address: Address) => void
 }
 
-export type Node = Awaited<ReturnType<typeof createNode>>
+export type Libp2pNode = Awaited<ReturnType<typeof createNode>>
 
 /** Creates the libp2p node without starting it. */
 export function createNode(options: NodeOptions) {
@@ -46,15 +50,19 @@ export function createNode(options: NodeOptions) {
   return createLibp2p({
     start: false,
     privateKey: privateKeyFromRaw(Buffer.concat([keys.seed, keys.publicKey])),
-    logger: silence,
+    logger: silentLogger,
     addresses: {
-      listen: options.listen.map((ip) => addressOf(ip, options.port).toString()),
+      listen: options.listen.map((ip) => tcpMultiaddr(ip, options.port).toString()),
       // Announce no addresses through libp2p. Peers learn them from this node's record.
       announceFilter: () => [],
     },
     transports: [tcp({ backlog: 1_024 })],
     connectionProtector: clusterKeyProtector(clusterKeys, options.handshakes),
-    connectionEncrypters: encrypters(selfAwareNoise(options.selfMet), options.credentials, options),
+    connectionEncrypters: createEncrypters(
+      noiseWithSelfDetection(options.selfMet),
+      options.credentials,
+      options,
+    ),
     streamMuxers: [
       yamuxWithFewerUpdates({
         // Not needed, because heartbeats keep the connection busy.
@@ -69,24 +77,24 @@ export function createNode(options: NodeOptions) {
     ],
     connectionGater: options.gater,
     connectionManager: {
-      // High enough never to apply. `Gate` limits connections per address and prefers known nodes.
+      // High enough never to apply. `ConnectionGate` limits connections per address and prefers known nodes.
       inboundConnectionThreshold: 100_000,
       maxIncomingPendingConnections: 100_000,
-      // With the limit on unknown nodes in `Gate`, this leaves room for all nodes that dial the seed of a large
+      // With the limit on unknown nodes in `ConnectionGate`, this leaves room for all nodes that dial the seed of a large
       // cluster.
       maxConnections: 8_192,
-      // `Redial` keeps trying. libp2p would give up after five attempts.
+      // `RedialScheduler` keeps trying. libp2p would give up after five attempts.
       reconnectRetries: 0,
       // `Dialler` has a lower limit.
       maxParallelDials: 32,
       maxDialQueueLength: 1_024,
       maxPeerAddrsToDial: 16,
-      addressDialTimeout: handshakeMs.usual,
+      addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
-      inboundUpgradeTimeout: handshakeMs.usual,
+      inboundUpgradeTimeout: handshakeTimeoutMs.usual,
       // Giving up sooner would waste the handshake.
-      inboundStreamProtocolNegotiationTimeout: handshakeMs.max,
-      outboundStreamProtocolNegotiationTimeout: handshakeMs.max,
+      inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
+      outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },
     // The heartbeats in heartbeats.ts are cheaper and safer.
     connectionMonitor: { enabled: false },
@@ -98,12 +106,12 @@ export function createNode(options: NodeOptions) {
 }
 
 /** Rejects with a CodedError. Without IPv6 the host listens on IPv4 only. */
-export async function startNode(node: Node, { listen, port }: NodeOptions): Promise<void> {
+export async function startNode(node: Libp2pNode, { listen, port }: NodeOptions): Promise<void> {
   try {
     await node.start()
   } catch (thrown) {
     const place = `${listen.join(' and ')}, port ${port}`
-    throw new CodedError('listen-failed', listenFailure(reasonOf(thrown), place))
+    throw new CodedError('listen-failed', listenFailure(errorMessageOf(thrown), place))
   }
 }
 
@@ -128,4 +136,4 @@ const silent: Logger = Object.assign(() => undefined, {
 })
 
 /** Disables libp2p's log, which creates several loggers for each stream. Important events are reported as notes. */
-export const silence: ComponentLogger = { forComponent: () => silent }
+export const silentLogger: ComponentLogger = { forComponent: () => silent }

@@ -4,12 +4,12 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { Rng } from '../../core/step/rng.ts'
 import type { TransportView } from '../../core/transport-view.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Traffic } from '../../ports/traffic.ts'
-import type { NodeSetting } from './node.ts'
-import type { LookUp } from './seeds.ts'
+import type { TrafficCounters } from '../../ports/traffic.ts'
+import type { Libp2pNodeSettings } from './node.ts'
+import type { HostnameLookup } from './seeds.ts'
 
 export interface Libp2pOptions
-  extends NodeSetting,
+  extends Libp2pNodeSettings,
     Pick<TransportView, 'knows' | 'hasMember' | 'joins'>,
     Partial<Pick<TransportView, 'isListed' | 'memberAt' | 'admitsKey'>> {
   /** Part of the names of topics and protocols, so that clusters do not mix. */
@@ -34,6 +34,6 @@ export interface Libp2pOptions
   readonly watchMs: number
   readonly clock: Clock
   readonly rng: Rng
-  readonly lookUp?: LookUp
-  readonly traffic: Traffic
+  readonly lookUp?: HostnameLookup
+  readonly traffic: TrafficCounters
 }

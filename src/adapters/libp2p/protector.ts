@@ -67,7 +67,7 @@ export function clusterKeyProtector(
         refusableUntil = 0
       }
       const { nonces, stream } = await exchangeNonces(whole, options)
-      return new Sealed(stream.unwrap(), { ...nonces, key: offered, taken })
+      return new EncryptedConnection(stream.unwrap(), { ...nonces, key: offered, taken })
     },
   })
 }
@@ -99,7 +99,7 @@ async function accept(
   watcher.protectedBy(connection, key)
   const raw = stream.unwrap()
   raw.unshift(first)
-  return new Sealed(raw, { ...nonces, key, taken: () => undefined })
+  return new EncryptedConnection(raw, { ...nonces, key, taken: () => undefined })
 }
 
 async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOptions) {
@@ -115,7 +115,7 @@ async function exchangeNonces(connection: MultiaddrConnection, options?: AbortOp
 
 const cipher = (nonce: Uint8Array, key: Uint8Array): Xor => xsalsa20(nonce, key)
 
-class Sealed extends AbstractMultiaddrConnection {
+class EncryptedConnection extends AbstractMultiaddrConnection {
   readonly #below: MultiaddrConnection
   readonly #outbound: Xor
 

@@ -12,7 +12,7 @@ export interface RedialTask {
   attempt(): Promise<boolean>
 }
 
-interface Standing {
+interface TaskState {
   readonly task: RedialTask
   failures: number
   dueAt: Millis
@@ -27,10 +27,10 @@ interface Standing {
  */
 const livedMsMin = 10_000
 
-export class Redial {
+export class RedialScheduler {
   readonly #clock: Clock
   readonly #rng: Rng
-  readonly #tasks = new Map<string, Standing>()
+  readonly #tasks = new Map<string, TaskState>()
   #cancel: (() => void) | undefined
   #stopped = false
 
@@ -89,7 +89,7 @@ export class Redial {
     this.#arm()
   }
 
-  async #try(standing: Standing): Promise<void> {
+  async #try(standing: TaskState): Promise<void> {
     standing.running = true
     standing.woken = false
     standing.dueAt = Number.POSITIVE_INFINITY

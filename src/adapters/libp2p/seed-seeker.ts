@@ -7,9 +7,9 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure, Dialler, DialOutcome } from './dial.ts'
 import type { RedialTask } from './redial.ts'
-import { addressOf, type Seed, type SeedResolver } from './seeds.ts'
+import { type Seed, type SeedResolver, tcpMultiaddr } from './seeds.ts'
 
-export interface SeekerHost {
+export interface SeedDiallerDeps {
   readonly clock: Clock
   readonly resolver: SeedResolver
   readonly dialler: Dialler
@@ -41,11 +41,11 @@ const handshakeMs = 2_500
 /** How often to resolve the seed's name again, because its addresses may change. */
 const restMs = 30_000
 
-export class SeedSeeker implements RedialTask {
+export class SeedDialler implements RedialTask {
   readonly key: string
   readonly restMs = restMs
   readonly #seed: Seed
-  readonly #host: SeekerHost
+  readonly #deps: SeedDiallerDeps
   /** The peer that last answered at each address. */
   #identities = new Map<string, NodeId>()
   #failingSince: Millis | undefined
@@ -53,10 +53,10 @@ export class SeedSeeker implements RedialTask {
   #self = false
   #ended = false
 
-  constructor(seed: Seed, host: SeekerHost) {
+  constructor(seed: Seed, deps: SeedDiallerDeps) {
     this.key = `seed ${seed.text}`
     this.#seed = seed
-    this.#host = host
+    this.#deps = deps
   }
 
   /** True if, at the last attempt, all of the seed's addresses belonged to this node. */
@@ -75,20 +75,20 @@ export class SeedSeeker implements RedialTask {
   }
 
   async attempt(): Promise<boolean> {
-    const startedAt = this.#host.clock.now()
-    const resolution = await this.#host.resolver.resolve(this.#seed)
+    const startedAt = this.#deps.clock.now()
+    const resolution = await this.#deps.resolver.resolve(this.#seed)
     if (!resolution.ok) {
       this.#self = false
       this.#failed({ code: 'seed-unresolvable', reason: resolution.reason }, startedAt)
       return false
     }
     const { addresses } = resolution
-    if (!addresses.every((ip) => this.#host.mayDial(ip))) {
+    if (!addresses.every((ip) => this.#deps.mayDial(ip))) {
       const reason = 'it is outside dialNetworks'
       this.#failed({ code: 'dial-forbidden', reason }, Number.NEGATIVE_INFINITY)
       return true
     }
-    for (const ip of addresses) this.#host.resolved(ip)
+    for (const ip of addresses) this.#deps.resolved(ip)
     const outcomes = await Promise.all(addresses.map((ip) => this.#seek(ip)))
     this.#remember(addresses, outcomes)
     this.#self = outcomes.every(({ type }) => type === 'self')
@@ -99,7 +99,7 @@ export class SeedSeeker implements RedialTask {
       this.#failingSince = undefined
       this.#report(undefined)
     } else this.#failed(mostInformative(failures), startedAt)
-    if (this.#self) this.#host.isSelf()
+    if (this.#self) this.#deps.isSelf()
     return failures.length === 0
   }
 
@@ -107,20 +107,20 @@ export class SeedSeeker implements RedialTask {
     const { port, peer } = this.#seed
     const met = this.#identities.get(ip)
     // Check this before `isOwn`, which lists all interfaces and so blocks the agent on a host with many containers.
-    if (met && !this.#host.needs(met)) return { type: 'connected', peer: met }
-    if (this.#host.isOwn(ip, port)) return { type: 'self' }
-    const known = met ?? peer ?? this.#host.memberAt?.(`${addressOf(ip, port)}`)
-    if (known && !this.#host.needs(known)) return { type: 'connected', peer: known }
+    if (met && !this.#deps.needs(met)) return { type: 'connected', peer: met }
+    if (this.#deps.isOwn(ip, port)) return { type: 'self' }
+    const known = met ?? peer ?? this.#deps.memberAt?.(`${tcpMultiaddr(ip, port)}`)
+    if (known && !this.#deps.needs(known)) return { type: 'connected', peer: known }
     return this.#dial(ip)
   }
 
   async #dial(ip: string): Promise<DialOutcome> {
     const { port, peer } = this.#seed
     let cancel = () => {}
-    const outcome = await this.#host.dialler.dial([addressOf(ip, port, peer)], () => {
+    const outcome = await this.#deps.dialler.dial([tcpMultiaddr(ip, port, peer)], () => {
       cancel()
-      const at = this.#host.clock.now() + handshakeMs
-      cancel = this.#host.clock.schedule(at, () => this.#report(unanswered))
+      const at = this.#deps.clock.now() + handshakeMs
+      cancel = this.#deps.clock.schedule(at, () => this.#report(unanswered))
     })
     cancel()
     return outcome
@@ -138,7 +138,7 @@ export class SeedSeeker implements RedialTask {
 
   #failed(fault: Fault, startedAt: Millis): void {
     this.#failingSince ??= startedAt
-    if (this.#host.clock.now() - this.#failingSince >= toleranceMs) this.#report(fault)
+    if (this.#deps.clock.now() - this.#failingSince >= toleranceMs) this.#report(fault)
   }
 
   #report(fault: Fault | undefined): void {
@@ -150,8 +150,8 @@ export class SeedSeeker implements RedialTask {
     if (this.#ended || (isSame && !isExplained)) return
     this.#reported = fault
     const subject = this.#seed.text
-    if (before && !isSame) this.#host.report({ ...before, subject, active: false })
-    if (fault) this.#host.report({ ...fault, subject, active: true })
+    if (before && !isSame) this.#deps.report({ ...before, subject, active: false })
+    if (fault) this.#deps.report({ ...fault, subject, active: true })
   }
 }
 

@@ -5,8 +5,8 @@ import { isIP, isIPv4 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { seedPlace } from '../../wire/seed.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { parseSeedEndpoint } from '../../wire/seed.ts'
 
 export interface Seed {
   /** The seed as the operator wrote it. Shown in problem reports. */
@@ -20,11 +20,11 @@ export interface Seed {
   readonly peer: NodeId | undefined
 }
 
-export type Resolution =
+export type SeedResolution =
   | { readonly ok: true; readonly addresses: readonly string[] }
   | { readonly ok: false; readonly reason: string }
 
-export type LookUp = (name: string) => Promise<readonly string[]>
+export type HostnameLookup = (name: string) => Promise<readonly string[]>
 
 /**
  * Limit on the addresses used per seed. A DNS name may resolve to every node of a cluster; the remaining nodes are
@@ -33,7 +33,7 @@ export type LookUp = (name: string) => Promise<readonly string[]>
 const addressesMax = 64
 
 export function parseSeed(text: string, defaultPort: number): Seed | undefined {
-  const place = seedPlace(text)
+  const place = parseSeedEndpoint(text)
   // Only a seed written as a multiaddr has a family and a peer id: /dns6/HOST/tcp/PORT/p2p/PEER.
   const [, kind = '', , , , , peer] = text.split('/')
   const family = ([4, 6] as const).find((each) => kind.endsWith(`${each}`))
@@ -50,24 +50,24 @@ export function parseSeed(text: string, defaultPort: number): Seed | undefined {
 
 /** Resolves one seed at a time. */
 export class SeedResolver {
-  readonly #lookUp: LookUp
+  readonly #lookUp: HostnameLookup
   #turn: Promise<unknown> = Promise.resolve()
 
-  constructor(lookUp: LookUp = lookUpBySystem) {
+  constructor(lookUp: HostnameLookup = lookUpBySystem) {
     this.#lookUp = lookUp
   }
 
   /** Never rejects. */
-  resolve(seed: Seed): Promise<Resolution> {
+  resolve(seed: Seed): Promise<SeedResolution> {
     if (isIP(seed.host)) return Promise.resolve({ ok: true, addresses: [seed.host] })
     // getaddrinfo blocks a thread of libuv's small pool until a dead name server times out. Concurrent lookups could
     // fill the pool and block disk writes.
-    const resolution = this.#turn.then(() => this.#ask(seed))
+    const resolution = this.#turn.then(() => this.#resolveName(seed))
     this.#turn = resolution
     return resolution
   }
 
-  async #ask(seed: Seed): Promise<Resolution> {
+  async #resolveName(seed: Seed): Promise<SeedResolution> {
     try {
       const all = new Set(await this.#lookUp(seed.host))
       const meant = [...all].filter((ip) => !seed.family || isIP(ip) === seed.family)
@@ -80,7 +80,7 @@ export class SeedResolver {
   }
 }
 
-export function addressOf(ip: string, port: number, peer?: NodeId): Multiaddr {
+export function tcpMultiaddr(ip: string, port: number, peer?: NodeId): Multiaddr {
   const [plain, zone] = ip.split('%')
   const network = isIPv4(ip) ? `/ip4/${ip}` : `${zone ? `/ip6zone/${zone}` : ''}/ip6/${plain}`
   return multiaddr(`${network}/tcp/${port}${peer ? `/p2p/${peer}` : ''}`)
@@ -92,14 +92,14 @@ async function lookUpBySystem(name: string): Promise<string[]> {
 }
 
 function lookUpFailure(name: string, thrown: unknown): string {
-  const code = codeOf(thrown)
+  const code = errorCodeOf(thrown)
   if (code === 'ENOTFOUND' || code === 'ENODATA') return `the name ${name} does not exist`
   if (code === 'EAI_AGAIN') return `no name server answers for ${name}`
   return `looking up ${name} failed: ${code}`
 }
 
 /** Resolves all seeds to addresses, skipping seeds that cannot be resolved. Never rejects. */
-export async function seedAddresses(
+export async function resolveSeedAddresses(
   seeds: readonly string[],
   defaultPort: number,
 ): Promise<readonly Address[]> {

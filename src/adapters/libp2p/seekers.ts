@@ -1,39 +1,39 @@
-/** Creates a `SeedSeeker` for each seed, and for each host found by LAN discovery or listed in an inventory. */
+/** Creates a `SeedDialler` for each seed, and for each host found by LAN discovery or listed in an inventory. */
 
-import type { Neighbour } from '../../core/event.ts'
+import type { DiscoveredHost } from '../../core/event.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { Dialler } from './dial.ts'
 import type { DialNetworks } from './dial-networks.ts'
-import type { Links } from './links.ts'
+import type { PeerLinks } from './links.ts'
 import type { Libp2pOptions } from './options.ts'
-import { isListening, SeedSeeker, type SeekerHost } from './seed-seeker.ts'
+import { isListening, SeedDialler, type SeedDiallerDeps } from './seed-seeker.ts'
 import { parseSeed, type Seed, SeedResolver } from './seeds.ts'
 
-export interface SeekerParts {
+export interface DiallingDeps {
   readonly dialler: Dialler
-  readonly links: Links
+  readonly links: PeerLinks
   readonly networks: DialNetworks
   readonly deliver: (event: TransportEvent) => void
 }
 
-type SeekerOf = (
+type SeedDiallerFactory = (
   seed: Seed,
-  special: Pick<SeekerHost, 'resolved' | 'mayDial' | 'isSelf'> & Partial<SeekerHost>,
-) => SeedSeeker
+  special: Pick<SeedDiallerDeps, 'resolved' | 'mayDial' | 'isSelf'> & Partial<SeedDiallerDeps>,
+) => SeedDialler
 
 /**
- * Returns a factory for `SeedSeeker`. Its `special` argument holds the callbacks that differ between seeds and
+ * Returns a factory for `SeedDialler`. Its `special` argument holds the callbacks that differ between seeds and
  * discovered hosts.
  */
-export function seekerMaker(
+export function seedDiallerFactory(
   setting: Libp2pOptions,
-  { dialler, links, deliver }: SeekerParts,
-): SeekerOf {
+  { dialler, links, deliver }: DiallingDeps,
+): SeedDiallerFactory {
   const { clock, listen, port, hasMember, publicAddresses = [] } = setting
   const resolver = new SeedResolver(setting.lookUp)
   return (seed, special) =>
-    new SeedSeeker(seed, {
+    new SeedDialler(seed, {
       clock,
       resolver,
       dialler,
@@ -46,12 +46,12 @@ export function seekerMaker(
     })
 }
 
-export function seedSeekers(
+export function createSeedDiallers(
   { seeds, defaultPort, memberAt }: Libp2pOptions,
-  { networks, deliver }: SeekerParts,
-  seekerOf: SeekerOf,
-): SeedSeeker[] {
-  const seekers: SeedSeeker[] = []
+  { networks, deliver }: DiallingDeps,
+  seekerOf: SeedDiallerFactory,
+): SeedDialler[] {
+  const seekers: SeedDialler[] = []
   let isReported = false
   for (const text of new Set(seeds)) {
     const seed = parseSeed(text, defaultPort)
@@ -72,11 +72,11 @@ export function seedSeekers(
 }
 
 /** Dials a discovered host like a seed, but does not add the host's network to the networks that may be dialled. */
-export function neighbourSeeker(
-  { address, port, isListed }: Neighbour,
-  { networks, deliver }: SeekerParts,
-  seekerOf: SeekerOf,
-): SeedSeeker {
+export function createNeighbourDialler(
+  { address, port, isListed }: DiscoveredHost,
+  { networks, deliver }: DiallingDeps,
+  seekerOf: SeedDiallerFactory,
+): SeedDialler {
   const [plain = ''] = address.split('%')
   const place = address.includes(':') ? `[${address}]` : address
   const text = isListed ? address : `${place}:${port} (heard on the LAN)`

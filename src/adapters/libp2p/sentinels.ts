@@ -15,7 +15,7 @@ const keepAliveMs = 1_000
 /** An unused sentinel connection is closed after this time, which is longer than the interval between probes. */
 const unusedMs = 3 * dialBackoff.maxMs
 
-export interface SentinelHost {
+export interface SentinelDeps {
   readonly clock: Clock
   /** Returns the current handshake timeout. */
   readonly limitMs: () => Millis
@@ -26,13 +26,13 @@ interface Sentinel {
   cancelEnd?: () => void
 }
 
-export class Sentinels {
-  readonly #host: SentinelHost
+export class SentinelConnections {
+  readonly #deps: SentinelDeps
   readonly #all = new Map<string, Sentinel>()
   #isStopped = false
 
-  constructor(host: SentinelHost) {
-    this.#host = host
+  constructor(deps: SentinelDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -64,7 +64,7 @@ export class Sentinels {
     const sentinel = this.#all.get(`${address}`)
     if (!sentinel) return undefined
     const { socket } = sentinel
-    const { clock, limitMs } = this.#host
+    const { clock, limitMs } = this.#deps
     this.#keep(sentinel, limitMs() + unusedMs)
     return new Promise((resolve) => {
       const cancel = clock.schedule(clock.now() + limitMs(), () => {
@@ -86,7 +86,7 @@ export class Sentinels {
   }
 
   #keep(sentinel: Sentinel, forMs: Millis): void {
-    const { clock } = this.#host
+    const { clock } = this.#deps
     sentinel.cancelEnd?.()
     sentinel.cancelEnd = clock.schedule(clock.now() + forMs, () => sentinel.socket.destroy())
   }

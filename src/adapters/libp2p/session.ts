@@ -10,52 +10,52 @@ import type { Address } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { clusterKeyOf } from '../../wire/cluster-key.ts'
-import { Verified } from '../../wire/verified.ts'
-import { Accounts } from './accounts.ts'
-import { type Answers, ask, callStreamsMax } from './calls.ts'
-import type { Refused } from './certified.ts'
+import { VerifiedEntryCache } from '../../wire/verified.ts'
+import { PeerAccounts } from './accounts.ts'
+import { type CallServer, callPeer, callStreamsMax } from './calls.ts'
+import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
 import { DialNetworks } from './dial-networks.ts'
-import { addressKey, Gate } from './gate.ts'
+import { addressKey, ConnectionGate } from './gate.ts'
 import { Gossip } from './gossip.ts'
-import { HandshakeLimit } from './handshake-limit.ts'
+import { AdaptiveHandshakeTimeout } from './handshake-limit.ts'
 import { Inbox } from './inbox.ts'
-import { Links } from './links.ts'
-import { createNode, type Node, startNode } from './node.ts'
+import { PeerLinks } from './links.ts'
+import { createNode, type Libp2pNode, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
 import type { HandshakeWatcher } from './protector.ts'
-import { Redial } from './redial.ts'
-import type { SeedSeeker } from './seed-seeker.ts'
-import { neighbourSeeker, seedSeekers, seekerMaker } from './seekers.ts'
-import { Sentinels } from './sentinels.ts'
-import { dialable, wanting } from './wanted-peers.ts'
+import { RedialScheduler } from './redial.ts'
+import type { SeedDialler } from './seed-seeker.ts'
+import { createNeighbourDialler, createSeedDiallers, seedDiallerFactory } from './seekers.ts'
+import { SentinelConnections } from './sentinels.ts'
+import { createWantedPeerDialler, dialableAddresses } from './wanted-peers.ts'
 
-export interface Session
+export interface TransportSession
   extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
   readonly gossip: Gossip
-  readonly links: Links
+  readonly links: PeerLinks
   /** Sends a request to the peer. Rejects with a human-readable message. */
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
 }
 
 /** The TCP connect timeout of a probe, in multiples of `watchMs`. TCP retransmits its SYN after one second. */
-const silentShare = 1.2
+const connectTimeoutFactor = 1.2
 /** Delay before redialling a seed that has a lower node id. If such a seed knows this node, the seed dials first. */
-const politenessMs = 2_000
+const seedRedialDelayMs = 2_000
 
 /** Starts the transport. Rejects if it cannot listen. */
-export async function openSession(
+export async function openTransportSession(
   setting: Libp2pOptions,
-  answers: Answers,
+  answers: CallServer,
   listener: (event: TransportEvent) => void,
-): Promise<Session> {
+): Promise<TransportSession> {
   const { clock, keys, cluster } = setting
   const topic = `/starling/${cluster}/records/1`
   const syncProtocol = `/starling/${cluster}/sync/1.0.0`
   const callProtocol = `/starling/${cluster}/call/1.0.0`
-  let seekers: readonly SeedSeeker[] = []
-  const ofNeighbours = new Map<string, SeedSeeker>()
-  let node: Node
+  let seekers: readonly SeedDialler[] = []
+  const ofNeighbours = new Map<string, SeedDialler>()
+  let node: Libp2pNode
   let stopped = false
   let isOnline = false
   /** Resolves once the core has decided whether this node goes online. Inbound connections wait for that decision. */
@@ -68,10 +68,10 @@ export async function openSession(
     if (event.type === 'starved') handshakeLimit.starved()
     listener(event)
   }
-  const redial = new Redial(clock, setting.rng)
-  const verified = new Verified()
+  const redial = new RedialScheduler(clock, setting.rng)
+  const verified = new VerifiedEntryCache()
   const inbox = new Inbox(clock)
-  const accounts = new Accounts({
+  const accounts = new PeerAccounts({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),
   })
@@ -89,7 +89,7 @@ export async function openSession(
     if (key) keyIds.set(id, keyId)
     return true
   }
-  const links: Links = new Links({
+  const links: PeerLinks = new PeerLinks({
     credentialsOf(peer) {
       const certificate = certificates.get(peer)
       const keyId = keyIds.get(peer)
@@ -103,7 +103,7 @@ export async function openSession(
     deliver,
     lost(peer, livedMs) {
       redial.wake(peer, { livedMs, pauseMs: 0 })
-      const pauseMs = keys.id < peer ? 0 : politenessMs
+      const pauseMs = keys.id < peer ? 0 : seedRedialDelayMs
       for (const seeker of [...seekers, ...ofNeighbours.values()]) {
         if (seeker.found(peer)) redial.wake(seeker.key, { livedMs, pauseMs })
       }
@@ -114,7 +114,7 @@ export async function openSession(
     joins: setting.joins,
     traffic: setting.traffic,
   })
-  const sentinels = new Sentinels({ clock, limitMs: () => handshakeLimit.ms })
+  const sentinels = new SentinelConnections({ clock, limitMs: () => handshakeLimit.ms })
   const dialler = new Dialler({
     clock,
     sentinels,
@@ -123,7 +123,7 @@ export async function openSession(
     dial: (addresses, options) => node.dial([...addresses], options),
     prove: (peer) => links.prove(peer),
   })
-  const gate = new Gate({ clock, accounts, knows: setting.knows })
+  const gate = new ConnectionGate({ clock, accounts, knows: setting.knows })
   const gater: ConnectionGater = {
     ...gate,
     async denyInboundEncryptedConnection(peer, connection) {
@@ -156,12 +156,12 @@ export async function openSession(
     topic,
     gater,
     handshakes,
-    refused: (refused: Refused) => deliver({ type: 'peer-refused', ...refused }),
+    refused: (refused: RefusedPeer) => deliver({ type: 'peer-refused', ...refused }),
     admitted: (peer: NodeId, certificate: Uint8Array) => void certificates.set(peer, certificate),
     selfMet: (address: Address) => deliver({ type: 'self-met', address }),
   }
   node = await createNode(nodeOptions)
-  const handshakeLimit = new HandshakeLimit(clock, node)
+  const handshakeLimit = new AdaptiveHandshakeTimeout(clock, node)
   const gossip: Gossip = new Gossip(node.services.gossip, {
     clock,
     topic,
@@ -192,9 +192,9 @@ export async function openSession(
   links.start()
   const networks = new DialNetworks(setting.dialNetworks, setting.isPublic, setting.isListed)
   const parts = { dialler, links, networks, deliver }
-  const seekerOf = seekerMaker(setting, parts)
-  seekers = seedSeekers(setting, parts, seekerOf)
-  const dialThem = wanting({ ...parts, self: keys.id, redial })
+  const seekerOf = seedDiallerFactory(setting, parts)
+  seekers = createSeedDiallers(setting, parts, seekerOf)
+  const dialThem = createWantedPeerDialler({ ...parts, self: keys.id, redial })
   const stayConnected = (peers: readonly WantedPeer[]): void => {
     links.watch(peers)
     dialThem(peers)
@@ -221,7 +221,7 @@ export async function openSession(
       const before = new Map(ofNeighbours)
       ofNeighbours.clear()
       for (const neighbour of neighbours) {
-        const made = neighbourSeeker(neighbour, parts, seekerOf)
+        const made = createNeighbourDialler(neighbour, parts, seekerOf)
         // A host from the inventory may also be a seed.
         if (ofNeighbours.has(made.key) || seekers.some(({ key }) => key === made.key)) continue
         const seeker = before.get(made.key) ?? made
@@ -235,10 +235,10 @@ export async function openSession(
       }
     },
     probe(peer, addresses) {
-      const targets = dialable(addresses, networks)
+      const targets = dialableAddresses(addresses, networks)
       const hadLink = links.has(peer)
       const before = links.connection(peer)
-      void dialler.probe(peer, targets, setting.watchMs * silentShare).then((answer) => {
+      void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
         // The old connection is useless if the peer is gone, or answers only on a new connection. Keep it if the agent
         // hangs: the agent may just be slow, and a new handshake would slow it further. Also keep a connection that was
         // opened during the probe, because it may use an address that was not probed.
@@ -251,17 +251,21 @@ export async function openSession(
     },
     dialBack(peer, addresses) {
       void dialler
-        .identify(peer, dialable(addresses, networks), setting.watchMs * silentShare)
+        .identify(
+          peer,
+          dialableAddresses(addresses, networks),
+          setting.watchMs * connectTimeoutFactor,
+        )
         .then((answer) => deliver({ type: 'dialled-back', peer, addresses, answer }))
     },
     async call(peer, addresses, request) {
       if (!links.has(peer)) {
-        const outcome = await dialler.dial(dialable(addresses, networks, peer))
+        const outcome = await dialler.dial(dialableAddresses(addresses, networks, peer))
         if (outcome.type === 'failed') throw new Error(outcome.reason)
       }
       const connection = links.connection(peer)
       if (!connection) throw new Error('it is not connected')
-      return ask(connection, callProtocol, request)
+      return callPeer(connection, callProtocol, request)
     },
     async stop() {
       stopped = true

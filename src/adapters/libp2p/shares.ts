@@ -3,7 +3,7 @@
  * loses one, so no address can monopolize them.
  */
 
-export interface SharesLimits {
+export interface SlotLimits {
   readonly most: number
   readonly mostEach: number
   /** Whether an address loses its oldest or its newest slot. */
@@ -11,20 +11,20 @@ export interface SharesLimits {
 }
 
 /** The result of requesting a slot. `displaced` is the holder that was evicted to make room. */
-export interface Placed<T> {
+export interface SlotResult<T> {
   readonly admitted: boolean
   readonly displaced: T | undefined
 }
 
 const refused = { admitted: false, displaced: undefined } as const
 
-export class Shares<T extends object> {
-  readonly #limits: SharesLimits
+export class FairSlots<T extends object> {
+  readonly #limits: SlotLimits
   /** The slot holders of each address, in order of arrival. */
   readonly #holders = new Map<string, Set<T>>()
   readonly #addresses = new Map<T, string>()
 
-  constructor(limits: SharesLimits) {
+  constructor(limits: SlotLimits) {
     this.#limits = limits
   }
 
@@ -36,7 +36,7 @@ export class Shares<T extends object> {
     return this.#addresses.keys()
   }
 
-  take(address: string, holder: T): Placed<T> {
+  take(address: string, holder: T): SlotResult<T> {
     const { most, mostEach, loser } = this.#limits
     const own = this.#holders.get(address)?.size ?? 0
     if (own >= mostEach || (this.size >= most && own >= this.#largest().size)) {
@@ -64,7 +64,7 @@ export class Shares<T extends object> {
     this.#addresses.set(holder, address)
   }
 
-  #replace(address: string, { from, holder }: { from: string; holder: T }): Placed<T> {
+  #replace(address: string, { from, holder }: { from: string; holder: T }): SlotResult<T> {
     const candidates = [...(this.#holders.get(from) ?? [])]
     const displaced = this.#limits.loser === 'first' ? candidates[0] : candidates.at(-1)
     if (displaced) this.free(displaced)

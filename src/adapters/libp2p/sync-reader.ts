@@ -1,20 +1,20 @@
 /** Decodes the frames of a peer's sync stream into events for the core. */
 
 import type { Connection } from '@libp2p/interface'
-import { count, type Traffic } from '../../ports/traffic.ts'
+import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage, splitDelta } from '../../wire/codec.ts'
-import type { Verified } from '../../wire/verified.ts'
-import type { Account } from './accounts.ts'
-import { entriesPerTurn, type Reading, weightOf } from './inbox.ts'
+import type { VerifiedEntryCache } from '../../wire/verified.ts'
+import type { PeerAccount } from './accounts.ts'
+import { entriesPerTurn, estimateMessageCost, type MessageReadSteps } from './inbox.ts'
 
 import type { PeerConnection, PeerLink } from './link.ts'
 
 export interface SyncReaderDeps {
-  readonly verified: Verified
-  readonly traffic: Traffic
+  readonly verified: VerifiedEntryCache
+  readonly traffic: TrafficCounters
   readonly deliver: (event: TransportEvent) => void
-  readonly account: (connection: Connection) => Account
+  readonly account: (connection: Connection) => PeerAccount
   /** True while this node is joining the cluster. */
   readonly joins: () => boolean
 }
@@ -31,7 +31,7 @@ export function* readSyncFrame(
   frame: Uint8Array,
   source: FrameSource,
   deps: SyncReaderDeps,
-): Reading {
+): MessageReadSteps {
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
@@ -44,14 +44,15 @@ export function* readSyncFrame(
     const account = deps.account(lane.connection)
     const decoded = decodeMessage(part, verified, account)
     if (at === 0)
-      count(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
+      countMessages(traffic.sync.received[decoded.ok ? decoded.value.type : 'broken'], frame.length)
     if (account.isBanned) return source.disconnect('the peer forges')
     if (!decoded.ok) return
     const message = decoded.value
     // Charge for the signatures here, although the core verifies them. Dropped credentials are sent again in the next
     // anti-entropy round.
-    if (message.type === 'papers' && !account.mayBringSigned(message.credentials.length)) return
+    if (message.type === 'papers' && !account.mayCheckCredentials(message.credentials.length))
+      return
     deliver({ type: 'sync-received', peer, message })
-    if (pauses) yield weightOf(message)
+    if (pauses) yield estimateMessageCost(message)
   }
 }

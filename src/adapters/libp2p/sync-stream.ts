@@ -3,7 +3,7 @@
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/sync-message.ts'
-import { errorOf } from '../../ports/thrown.ts'
+import { toError } from '../../ports/thrown.ts'
 
 /**
  * Limit on the send queue, enough for a thousand records without DNS names. Further frames are dropped, and
@@ -14,32 +14,32 @@ const queueBytesMax = 2 ** 20
 const readBytesMax = 4 * 2 ** 20
 
 /** A heartbeat with the digest of the sender's records, 16 hex digits. */
-export interface Beat {
+export interface HeartbeatFrame {
   readonly asks: boolean
   readonly root: string
 }
 
 /** The first byte of a heartbeat frame. No other message starts with these values. */
 const beatKind = { pong: 0, ping: 1 } as const
-export const beatBytes = 9
+export const heartbeatBytes = 9
 
-export function encodeBeat({ asks, root }: Beat): Uint8Array {
-  const frame = Buffer.alloc(beatBytes)
+export function encodeHeartbeat({ asks, root }: HeartbeatFrame): Uint8Array {
+  const frame = Buffer.alloc(heartbeatBytes)
   frame[0] = asks ? beatKind.ping : beatKind.pong
   frame.write(root, 1, 'hex')
   return frame
 }
 
 /** Returns undefined if the frame is not a heartbeat. */
-export function decodeBeat(frame: Uint8Array): Beat | undefined {
+export function decodeHeartbeat(frame: Uint8Array): HeartbeatFrame | undefined {
   const [kind] = frame
-  if (frame.length !== beatBytes || (kind !== beatKind.ping && kind !== beatKind.pong)) {
+  if (frame.length !== heartbeatBytes || (kind !== beatKind.ping && kind !== beatKind.pong)) {
     return undefined
   }
   return { asks: kind === beatKind.ping, root: Buffer.from(frame.subarray(1)).toString('hex') }
 }
 
-export class Outbox {
+export class FrameSendQueue {
   readonly #broken: (reason: string) => void
   readonly #queue: Uint8Array[] = []
   #queuedBytes = 0
@@ -84,9 +84,10 @@ export class Outbox {
    * Queues a heartbeat, and returns false if it was not queued. A pong is skipped while other frames are being sent,
    * because any frame counts as a reply.
    */
-  beat(beat: Beat): boolean {
+  beat(beat: HeartbeatFrame): boolean {
     return (
-      (beat.asks || (this.#queue.length === 0 && !this.#writing)) && this.push(encodeBeat(beat))
+      (beat.asks || (this.#queue.length === 0 && !this.#writing)) &&
+      this.push(encodeHeartbeat(beat))
     )
   }
 
@@ -128,6 +129,6 @@ export async function readFrames(
     for (;;) received((await frames.read()).subarray())
   } catch (thrown) {
     // This is how streams usually end, because the peer or the connection is gone.
-    stream.abort(errorOf(thrown))
+    stream.abort(toError(thrown))
   }
 }

@@ -3,22 +3,22 @@
  * stream.
  */
 
-import type { Remote } from '../../ports/remote.ts'
+import type { PeerRpc } from '../../ports/remote.ts'
 import type { Transport } from '../../ports/transport.ts'
 import { encodeMessage } from '../../wire/codec.ts'
-import { Answers } from './calls.ts'
+import { CallServer } from './calls.ts'
 import type { Libp2pOptions } from './options.ts'
-import { openSession, type Session } from './session.ts'
+import { openTransportSession, type TransportSession } from './session.ts'
 
-export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
-  const answers = new Answers()
-  let session: Session | undefined
+export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
+  const answers = new CallServer()
+  let session: TransportSession | undefined
   let latest: string | undefined
   const send: Transport['send'] = (peer, message) =>
     session?.links.send(peer, message.type, encodeMessage(message))
   return {
     async start(deliver) {
-      session = await openSession(options, answers, deliver)
+      session = await openTransportSession(options, answers, deliver)
       if (latest !== undefined) session.links.root = latest
     },
     goOnline: (isOnline) => session?.goOnline(isOnline),
@@ -32,7 +32,7 @@ export function libp2pTransport(options: Libp2pOptions): Transport & Remote {
       for (const peer of session?.links.awaitingGossip() ?? [])
         send(peer, { type: 'delta', carried, want: [], last: false })
     },
-    judge: (id, verdict) => session?.gossip.judge(id, verdict),
+    reportVerdict: (id, verdict) => session?.gossip.reportVerdict(id, verdict),
     send,
     digest: (root) => {
       latest = root

@@ -4,13 +4,15 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { DialNetworks } from './dial-networks.ts'
-import type { Redial } from './redial.ts'
-import { addressOf } from './seeds.ts'
-import type { SeekerParts } from './seekers.ts'
+import type { RedialScheduler } from './redial.ts'
+import { tcpMultiaddr } from './seeds.ts'
+import type { DiallingDeps } from './seekers.ts'
 
 /** Keeps one redial task for each wanted peer that this node must dial. */
-export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly redial: Redial }) {
-  const { self, redial, links, dialler, networks, deliver } = parts
+export function createWantedPeerDialler(
+  deps: DiallingDeps & { readonly self: NodeId; readonly redial: RedialScheduler },
+) {
+  const { self, redial, links, dialler, networks, deliver } = deps
   let tasks = new Map<NodeId, string>()
   let forbidden: string | undefined
   const reportForbidden = (address: string | undefined): void => {
@@ -27,7 +29,9 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
   return (peers: readonly WantedPeer[]): void => {
     const outside = peers.find(
       ({ id, addresses }) =>
-        addresses.length > 0 && !links.has(id) && dialable(addresses, networks, id).length === 0,
+        addresses.length > 0 &&
+        !links.has(id) &&
+        dialableAddresses(addresses, networks, id).length === 0,
     )
     // Report only the first forbidden address, because thousands of records may point to the same third party.
     reportForbidden(outside?.addresses[0])
@@ -41,7 +45,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
       if (before.get(id) === text) continue
       const attempt = async () => {
         if (links.has(id)) return true
-        const targets = dialable(addresses, networks, id)
+        const targets = dialableAddresses(addresses, networks, id)
         return targets.length === 0 || (await dialler.dial(targets)).type !== 'failed'
       }
       redial.add({ key: id, restMs: Number.POSITIVE_INFINITY, attempt })
@@ -54,7 +58,7 @@ export function wanting(parts: SeekerParts & { readonly self: NodeId; readonly r
  * Returns the addresses that may be dialled: plain TCP addresses in permitted networks. A record must not be able to
  * trigger DNS lookups or select other transports.
  */
-export function dialable(
+export function dialableAddresses(
   addresses: readonly string[],
   networks: DialNetworks,
   id?: NodeId,
@@ -65,7 +69,7 @@ export function dialable(
       const plain = network?.name === 'ip4' || network?.name === 'ip6'
       if (!plain || !network.value || transport?.name !== 'tcp' || rest.length > 0) return []
       if (!networks.allows(network.value)) return []
-      return [addressOf(network.value, Number(transport.value), id)]
+      return [tcpMultiaddr(network.value, Number(transport.value), id)]
     } catch {
       // The multiaddr parser throws on malformed text from other nodes.
       return []

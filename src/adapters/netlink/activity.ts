@@ -4,9 +4,9 @@
  */
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
-import { type Activity, activityTable } from '../../core/kernel/tables/activity.ts'
+import { activityTable, type PrefixActivity } from '../../core/kernel/tables/activity.ts'
 import { firewallName } from '../../core/text/device-names.ts'
-import { valueAt } from './interner.ts'
+import { readAddressValue } from './interner.ts'
 import { protocolNetfilter } from './rtnetlink.ts'
 import { dumpElements } from './set-elements.ts'
 import { RequestSocket } from './socket.ts'
@@ -20,8 +20,8 @@ export class ActivityReader {
   }
 
   /** Rejects if the table is missing. */
-  async read(families: readonly Family[]): Promise<Activity> {
-    const all = async (set: keyof Activity) =>
+  async read(families: readonly Family[]): Promise<PrefixActivity> {
+    const all = async (set: keyof PrefixActivity) =>
       (await Promise.all(families.map((family) => this.#elements(set, family)))).flat()
     const sent = await all('sent')
     return { sent, heard: sent.length > 0 ? await all('heard') : [] }
@@ -31,12 +31,12 @@ export class ActivityReader {
     return this.#socket.close()
   }
 
-  async #elements(set: keyof Activity, family: Family): Promise<Address[]> {
+  async #elements(set: keyof PrefixActivity, family: Family): Promise<Address[]> {
     const all = await dumpElements(this.#socket, {
       family: 'inet',
       table: this.#table,
       set: set + family,
     })
-    return all.map(({ key }) => address(family, valueAt(key, family, 0)))
+    return all.map(({ key }) => address(family, readAddressValue(key, family, 0)))
   }
 }

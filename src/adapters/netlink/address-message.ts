@@ -1,6 +1,6 @@
 /** Reads and writes address messages. */
 
-import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import {
   addressAttribute,
   addressFlag,
@@ -15,7 +15,7 @@ import {
 const addressHeaderBytes = 8
 
 export interface AddressFacts {
-  readonly message: Message
+  readonly message: NetlinkMessage
   readonly removed: boolean
   readonly family: 4 | 6
   readonly ifindex: number
@@ -28,7 +28,7 @@ export interface AddressFacts {
   readonly addressAt: number
 }
 
-export function readAddress(message: Message): AddressFacts | undefined {
+export function readAddress(message: NetlinkMessage): AddressFacts | undefined {
   if (message.type !== messageType.newAddress && message.type !== messageType.delAddress) {
     return undefined
   }

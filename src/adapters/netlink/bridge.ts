@@ -4,25 +4,25 @@ import { createHash } from 'node:crypto'
 import { type Address, address as addressWith } from '../../core/ip/address.ts'
 import { overlaps, type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { BridgeState } from '../../core/kernel/resources.ts'
-import type { BridgeAnswers } from '../../core/kernel/route.ts'
+import type { NeighbourProxyConfig } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import type { BridgePorts } from './bridge-ports.ts'
-import { distrustPorts, ensure } from './forwarding.ts'
-import type { Addressed, LinkEditor } from './link-editor.ts'
+import { disableAutoconfig, ensureSysctl } from './forwarding.ts'
+import type { AddressWithLength, LinkEditor } from './link-editor.ts'
 import type { LinkChange } from './link-message.ts'
 import type { NeighbourFacts } from './neighbour-message.ts'
 import type { KernelAddress } from './reader.ts'
 import { NetlinkError } from './socket.ts'
 import { isLanBridge } from './uplink.ts'
 
-export class BridgeKeeper {
+export class BridgeConfigurator {
   readonly #editor: LinkEditor
   readonly #node: string
   readonly #ports: BridgePorts
   /** True if this agent enabled proxy ARP or NDP, and so may disable it again. */
-  #answers = false
+  #isProxying = false
   /** The index of the bridge whose MAC address has been pinned. */
   #fixed = 0
 
@@ -42,7 +42,7 @@ export class BridgeKeeper {
         await this.#readdress(wanted, links)
         if (found?.kind !== 'bridge') return undefined
         await this.#filter(found, wanted)
-        await this.#answer(found, wanted.answers)
+        await this.#configureProxies(found, wanted.answers)
         return undefined
       }
       const bridge = found ?? (await this.#create(wanted.name))
@@ -61,7 +61,7 @@ export class BridgeKeeper {
       }
       await this.#readdress(wanted, links, ifindex)
       await this.#adopt(ifindex)
-      await this.#answer(bridge, wanted.answers)
+      await this.#configureProxies(bridge, wanted.answers)
       return undefined
     } catch (thrown) {
       return textOf(thrown)
@@ -82,7 +82,7 @@ export class BridgeKeeper {
 
   /** Prevents containers from changing the host's routes or the bridge's MAC address. */
   async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
-    if (await distrustPorts(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
+    if (await disableAutoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
     // The MAC address is all zeros on a bridge without ports, as left by a container that started before the agent and
     // failed.
@@ -137,12 +137,12 @@ export class BridgeKeeper {
   async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
     const addresses = await this.#editor.addresses()
     const obsolete = obsoleteAddresses(wanted, { addresses, links }, this.#editor.protocol)
-    const isHeld = (each: Addressed) =>
+    const isHeld = (each: AddressWithLength) =>
       addresses.some((one) => one.ifindex === ifindex && isSameAddress(each, one))
-    const mustWait = (each: Addressed) =>
+    const mustWait = (each: AddressWithLength) =>
       obsolete.some((one) => overlaps(networkOf(one), networkOf(each)))
     const missing = ifindex === 0 ? [] : wanted.addresses.filter((each) => !isHeld(each))
-    const add = async (each: Addressed) => this.#writeAddress('add', ifindex, each)
+    const add = async (each: AddressWithLength) => this.#writeAddress('add', ifindex, each)
     for (const each of missing) if (!mustWait(each)) await add(each)
     for (const one of obsolete) await this.#writeAddress('remove', one.ifindex, one)
     for (const each of missing) if (mustWait(each)) await add(each)
@@ -155,7 +155,7 @@ export class BridgeKeeper {
   #writeAddress(
     action: 'add' | 'remove',
     ifindex: number,
-    { address, length }: Addressed,
+    { address, length }: AddressWithLength,
   ): Promise<void> {
     return this.#editor.write(`cannot ${action} address ${address.text}/${length}`, {
       type: 'address',
@@ -167,13 +167,13 @@ export class BridgeKeeper {
   }
 
   /** Answers ARP and neighbour solicitations for addresses that are routed elsewhere. */
-  async #answer(
+  async #configureProxies(
     { ifindex, name }: LinkFacts,
-    { arp, neighbours, afresh = false }: BridgeAnswers,
+    { arp, neighbours, afresh = false }: NeighbourProxyConfig,
   ): Promise<void> {
     const isWanted = arp || neighbours.length > 0
-    if (!isWanted && !this.#answers && !afresh) return
-    this.#answers = isWanted
+    if (!isWanted && !this.#isProxying && !afresh) return
+    this.#isProxying = isWanted
     await this.#editor.write(`cannot set proxy ARP on ${name}`, {
       type: 'proxy-arp',
       ifindex,
@@ -207,16 +207,16 @@ export class BridgeKeeper {
 /** Makes the bridge keep its IPv6 addresses while it is down. Best effort: lost addresses are added again anyway. */
 async function keepAddressesOnDown(name: string, { settings }: LinkEditor): Promise<void> {
   // This fails if /proc/sys is read-only or IPv6 is disabled. The latter is reported when the address is added.
-  await ensure(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
+  await ensureSysctl(settings, `net/ipv6/conf/${name}/keep_addr_on_down`, '1').catch(() => false)
 }
 
 async function switchOnProxies(name: string, { settings }: LinkEditor): Promise<void> {
   const setting = `net/ipv6/conf/${name}/proxy_ndp`
   try {
-    await ensure(settings, setting, '1')
+    await ensureSysctl(settings, setting, '1')
   } catch (thrown) {
     throw new NetlinkError(
-      codeOf(thrown),
+      errorCodeOf(thrown),
       `cannot set ${sysctlName(setting)}=1, by which containers find neighbours`,
     )
   }
@@ -266,10 +266,10 @@ function proxyChanges(
   }
 }
 
-const networkOf = ({ address: { family, value }, length }: Addressed): Prefix =>
+const networkOf = ({ address: { family, value }, length }: AddressWithLength): Prefix =>
   prefix(family, value, length)
 
-export const isSameAddress = (a: Addressed, b: Addressed): boolean =>
+export const isSameAddress = (a: AddressWithLength, b: AddressWithLength): boolean =>
   a.address.text === b.address.text && a.length === b.length
 
 function textOf(thrown: unknown): string {

@@ -1,8 +1,8 @@
 /** Removes entries from the kernel's connection tracking. Needs a socket of `protocolNetfilter`. */
 
 import type { Address, Family } from '../../core/ip/address.ts'
-import { dump } from './dump.ts'
-import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { dumpObjects } from './dump.ts'
+import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import { headerBytes, messageFlag } from './rtnetlink.ts'
 import type { RequestSocket } from './socket.ts'
 
@@ -25,7 +25,7 @@ const filterBySource = 1
 const status = { seenReply: 2, destinationNat: 32 } as const
 const nested = 0x8000
 
-export interface Connection {
+export interface ConntrackEntry {
   readonly original: Ends
   /** The reply tuple, which shows the addresses after NAT. */
   readonly reply: Ends
@@ -50,9 +50,9 @@ type Key = (readonly [type: number, value: Uint8Array])[]
 export async function removeConnections(
   socket: RequestSocket,
   filter: ConnectionFilter,
-  isMeant: (connection: Connection) => boolean,
+  isMeant: (connection: ConntrackEntry) => boolean,
 ): Promise<void> {
-  const keys = await dump(
+  const keys = await dumpObjects(
     socket,
     (writer) => writeQuestion(writer, filter),
     (message) => {
@@ -61,7 +61,7 @@ export async function removeConnections(
     },
   )
   // Ignore errors, because an entry may have expired since the dump.
-  await socket.askEach(keys, (writer, key) => {
+  await socket.requestEach(keys, (writer, key) => {
     writer.begin(messageType.delete)
     writer.header(filter.family)
     for (const [type, value] of key) writer.attributeBytes(type, value)
@@ -95,7 +95,10 @@ function writeQuestion(
   )
 }
 
-function readEntry({ view, data, start, end }: Message, family: Family): Connection & { key: Key } {
+function readEntry(
+  { view, data, start, end }: NetlinkMessage,
+  family: Family,
+): ConntrackEntry & { key: Key } {
   const original = { from: -1n, to: -1n }
   const reply = { from: -1n, to: -1n }
   const entry = { original, reply, protocol: 0, isAnswered: false, key: [] as Key }

@@ -5,26 +5,26 @@
 
 import { sysctlName } from '../../core/text/sysctl.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import { unlessAbsent } from '../../ports/thrown.ts'
+import { ignoreMissingFile } from '../../ports/thrown.ts'
 import { isSameAddress } from './bridge.ts'
-import { ensure, kernelSettings, type Settings } from './forwarding.ts'
+import { ensureSysctl, kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'
-import type { KernelAddress, Reader } from './reader.ts'
+import type { KernelAddress, KernelReader } from './reader.ts'
 
 /** Simulated links are numbered downwards from this index, which no real link reaches. */
 const firstIndex = 0x7fff_ffff
 
 export class DryRunEditor implements LinkEditor {
   readonly protocol: number
-  readonly settings: Settings
-  readonly #reader: Reader
+  readonly settings: SysctlAccess
+  readonly #reader: KernelReader
   readonly #record: (command: string) => void
   /** The links that were added, changed or removed, by their indexes. */
   readonly #links = new Map<number, LinkFacts>()
   #added: KernelAddress[] = []
   readonly #gone: Placed[] = []
 
-  constructor(reader: Reader, protocol: number, record: (command: string) => void) {
+  constructor(reader: KernelReader, protocol: number, record: (command: string) => void) {
     this.protocol = protocol
     this.settings = new RecordedSettings(record)
     this.#reader = reader
@@ -42,9 +42,9 @@ export class DryRunEditor implements LinkEditor {
     return [...(await this.#reader.addresses()).filter(stays), ...this.#added]
   }
 
-  proxied: Reader['proxied'] = () => this.#reader.proxied()
+  proxied: KernelReader['proxied'] = () => this.#reader.proxied()
 
-  learned: Reader['learned'] = () => this.#reader.learned()
+  learned: KernelReader['learned'] = () => this.#reader.learned()
 
   async write(_failure: string, edit: LinkEdit): Promise<void> {
     if ('name' in edit) return this.#add(edit)
@@ -73,7 +73,7 @@ export class DryRunEditor implements LinkEditor {
       case 'proxy':
         return this.#record(`ip neigh ${verbs[edit.action]} proxy ${edit.address.text} dev ${name}`)
       case 'proxy-arp':
-        return void (await ensure(
+        return void (await ensureSysctl(
           this.settings,
           `net/ipv4/conf/${name}/proxy_arp`,
           edit.on ? '1' : '0',
@@ -129,7 +129,7 @@ type Placed = Pick<KernelAddress, 'ifindex' | 'address' | 'length'>
 
 const isSame = (a: Placed, b: Placed): boolean => a.ifindex === b.ifindex && isSameAddress(a, b)
 
-class RecordedSettings implements Settings {
+class RecordedSettings implements SysctlAccess {
   readonly #record: (command: string) => void
   readonly #written = new Map<string, string>()
 
@@ -138,9 +138,9 @@ class RecordedSettings implements Settings {
   }
 
   async read(path: string): Promise<string> {
-    const is = this.#written.get(path) ?? (await kernelSettings.read(path).catch(unlessAbsent))
+    const is = this.#written.get(path) ?? (await kernelSysctls.read(path).catch(ignoreMissingFile))
     // A link that does not exist yet will have the defaults.
-    return is ?? kernelSettings.read(path.replace(/(?<=\/conf\/).*(?=\/)/, 'default'))
+    return is ?? kernelSysctls.read(path.replace(/(?<=\/conf\/).*(?=\/)/, 'default'))
   }
 
   async write(path: string, value: string): Promise<void> {

@@ -1,6 +1,6 @@
 /** A Kernel port for dry runs, which reads the real kernel and records writes as iproute2 commands. */
 
-import { keyText } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type { ResourceOutcome, WireguardState } from '../../core/kernel/resources.ts'
 import type {
   KernelDump,
@@ -9,21 +9,21 @@ import type {
   RouteResult,
   RouteTarget,
 } from '../../core/kernel/route.ts'
-import { routeText } from '../../core/kernel/route-text.ts'
+import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import { wireguardDevice } from '../../core/text/device-names.ts'
 import type { Kernel } from '../../ports/kernel.ts'
-import { BridgeKeeper } from './bridge.ts'
+import { BridgeConfigurator } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'
 import { DryRunEditor } from './dry-run-editor.ts'
 import { checkForwarding } from './forwarding.ts'
 import { Interner, linkOf } from './interner.ts'
 import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
-import { Reader } from './reader.ts'
+import { KernelReader } from './reader.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
 import { RequestSocket } from './socket.ts'
-import { bringUp, configureTunnel } from './tunnel.ts'
+import { bringUpTunnelDevice, configureTunnel } from './tunnel.ts'
 import { locateUplink, uplinkNames } from './uplink.ts'
-import { endpointText } from './wireguard/control.ts'
+import { formatEndpoint } from './wireguard/control.ts'
 
 /** The maximum size of one datagram of a netlink dump. */
 const dumpPartBytes = 32_768
@@ -35,9 +35,9 @@ export class DryRunKernel implements Kernel {
   readonly #options: NetlinkOptions
   readonly #record: (command: string, isUndone?: 'undone') => void
   readonly #socket = new RequestSocket(dumpPartBytes)
-  readonly #reader: Reader
+  readonly #reader: KernelReader
   readonly #editor: DryRunEditor
-  readonly #bridges: BridgeKeeper
+  readonly #bridges: BridgeConfigurator
   readonly #routes = new Map<string, KernelRoute>()
   readonly #removed = new Set<string>()
   #peerCommands: readonly string[] = []
@@ -50,10 +50,10 @@ export class DryRunKernel implements Kernel {
     this.#record = record
     const filter = new ScopeFilter(byteScope(scope))
     const { protocol } = scope
-    this.#reader = new Reader(this.#socket, { filter, interner: new Interner(), protocol })
+    this.#reader = new KernelReader(this.#socket, { filter, interner: new Interner(), protocol })
     this.#editor = new DryRunEditor(this.#reader, protocol, record)
     const ports = new BridgePorts(options.uplink.bridge)
-    this.#bridges = new BridgeKeeper(this.#editor, ports, options.node)
+    this.#bridges = new BridgeConfigurator(this.#editor, ports, options.node)
   }
 
   /** Changes by other programs are not watched. */
@@ -61,7 +61,7 @@ export class DryRunKernel implements Kernel {
 
   async dump(): Promise<KernelDump> {
     const routes = await this.#reader.routes()
-    const stays = (route: KernelRoute) => !(route.owned && this.#removed.has(keyText(route)))
+    const stays = (route: KernelRoute) => !(route.owned && this.#removed.has(routeKeyString(route)))
     return {
       routes: [...routes.filter(stays), ...this.#routes.values()],
       links: (await this.#editor.links()).map(linkOf),
@@ -74,8 +74,8 @@ export class DryRunKernel implements Kernel {
     const nameOf = (ifindex: number) =>
       links.find((link) => link.ifindex === ifindex)?.name ?? `if${ifindex}`
     return changes.map((change): RouteResult => {
-      const key = keyText(change.key)
-      const isTaken = routes.some((route) => !route.otherTable && keyText(route) === key)
+      const key = routeKeyString(change.key)
+      const isTaken = routes.some((route) => !route.otherTable && routeKeyString(route) === key)
       if (change.type === 'add' && isTaken && !this.#removed.has(key)) {
         return { change, outcome: 'exists', error: 'EEXIST' }
       }
@@ -102,7 +102,7 @@ export class DryRunKernel implements Kernel {
   lookUpUsage: Kernel['lookUpUsage'] = async (questions) => {
     const answers = await this.#reader.lookUpUsage(questions)
     return answers.map((answer) =>
-      this.#routes.has(keyText(answer.question.key))
+      this.#routes.has(routeKeyString(answer.question.key))
         ? { ...answer, use: { type: 'ours' as const } }
         : answer,
     )
@@ -128,10 +128,10 @@ export class DryRunKernel implements Kernel {
     const link = await find()
     if (link && !wanted) await this.#editor.write('', { type: 'remove', ifindex: link.ifindex })
     if (!link || !wanted) return {}
-    await bringUp(this.#editor, link, wanted)
+    await bringUpTunnelDevice(this.#editor, link, wanted)
     const peers = wanted.peers.map(
       ({ publicKey, allowed, endpoints: [endpoint] }) =>
-        `peer ${publicKey} allowed-ips ${allowed.map(({ text }) => text)}${endpoint ? ` endpoint ${endpointText(endpoint)}` : ''}`,
+        `peer ${publicKey} allowed-ips ${allowed.map(({ text }) => text)}${endpoint ? ` endpoint ${formatEndpoint(endpoint)}` : ''}`,
     )
     for (const command of this.#peerCommands) this.#record(command, 'undone')
     this.#peerCommands = [`listen-port ${wanted.port}`, ...peers].map(
@@ -164,7 +164,7 @@ export class DryRunKernel implements Kernel {
     const target: RouteTarget =
       change.type === 'add' ? change.target : { type: 'other', ifindex: undefined, text: '' }
     const shown = metric === usualMetric[prefix.family] ? 0 : metric
-    const route = routeText({ prefix, metric: shown, target, owned: true }, nameOf)
+    const route = formatIpRoute({ prefix, metric: shown, target, owned: true }, nameOf)
     const words = ['ip', ...(prefix.family === 6 ? ['-6'] : []), 'route']
     words.push(change.type === 'add' ? 'add' : 'del', route, `proto ${protocol}`)
     return [...words, ...(table === 254 ? [] : [`table ${table}`])].join(' ')

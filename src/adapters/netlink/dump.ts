@@ -1,6 +1,6 @@
 /** Reads all objects of a kind from the kernel. */
 
-import { errnoOf, type Message, type Write } from './message.ts'
+import { errnoOf, type NetlinkMessage, type WriteRequest } from './message.ts'
 import * as rt from './rtnetlink.ts'
 import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
 
@@ -10,16 +10,16 @@ import { errorName, NetlinkError, type RequestSocket } from './socket.ts'
  */
 const dumpTries = 3
 
-export async function dump<T>(
+export async function dumpObjects<T>(
   socket: RequestSocket,
-  write: Write,
-  read: (message: Message) => T | undefined,
+  write: WriteRequest,
+  read: (message: NetlinkMessage) => T | undefined,
 ): Promise<T[]> {
   for (let tries = 1; ; tries += 1) {
     const found: T[] = []
     let interrupted = false
     let failure = 0
-    await socket.ask(write, (message) => {
+    await socket.request(write, (message) => {
       interrupted ||= (message.flags & rt.messageFlag.dumpInterrupted) !== 0
       if (message.type === rt.messageType.error || message.type === rt.messageType.done) {
         if (message.end >= message.start + rt.headerBytes + 4) failure = errnoOf(message)
@@ -34,8 +34,8 @@ export async function dump<T>(
 }
 
 /** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
-export const allOf =
-  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]): Write =>
+export const dumpRequest =
+  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]): WriteRequest =>
   (writer) => {
     writer.begin(type, rt.messageFlag.dump)
     writer.header(family, ...rest)

@@ -3,11 +3,11 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ForwardingAnswer } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
-import { codeOf, unlessAbsent } from '../../ports/thrown.ts'
+import { errorCodeOf, ignoreMissingFile } from '../../ports/thrown.ts'
 
 const families = { 4: 'ipv4', 6: 'ipv6' } as const
 
-export interface ForwardingQuestion {
+export interface ForwardingRequest {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
   /** Returns the names of the uplinks. Called only if they are needed. */
@@ -18,12 +18,12 @@ export interface ForwardingQuestion {
  * Enables forwarding wherever it is off. Sets the global sysctl first, because writing it also changes every interface.
  */
 export async function checkForwarding(
-  { families: wanted, links, uplinks }: ForwardingQuestion,
-  settings: Settings = kernelSettings,
+  { families: wanted, links, uplinks }: ForwardingRequest,
+  settings: SysctlAccess = kernelSysctls,
 ): Promise<ForwardingAnswer> {
   const restored: string[] = []
   const errors: string[] = []
-  const believe = async () => keepTrustingRouters(await uplinks(), settings)
+  const believe = async () => keepAcceptingAdvertisements(await uplinks(), settings)
   for (const family of wanted) {
     const whole = family === 4 ? 'net/ipv4/ip_forward' : 'net/ipv6/conf/all/forwarding'
     const single = links.map((link) => `net/${families[family]}/conf/${link}/forwarding`)
@@ -31,7 +31,7 @@ export async function checkForwarding(
       try {
         const reading = settings.read(setting)
         // A per-interface sysctl is missing if the interface was removed or has no IPv6.
-        const is = await (setting === whole ? reading : reading.catch(unlessAbsent))
+        const is = await (setting === whole ? reading : reading.catch(ignoreMissingFile))
         if (is !== '0') continue
         if (family === 6) await believe()
         await settings.write(setting, '1')
@@ -42,18 +42,19 @@ export async function checkForwarding(
     }
   }
   // Cover any uplinks added since forwarding was enabled. An error here does not affect forwarding.
-  if (wanted.includes(6) && (await trustsRouters(settings))) await believe().catch(() => undefined)
+  if (wanted.includes(6) && (await hasEnabledIpv6Forwarding(settings)))
+    await believe().catch(() => undefined)
   return errors.length > 0 ? { restored, error: errors.join('; ') } : { restored }
 }
 
 function textOf(name: string, thrown: unknown): string {
-  const code = codeOf(thrown)
+  const code = errorCodeOf(thrown)
   if (code === 'ENOENT') return `${name}: the kernel has no such protocol (ENOENT)`
   return `${name} cannot be set to 1 (${code})`
 }
 
 /** The sysctls that would let a container on the bridge give the host a default route, an address or a redirect. */
-const beliefs = [
+const autoconfigSysctls = [
   'ipv6 accept_ra',
   'ipv6 autoconf',
   'ipv6 accept_redirects',
@@ -64,12 +65,12 @@ const beliefs = [
  * Disables router advertisements, autoconfiguration and redirects on the bridge. Returns true if advertisements were
  * accepted before.
  */
-export async function distrustPorts(bridge: string, settings: Settings): Promise<boolean> {
+export async function disableAutoconfig(bridge: string, settings: SysctlAccess): Promise<boolean> {
   let believed = false
-  for (const belief of beliefs) {
+  for (const belief of autoconfigSysctls) {
     const [family, name] = belief.split(' ')
     try {
-      const changed = await ensure(settings, `net/${family}/conf/${bridge}/${name}`, '0')
+      const changed = await ensureSysctl(settings, `net/${family}/conf/${bridge}/${name}`, '0')
       believed ||= changed && name === 'accept_ra'
     } catch {
       // The kernel has no IPv6, or /proc/sys is read-only in a container. `starling doctor` reports what remains open.
@@ -88,25 +89,25 @@ const mark = 'net/ipv6/conf/all/accept_ra'
  * Raises `accept_ra` from 1 to 2 on the uplinks. With 1, enabling IPv6 forwarding would make the host ignore router
  * advertisements and lose its default route. Must be called before forwarding is enabled.
  */
-export async function keepTrustingRouters(
+export async function keepAcceptingAdvertisements(
   uplinks: readonly string[],
-  settings: Settings,
+  settings: SysctlAccess,
 ): Promise<void> {
-  await ensure(settings, mark, '2')
+  await ensureSysctl(settings, mark, '2')
   for (const link of uplinks) {
     const path = `net/ipv6/conf/${link}/accept_ra`
     // A link may disappear meanwhile. Any other error must prevent forwarding from being switched on.
-    const is = await settings.read(path).catch(unlessAbsent)
-    if (is === '1') await settings.write(path, '2').catch(unlessAbsent)
+    const is = await settings.read(path).catch(ignoreMissingFile)
+    if (is === '1') await settings.write(path, '2').catch(ignoreMissingFile)
   }
 }
 
 /** True if the agent enabled IPv6 forwarding, in which case new uplinks also need `accept_ra` set to 2. */
-export const trustsRouters = async (settings: Settings): Promise<boolean> =>
+export const hasEnabledIpv6Forwarding = async (settings: SysctlAccess): Promise<boolean> =>
   (await settings.read(mark).catch(() => '')) === '2'
 
 /** Reads and writes sysctls by their path below /proc/sys. */
-export interface Settings {
+export interface SysctlAccess {
   read(path: string): Promise<string>
   write(path: string, value: string): Promise<void>
 }
@@ -114,13 +115,17 @@ export interface Settings {
 const root = '/proc/sys/'
 
 /** The real sysctls. A dry run uses a recording implementation. */
-export const kernelSettings: Settings = {
+export const kernelSysctls: SysctlAccess = {
   read: async (path) => (await readFile(root + path, 'utf8')).trim(),
   write: (path, value) => writeFile(root + path, value),
 }
 
 /** Writes the setting only if it differs. Returns true if it did. */
-export async function ensure(settings: Settings, path: string, value: string): Promise<boolean> {
+export async function ensureSysctl(
+  settings: SysctlAccess,
+  path: string,
+  value: string,
+): Promise<boolean> {
   if ((await settings.read(path)) === value) return false
   await settings.write(path, value)
   return true

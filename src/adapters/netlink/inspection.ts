@@ -6,33 +6,33 @@
 import { readFile } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address, Family } from '../../core/ip/address.ts'
-import { isWrapping } from '../../core/kernel/route.ts'
-import { routeText } from '../../core/kernel/route-text.ts'
-import type { InputLookup, Neighbour, RouteLookup } from '../../core/paths/explain/lookup.ts'
-import type { Inspection } from '../../ports/inspection.ts'
+import { isEncapsulating } from '../../core/kernel/route.ts'
+import { formatIpRoute } from '../../core/kernel/route-text.ts'
+import type { InputLookup, NeighbourState, RouteLookup } from '../../core/paths/explain/lookup.ts'
+import type { HostInspector } from '../../ports/inspection.ts'
 import type { KernelScope } from '../../ports/kernel.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import { Interner } from './interner.ts'
-import { readLink, writeLinkQuestion } from './link-message.ts'
-import type { Message, Write } from './message.ts'
+import { readLink, writeLinkQuery } from './link-message.ts'
+import type { NetlinkMessage, WriteRequest } from './message.ts'
 import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
-import { solicit } from './neighbours.ts'
+import { solicitNeighbours } from './neighbours.ts'
 import { readLookup, writeLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
 import { byteScope, ScopeFilter } from './scope.ts'
-import { failureOf, RequestSocket } from './socket.ts'
+import { kernelErrorOf, RequestSocket } from './socket.ts'
 
-export interface KernelInspection extends Omit<Inspection, 'firewall' | 'answers'> {
+export interface KernelInspection extends Omit<HostInspector, 'firewall' | 'answers'> {
   stop(): Promise<void>
 }
 
 /** A buffer size that fits any response about a single route, link or neighbour. */
 const answerBytes = 16_384
 /** The timeout for neighbour resolution. The kernel sends three solicitations within 3 s before it gives up. */
-const patienceMs = 3_500
+const neighbourTimeoutMs = 3_500
 const everyMs = 50
 
-export function inspectKernel(scope: KernelScope): KernelInspection {
+export function createKernelInspector(scope: KernelScope): KernelInspection {
   // Opened on first use, because most agents never receive such a query.
   let opened: Inspector | undefined
   const inspector = () => {
@@ -41,14 +41,14 @@ export function inspectKernel(scope: KernelScope): KernelInspection {
   }
   return {
     lookUp: (to) => inspector().lookUp(to),
-    comeIn: (packet) => inspector().comeIn(packet),
+    lookUpIncoming: (packet) => inspector().comeIn(packet),
     neighbour: (address, ifindex) => inspector().neighbour(address, ifindex),
     forwarding: readForwarding,
     stop: async () => opened?.stop(),
   }
 }
 
-type Incoming = Parameters<Inspection['comeIn']>[0]
+type Incoming = Parameters<HostInspector['lookUpIncoming']>[0]
 
 class Inspector {
   readonly #socket = new RequestSocket(answerBytes)
@@ -74,10 +74,10 @@ class Inspector {
     const gateway =
       gatewayAt === 0 ? undefined : this.#interner.address(message.data, family, gatewayAt)
     const plain = !gateway && answer.plain ? 'link' : 'gateway'
-    const leading = isWrapping(target) ? 'tunnel' : plain
+    const leading = isEncapsulating(target) ? 'tunnel' : plain
     return {
       type: isOwn ? 'own' : leads ? leading : 'none',
-      route: isOwn ? `local ${route.prefix.text} dev ${link}` : routeText(route, () => link),
+      route: isOwn ? `local ${route.prefix.text} dev ${link}` : formatIpRoute(route, () => link),
       isOwned: route.owned,
       isDown: (flags & (nextHopFlag.dead | nextHopFlag.linkDown)) !== 0,
       ifindex: oif,
@@ -101,11 +101,11 @@ class Inspector {
     return error ? { ok: false, error } : undefined
   }
 
-  async neighbour(address: Address, ifindex: number): Promise<Neighbour> {
+  async neighbour(address: Address, ifindex: number): Promise<NeighbourState> {
     const first = await this.#neighbour(address, ifindex)
     if (first !== 'unknown' && first !== 'silent') return first
-    await solicit([address], everyMs)
-    for (let waitedMs = 0; waitedMs < patienceMs; waitedMs += everyMs) {
+    await solicitNeighbours([address], everyMs)
+    for (let waitedMs = 0; waitedMs < neighbourTimeoutMs; waitedMs += everyMs) {
       const state = await this.#neighbour(address, ifindex)
       if (state !== 'unknown') return state
       await sleep(everyMs)
@@ -117,7 +117,7 @@ class Inspector {
     return this.#socket.close()
   }
 
-  async #neighbour(address: Address, ifindex: number): Promise<Neighbour> {
+  async #neighbour(address: Address, ifindex: number): Promise<NeighbourState> {
     const { answer = 0 } = await this.#ask(
       (writer) => writeNeighbourRequest(writer, 'getNeighbour', { address, ifindex }),
       (message) => readNeighbour(message, address.family)?.state,
@@ -131,24 +131,24 @@ class Inspector {
 
   async #linkName(ifindex: number): Promise<string> {
     if (ifindex === 0) return ''
-    const { answer } = await this.#ask((writer) => writeLinkQuestion(writer, { ifindex }), readLink)
+    const { answer } = await this.#ask((writer) => writeLinkQuery(writer, { ifindex }), readLink)
     return answer?.name ?? `if${ifindex}`
   }
 
   /** Sends one request. Never rejects: on failure, `answer` is undefined and `error` holds the code. */
   async #ask<T>(
-    write: Write,
-    read: (message: Message) => T | undefined,
+    write: WriteRequest,
+    read: (message: NetlinkMessage) => T | undefined,
   ): Promise<{ answer: T | undefined; error: string | undefined }> {
     let answer: T | undefined
     let error: string | undefined
     try {
-      await this.#socket.ask(write, (message) => {
+      await this.#socket.request(write, (message) => {
         answer ??= read(message)
-        error ||= failureOf(message)
+        error ||= kernelErrorOf(message)
       })
     } catch (thrown) {
-      error = codeOf(thrown)
+      error = errorCodeOf(thrown)
     }
     return { answer, error }
   }

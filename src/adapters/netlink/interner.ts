@@ -9,7 +9,7 @@ import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/ker
 import type { LinkFacts } from '../../ports/links.ts'
 import type { AddressFacts } from './address-message.ts'
 import { walkAttributes } from './message.ts'
-import { gatewaysAt, type RouteFacts } from './route-message.ts'
+import { gatewayOffsets, type RouteFacts } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
 
@@ -34,7 +34,7 @@ export class Interner {
 
   address(data: Buffer, family: 4 | 6, at: number): Address {
     const key = data.toString('latin1', at, at + (family === 4 ? 4 : 16))
-    return cached(this.#addresses, key, () => address(family, valueAt(data, family, at)))
+    return cached(this.#addresses, key, () => address(family, readAddressValue(data, family, at)))
   }
 
   hostAddress(facts: AddressFacts, ownProtocol: number): HostAddress {
@@ -64,7 +64,7 @@ export class Interner {
     if (tunnel) return { ...tunnel, ...limit }
     const other = { ifindex: oif === 0 ? undefined : oif, text: this.#kindText(facts) }
     if (!owned || !facts.multipath) return { type: 'other', ...other }
-    const nextHops = gatewaysAt(facts).map((at) =>
+    const nextHops = gatewayOffsets(facts).map((at) =>
       this.address(facts.message.data, facts.family, at),
     )
     return { type: 'other', ...other, nextHops }
@@ -106,7 +106,7 @@ export class Interner {
     const bytes = at === 0 ? '' : data.toString('latin1', at, at + (family === 4 ? 4 : 16))
     const key = `${bytes}${String.fromCharCode(length, family)}`
     return cached(this.#prefixes, key, () =>
-      prefix(family, at === 0 ? 0n : valueAt(data, family, at), length),
+      prefix(family, at === 0 ? 0n : readAddressValue(data, family, at), length),
     )
   }
 }
@@ -135,7 +135,7 @@ function cached<T>(map: Map<string, T>, key: string, make: () => T): T {
   return made
 }
 
-export function valueAt(data: Buffer, family: 4 | 6, at: number): bigint {
+export function readAddressValue(data: Buffer, family: 4 | 6, at: number): bigint {
   if (family === 4) return BigInt(data.readUInt32BE(at))
   return (data.readBigUInt64BE(at) << 64n) | data.readBigUInt64BE(at + 8)
 }

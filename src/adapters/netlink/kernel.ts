@@ -2,31 +2,31 @@
 
 import type { Address } from '../../core/ip/address.ts'
 import { contains } from '../../core/ip/prefix.ts'
-import { keyText } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
   KernelChange,
   NeighbourAnswers,
-  NeighbourQuestion,
+  NeighbourQuery,
   RouteKey,
 } from '../../core/kernel/route.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
-import { sharedRun } from '../../ports/shared-run.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
 import { ActivityReader } from './activity.ts'
-import { BridgeKeeper } from './bridge.ts'
+import { BridgeConfigurator } from './bridge.ts'
 import { BridgePorts } from './bridge-ports.ts'
 import { checkForwarding } from './forwarding.ts'
 import { Interner, linkOf } from './interner.ts'
 import { KnownLinks } from './known-links.ts'
-import { Ledger } from './ledger.ts'
-import { kernelEditor, type LinkEditor } from './link-editor.ts'
-import { Monitor, nativeReader } from './monitor.ts'
-import type { News } from './monitor-queue.ts'
+import { OwnWriteLog } from './ledger.ts'
+import { createLinkEditor, type LinkEditor } from './link-editor.ts'
+import { KernelMonitor, nativeMonitorPath } from './monitor.ts'
+import type { NotificationBatch } from './monitor-queue.ts'
 import { writeNeighbourRequest } from './neighbour-message.ts'
 import { probeNeighbours, scanBridge } from './neighbours.ts'
 import { readNotifications } from './notification.ts'
-import { type KernelAddress, Reader } from './reader.ts'
-import { RouteWriter, type WriteOutcome } from './route-writer.ts'
+import { type KernelAddress, KernelReader } from './reader.ts'
+import { NetlinkRouteWriter, type WriteOutcome } from './route-writer.ts'
 import { byteScope, ScopeFilter, watchKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
@@ -58,14 +58,14 @@ export class NetlinkKernel implements Kernel {
   readonly #interner = new Interner()
   readonly #routeSocket = new RequestSocket(writeAnswerBytes)
   readonly #socket = new RequestSocket(dumpPartBytes)
-  readonly #writer: RouteWriter
-  readonly #reader: Reader
+  readonly #writer: NetlinkRouteWriter
+  readonly #reader: KernelReader
   readonly #editor: LinkEditor
   readonly #ports: BridgePorts
-  readonly #bridges: BridgeKeeper
-  readonly #monitor: Monitor
-  readonly #turns = new Turns()
-  readonly #ledger = new Ledger()
+  readonly #bridges: BridgeConfigurator
+  readonly #monitor: KernelMonitor
+  readonly #turns = new KernelAccessQueue()
+  readonly #ledger = new OwnWriteLog()
   readonly #links = new KnownLinks()
   /** Newly watched routes that must be read once more. */
   readonly #unread = new Map<string, RouteKey>()
@@ -76,7 +76,7 @@ export class NetlinkKernel implements Kernel {
   readonly #wireguardKey: Uint8Array | undefined
   #wireguard: WireguardDevice | undefined
 
-  constructor({ scope, uplink, node, wireguardKey, reader = nativeReader() }: NetlinkOptions) {
+  constructor({ scope, uplink, node, wireguardKey, reader = nativeMonitorPath() }: NetlinkOptions) {
     this.#wireguardKey = wireguardKey
     this.#scope = scope
     let seeds: readonly Address[] = []
@@ -88,17 +88,17 @@ export class NetlinkKernel implements Kernel {
     }
     this.#uplink = { ...uplink, seedAddresses }
     this.#filter = new ScopeFilter(byteScope(scope))
-    this.#writer = new RouteWriter(this.#routeSocket, scope)
+    this.#writer = new NetlinkRouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
-    this.#reader = new Reader(this.#socket, {
+    this.#reader = new KernelReader(this.#socket, {
       filter: this.#filter,
       interner: this.#interner,
       protocol,
     })
     this.#ports = new BridgePorts(uplink.bridge)
-    this.#editor = kernelEditor(this.#socket, this.#reader, protocol)
-    this.#bridges = new BridgeKeeper(this.#editor, this.#ports, node)
-    this.#monitor = new Monitor(reader, {
+    this.#editor = createLinkEditor(this.#socket, this.#reader, protocol)
+    this.#bridges = new BridgeConfigurator(this.#editor, this.#ports, node)
+    this.#monitor = new KernelMonitor(reader, {
       setup: () => ({
         order: {
           ownPort: this.#routeSocket.port,
@@ -107,8 +107,8 @@ export class NetlinkKernel implements Kernel {
         },
         seq: this.#routeSocket.seq,
       }),
-      news: (take) => this.#turns.deliver(() => this.#takeIn(take())),
-      ready: (seq, missed) => this.#turns.deliver(() => this.#trust(seq, missed)),
+      news: (take) => this.#turns.deliver(() => this.#processNotifications(take())),
+      ready: (seq, missed) => this.#turns.deliver(() => this.#onMonitorReady(seq, missed)),
       report: (report) => this.#deliver?.({ type: 'problem-reported', report }),
     })
   }
@@ -182,16 +182,16 @@ export class NetlinkKernel implements Kernel {
    * Deletes stale neighbour entries in batches. Leases can arrive faster than single requests complete, and route
    * requests would queue behind them.
    */
-  readonly #deleteStaleNeighbours = sharedRun(() => {
+  readonly #deleteStaleNeighbours = coalesceRuns(() => {
     const ifindex = this.#ports.bridge
     const addresses = ifindex === 0 ? [] : [...this.#staleNeighbours.values()]
     this.#staleNeighbours.clear()
-    return this.#socket.askEach(addresses, (writer, address) =>
+    return this.#socket.requestEach(addresses, (writer, address) =>
       writeNeighbourRequest(writer, 'delNeighbour', { address, ifindex }),
     )
   })
 
-  async probeNeighbours(questions: readonly NeighbourQuestion[]): Promise<NeighbourAnswers> {
+  async probeNeighbours(questions: readonly NeighbourQuery[]): Promise<NeighbourAnswers> {
     // Delete cached entries first, because a neighbour may have disappeared a moment ago.
     await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
@@ -219,7 +219,7 @@ export class NetlinkKernel implements Kernel {
     ])
   }
 
-  #takeIn(news: News): void {
+  #processNotifications(news: NotificationBatch): void {
     const notifications = readNotifications(news.notifications, {
       interner: this.#interner,
       filter: this.#filter,
@@ -247,7 +247,7 @@ export class NetlinkKernel implements Kernel {
    * Called when the monitor is receiving again, starting at or after our write `seq`. Earlier notifications may have
    * been lost.
    */
-  #trust(seq: number, missed: string | undefined): void {
+  #onMonitorReady(seq: number, missed: string | undefined): void {
     this.#ledger.seen(seq)
     this.#ledger.distrust()
     if (missed !== undefined) this.#overrun(missed)
@@ -272,7 +272,7 @@ export class NetlinkKernel implements Kernel {
       if (this.#scope.interest.some((wide) => contains(wide, prefix))) continue
       if (!this.#filter.watch(watchKey(prefix))) continue
       isNew = true
-      this.#unread.set(keyText(change.key), change.key)
+      this.#unread.set(routeKeyString(change.key), change.key)
     }
     if (!isNew) return
     this.#monitor
@@ -289,10 +289,12 @@ export class NetlinkKernel implements Kernel {
     this.#unread.clear()
     if (keys.length === 0 || !this.#deliver) return
     await this.#turns.take(async () => {
-      const routes = new Map((await this.#reader.routes()).map((route) => [keyText(route), route]))
+      const routes = new Map(
+        (await this.#reader.routes()).map((route) => [routeKeyString(route), route]),
+      )
       const changes: KernelChange[] = []
       for (const key of keys) {
-        const route = routes.get(keyText(key))
+        const route = routes.get(routeKeyString(key))
         if (route?.owned) continue
         changes.push(route ? { type: 'route-added', route } : goneSince(key))
       }
@@ -313,7 +315,7 @@ export const hostAddressOf = ({ ifindex, address, length, owned }: KernelAddress
  * Serializes kernel reads, writes and event delivery, so that a notification delivered after a response is never older
  * than that response.
  */
-export class Turns {
+export class KernelAccessQueue {
   #taken = false
   /** The queue needs no limit, because each caller waits for its turn before adding more. */
   readonly #waiting: (() => void)[] = []

@@ -1,6 +1,6 @@
 /** Remembers our own writes until the monitor has seen them, to recognize notifications that are older than a write. */
 
-import { keyText } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { WriteOutcome } from './route-writer.ts'
 
@@ -18,7 +18,7 @@ interface Entry extends Writes {
   index: Map<string, { readonly seq: number; readonly added: boolean }> | undefined
 }
 
-export class Ledger {
+export class OwnWriteLog {
   #entries: Entry[] = []
   #count = 0
   /** The sequence number of the last write that was dropped before the monitor saw it. */
@@ -60,7 +60,7 @@ export class Ledger {
     for (const entry of this.#entries) {
       if (!isBefore(seq, entry.lastSeq)) continue
       entry.index ??= indexOf(entry)
-      const write = entry.index.get(keyText(route))
+      const write = entry.index.get(routeKeyString(route))
       if (write && isBefore(seq, write.seq) && (write.added || route.owned)) return true
     }
     return false
@@ -81,7 +81,7 @@ function indexOf({ firstSeq, results }: Writes): Exclude<Entry['index'], undefin
   for (const [position, { change, outcome }] of results.entries()) {
     if (outcome !== 'done') continue
     const seq = (firstSeq + position) >>> 0
-    index.set(keyText(change.key), { seq, added: change.type === 'add' })
+    index.set(routeKeyString(change.key), { seq, added: change.type === 'add' })
   }
   return index
 }

@@ -4,10 +4,10 @@ import { release } from 'node:os'
 import type { Address } from '../../core/ip/address.ts'
 import type { HostAddress, Link } from '../../core/kernel/route.ts'
 import { unreachable } from '../../core/step/invariant.ts'
-import { lackText } from '../../core/text/kernel-modules.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { formatMissingModules } from '../../core/text/kernel-modules.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import { type AddressWrite, writeAddress } from './address-message.ts'
-import { kernelSettings, type Settings } from './forwarding.ts'
+import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import {
   type LinkChange,
   type NewLink,
@@ -15,21 +15,22 @@ import {
   writeLinkRemoval,
   writeNewLink,
 } from './link-message.ts'
-import type { Write } from './message.ts'
-import { writePromptProxy, writeProxiedNeighbour, writeProxyArp } from './neighbour-message.ts'
-import type { Reader } from './reader.ts'
+import type { WriteRequest } from './message.ts'
+import { writeProxiedNeighbour, writeProxyArp, writeZeroProxyDelay } from './neighbour-message.ts'
+import type { KernelReader } from './reader.ts'
 import { writeBroadcastRemoval, writeLearnedRemoval } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
-export interface LinkEditor extends Pick<Reader, 'links' | 'addresses' | 'proxied' | 'learned'> {
+export interface LinkEditor
+  extends Pick<KernelReader, 'links' | 'addresses' | 'proxied' | 'learned'> {
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
-  readonly settings: Settings
-  /** Applies an edit. Rejects with a NetlinkError whose message starts with `failure`, or with a `MissingModule`. */
+  readonly settings: SysctlAccess
+  /** Applies an edit. Rejects with a NetlinkError whose message starts with `failure`, or with a `MissingModuleError`. */
   write(failure: string, edit: LinkEdit): Promise<void>
 }
 
-export type Addressed = Omit<HostAddress, 'ifindex'>
+export type AddressWithLength = Omit<HostAddress, 'ifindex'>
 
 export type LinkEdit =
   | NewLink
@@ -37,7 +38,7 @@ export type LinkEdit =
       (
         | { readonly type: 'remove' }
         | { readonly type: 'change'; readonly change: LinkChange }
-        | ({ readonly type: 'address'; readonly action: Action } & Addressed &
+        | ({ readonly type: 'address'; readonly action: Action } & AddressWithLength &
             Pick<AddressWrite, 'role'>)
         | { readonly type: 'proxy'; readonly action: Action; readonly address: Address }
         | { readonly type: 'proxy-arp'; readonly on: boolean }
@@ -50,36 +51,38 @@ export type LinkEdit =
 type Action = 'add' | 'remove'
 
 /** Thrown if the kernel does not support a link type, even after trying to load its module. */
-export class MissingModule extends Error {
+export class MissingModuleError extends Error {
   constructor(module: string) {
-    super(lackText({ release: release(), modules: [module] }))
+    super(formatMissingModules({ release: release(), modules: [module] }))
   }
 }
 
-export const kernelEditor = (
+export const createLinkEditor = (
   socket: RequestSocket,
-  reader: Reader,
+  reader: KernelReader,
   protocol: number,
 ): LinkEditor => ({
   protocol,
-  settings: kernelSettings,
+  settings: kernelSysctls,
   links: () => reader.links(),
   addresses: () => reader.addresses(),
   proxied: () => reader.proxied(),
   learned: () => reader.learned(),
   async write(failure, edit) {
     const message = encoder(edit, protocol)
-    if (edit.type === 'forget-broadcast') await socket.ask(message)
+    if (edit.type === 'forget-broadcast') await socket.request(message)
     else
       await socket.perform(failure, message).catch((thrown) => {
         // Only edits that create a link have a `name`, and their `type` is also the name of the kernel module.
-        throw 'name' in edit && codeOf(thrown) === 'ENOTSUP' ? new MissingModule(edit.type) : thrown
+        throw 'name' in edit && errorCodeOf(thrown) === 'ENOTSUP'
+          ? new MissingModuleError(edit.type)
+          : thrown
       })
   },
 })
 
 const encoder =
-  (edit: LinkEdit, protocol: number): Write =>
+  (edit: LinkEdit, protocol: number): WriteRequest =>
   (writer) => {
     switch (edit.type) {
       case 'bridge':
@@ -97,7 +100,7 @@ const encoder =
       case 'proxy-arp':
         return writeProxyArp(writer, edit)
       case 'prompt-proxy':
-        return writePromptProxy(writer, edit)
+        return writeZeroProxyDelay(writer, edit)
       case 'forget-route':
         return writeLearnedRemoval(writer, edit.route)
       case 'forget-broadcast':

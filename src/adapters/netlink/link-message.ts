@@ -1,7 +1,7 @@
 /** Reads and writes link messages. */
 
 import type { LinkFacts } from '../../ports/links.ts'
-import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 
 const linkHeaderBytes = 16
@@ -13,7 +13,7 @@ const linkHeaderBytes = 16
  * carrier, as on a bridge without ports. `carrier` is true while either IFF_RUNNING or IFF_LOWER_UP is set: the kernel
  * treats routes as dead only once both are clear, but may send a notification in between.
  */
-export function readLink(message: Message): LinkFacts | undefined {
+export function readLink(message: NetlinkMessage): LinkFacts | undefined {
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)
     return undefined
   const { view, data } = message
@@ -76,7 +76,7 @@ export function readLink(message: Message): LinkFacts | undefined {
 const noBytes = new Uint8Array()
 
 /** Writes a link query. `ifindex` 0 requests all links, and `namespaceId` selects another network namespace. */
-export function writeLinkQuestion(
+export function writeLinkQuery(
   writer: MessageWriter,
   { ifindex, namespaceId }: { ifindex: number; namespaceId?: number } = { ifindex: 0 },
 ): void {

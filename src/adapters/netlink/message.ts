@@ -123,9 +123,9 @@ export class MessageWriter {
   }
 }
 
-export type Write = (writer: MessageWriter) => void
+export type WriteRequest = (writer: MessageWriter) => void
 
-export interface Message {
+export interface NetlinkMessage {
   readonly data: Buffer
   readonly view: DataView
   readonly type: number
@@ -138,7 +138,7 @@ export interface Message {
 }
 
 /** Calls `visit` for each message. Stops at malformed data. */
-export function walkMessages(data: Buffer, visit: (message: Message) => void): void {
+export function walkMessages(data: Buffer, visit: (message: NetlinkMessage) => void): void {
   const view = viewOf(data)
   let start = 0
   while (start + headerBytes <= data.length) {
@@ -175,7 +175,7 @@ export function walkAttributes(
 }
 
 /** Returns the positive errno of an error message, or 0 for an acknowledgement. */
-export const errnoOf = (message: Message): number =>
+export const errnoOf = (message: NetlinkMessage): number =>
   -message.view.getInt32(message.start + headerBytes, true)
 
 const viewOf = (bytes: Uint8Array): DataView =>

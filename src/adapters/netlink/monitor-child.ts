@@ -6,8 +6,8 @@
 import { writeSync } from 'node:fs'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
 import { MessageWriter, walkMessages } from './message.ts'
-import { decodeOrder } from './monitor-order.ts'
-import { bareMessage, MonitorSieve } from './monitor-sieve.ts'
+import { decodeMonitorConfig } from './monitor-order.ts'
+import { headerOnlyMessage, NotificationFilter } from './monitor-sieve.ts'
 import {
   messageFlag,
   messageType,
@@ -42,7 +42,7 @@ const otherGroups = [
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined)
 process.stdin.on('close', () => process.exit(0))
 
-const sieve = new MonitorSieve()
+const sieve = new NotificationFilter()
 let isForeignDue = false
 
 if (process.argv[2] === 'nftables') followNftables()
@@ -58,7 +58,7 @@ function followNftables(): void {
   socket.addMembership(groupNftables)
   socket.on('message', (data) => {
     const isAcknowledgement = data.readUInt16LE(4) === messageType.error
-    send(isAcknowledgement ? bareMessage(messageType.done) : data)
+    send(isAcknowledgement ? headerOnlyMessage(messageType.done) : data)
   })
   // A no-op request serves as a barrier: its acknowledgement arrives after all earlier notifications.
   const request = new MessageWriter(16)
@@ -78,7 +78,7 @@ function followRoutes(): void {
   let orders: Buffer = Buffer.alloc(0)
   process.stdin.on('data', (chunk: Buffer) => {
     orders = Buffer.concat([orders, chunk])
-    for (let next = decodeOrder(orders); next; next = decodeOrder(orders)) {
+    for (let next = decodeMonitorConfig(orders); next; next = decodeMonitorConfig(orders)) {
       orders = orders.subarray(next.length)
       sieve.order = next.order
       if (readsRoutes !== next.order.readsRoutes) {
@@ -88,7 +88,7 @@ function followRoutes(): void {
           else socket.dropMembership(group)
         }
       }
-      send(bareMessage(messageType.done, { port: socket.getRecvBufferSize() }))
+      send(headerOnlyMessage(messageType.done, { port: socket.getRecvBufferSize() }))
     }
   })
 }
@@ -110,7 +110,7 @@ function take(data: Buffer): void {
 
 function sendForeign(): void {
   isForeignDue = false
-  send(bareMessage(messageType.noop, { seq: sieve.takeForeign() }))
+  send(headerOnlyMessage(messageType.noop, { seq: sieve.takeForeign() }))
 }
 
 /** Blocks while the agent is busy. Unread notifications stay in the receive buffer, which may overrun. */

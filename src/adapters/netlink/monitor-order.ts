@@ -1,10 +1,10 @@
 /** Encodes the monitor process's configuration, in a format that is easy to parse in C. */
 
 import { familyNumber, familyOf } from './rtnetlink.ts'
-import { type BytePrefix, type ByteScope, prefixWatched, watchKeyFrom } from './scope.ts'
+import { type BytePrefix, type ByteScope, prefixOfWatchKey, watchKeyFrom } from './scope.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
-export interface Order {
+export interface MonitorConfig {
   /** The netlink port from which the agent writes routes. Changes from this port are not reported. */
   readonly ownPort: number
   /** False while the agent writes more routes than the receive buffer can hold. */
@@ -18,9 +18,14 @@ export interface Order {
 const headerBytes = 24
 const prefixBytes = 20
 
-export function encodeOrder({ ownPort, readsRoutes, scope, watched }: Order): Buffer {
+export function encodeMonitorConfig({
+  ownPort,
+  readsRoutes,
+  scope,
+  watched,
+}: MonitorConfig): Buffer {
   const { protocol, table, interest } = scope
-  const prefixes = [...interest, ...watched.map(prefixWatched)]
+  const prefixes = [...interest, ...watched.map(prefixOfWatchKey)]
   const bytes = Buffer.alloc(headerBytes + prefixes.length * prefixBytes)
   const numbers = [ownPort, readsRoutes ? 1 : 0, protocol, table, interest.length, watched.length]
   for (const [index, number] of numbers.entries()) bytes.writeUInt32LE(number, 4 * index)
@@ -34,7 +39,9 @@ export function encodeOrder({ ownPort, readsRoutes, scope, watched }: Order): Bu
 }
 
 /** Decodes the first configuration in `bytes` and returns it with its length, or undefined if it is incomplete. */
-export function decodeOrder(bytes: Buffer): { order: Order; length: number } | undefined {
+export function decodeMonitorConfig(
+  bytes: Buffer,
+): { order: MonitorConfig; length: number } | undefined {
   if (bytes.length < headerBytes) return undefined
   const [ownPort, readsRoutes, protocol, table, wide, exact] = [0, 4, 8, 12, 16, 20].map((at) =>
     bytes.readUInt32LE(at),

@@ -3,28 +3,28 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { extname } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type Message, walkMessages } from './message.ts'
+import { type NetlinkMessage, walkMessages } from './message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 
-export interface ProcessHandlers {
+export interface MonitorProcessHandlers {
   /** Returns the current encoded configuration. Called just before it is sent. */
   readonly order: () => Buffer
   /** Called when the monitor's receive buffer overran and notifications were lost. */
   readonly overrun: () => void
-  readonly message: (message: Message) => void
+  readonly message: (message: NetlinkMessage) => void
   /** Called after all messages from one read have been delivered. */
   readonly rest: () => void
-  readonly ended: (end: End) => void
+  readonly ended: (end: MonitorExit) => void
 }
 
-export interface End {
+export interface MonitorExit {
   readonly code: number | null
   readonly signal: string | null
   /** The tail of the process's stderr, which may explain an abort. */
   readonly stderr: string
 }
 
-type Obeyed = PromiseWithResolvers<number | undefined>
+type PendingAck = PromiseWithResolvers<number | undefined>
 
 type Subject = 'routes' | 'nftables'
 
@@ -40,16 +40,16 @@ const childFlags = [
 const stderrMax = 2_048
 
 export class MonitorProcess {
-  readonly #handlers: ProcessHandlers
+  readonly #handlers: MonitorProcessHandlers
   readonly #process: ChildProcess
   /** The start of an incomplete message. */
   #part: Buffer = Buffer.alloc(0)
   /** The configuration update that awaits acknowledgement, and the update queued after it. */
-  #pending: Obeyed | undefined
-  #next: Obeyed | undefined
+  #pending: PendingAck | undefined
+  #next: PendingAck | undefined
 
   /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
-  constructor(program: string, handlers: ProcessHandlers, subject: Subject = 'routes') {
+  constructor(program: string, handlers: MonitorProcessHandlers, subject: Subject = 'routes') {
     this.#handlers = handlers
     const [file, ...words] = program ? [program] : [process.execPath, ...childFlags, child]
     this.#process = spawn(file, [...words, subject], { stdio: ['pipe', 'pipe', 'pipe'] })
@@ -63,7 +63,7 @@ export class MonitorProcess {
   order(): Promise<number | undefined> {
     this.#next ??= Promise.withResolvers()
     const { promise } = this.#next
-    if (!this.#pending) this.#sendOrder()
+    if (!this.#pending) this.#sendConfig()
     return promise
   }
 
@@ -97,7 +97,7 @@ export class MonitorProcess {
     })
   }
 
-  #sendOrder(): void {
+  #sendConfig(): void {
     this.#pending = this.#next
     this.#next = undefined
     this.#process.stdin?.write(this.#handlers.order())
@@ -108,17 +108,17 @@ export class MonitorProcess {
     const end = endOfWhole(data)
     this.#part = data.subarray(end)
     walkMessages(data.subarray(0, end), (message) => {
-      if (message.type === messageType.done) this.#obeyed(message.port)
+      if (message.type === messageType.done) this.#acknowledged(message.port)
       else if (message.type === messageType.overrun) this.#handlers.overrun()
       else this.#handlers.message(message)
     })
     this.#handlers.rest()
   }
 
-  #obeyed(receiveBytes: number): void {
+  #acknowledged(receiveBytes: number): void {
     this.#pending?.resolve(receiveBytes)
     this.#pending = undefined
-    if (this.#next) this.#sendOrder()
+    if (this.#next) this.#sendConfig()
   }
 }
 

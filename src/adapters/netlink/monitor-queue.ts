@@ -2,7 +2,7 @@
 
 import { readAddress } from './address-message.ts'
 import { readLink } from './link-message.ts'
-import type { Message } from './message.ts'
+import type { NetlinkMessage } from './message.ts'
 import { readRoute } from './route-message.ts'
 import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
 
@@ -12,13 +12,13 @@ import { headerBytes, messageFlag, messageType } from './rtnetlink.ts'
  */
 const waitingMax = 16_384
 
-export interface Notification {
+export interface KernelNotification {
   /** The sequence number of our last write before this notification. */
   readonly seq: number
   readonly bytes: Buffer
 }
 
-export interface News {
+export interface NotificationBatch {
   /** Some notifications before these were lost. */
   readonly lost: boolean
   /** The sequence number of the latest of our writes that the monitor has seen. */
@@ -26,12 +26,12 @@ export interface News {
   /** The number of unrelated routes that changed. */
   readonly foreign: number
   /** In the kernel's order. */
-  readonly notifications: readonly Notification[]
+  readonly notifications: readonly KernelNotification[]
 }
 
 export class MonitorQueue {
   /** The pending notification for each kernel object, oldest first. */
-  readonly #waiting = new Map<string, Notification>()
+  readonly #waiting = new Map<string, KernelNotification>()
   /** The last known state of each link. */
   readonly #links = new Map<number, string>()
   #lost = false
@@ -53,7 +53,7 @@ export class MonitorQueue {
     this.#links.clear()
   }
 
-  offer(message: Message): void {
+  offer(message: NetlinkMessage): void {
     switch (message.type) {
       case messageType.newRoute:
       case messageType.delRoute:
@@ -82,8 +82,8 @@ export class MonitorQueue {
   }
 
   /** Removes and returns everything. */
-  take(): News {
-    const news: News = {
+  take(): NotificationBatch {
+    const news: NotificationBatch = {
       lost: this.#lost,
       seq: this.#seq,
       foreign: this.#foreign,
@@ -96,7 +96,7 @@ export class MonitorQueue {
     return news
   }
 
-  #offerRoute(message: Message): void {
+  #offerRoute(message: NetlinkMessage): void {
     // A message with only a header marks our own latest write.
     if (message.end - message.start === headerBytes) {
       this.#seq = message.seq
@@ -115,7 +115,7 @@ export class MonitorQueue {
     this.#keep(`${identity}=`, message)
   }
 
-  #offerLink(message: Message): void {
+  #offerLink(message: NetlinkMessage): void {
     const link = readLink(message)
     if (link === undefined) return
     const { ifindex, removed, up, carrier, name, master, mtu } = link
@@ -128,7 +128,7 @@ export class MonitorQueue {
     this.#keep(`link ${ifindex} ${state}`, message)
   }
 
-  #offerAddress(message: Message): void {
+  #offerAddress(message: NetlinkMessage): void {
     const facts = readAddress(message)
     if (facts === undefined) return
     const { ifindex, length, family, addressAt, removed } = facts
@@ -137,7 +137,7 @@ export class MonitorQueue {
     this.#keep(`address ${ifindex} ${text}/${length} ${removed}`, message)
   }
 
-  #keep(identity: string, { data, start, end }: Message): void {
+  #keep(identity: string, { data, start, end }: NetlinkMessage): void {
     if (this.#lost) return
     this.#waiting.delete(identity)
     if (this.#waiting.size >= waitingMax) {

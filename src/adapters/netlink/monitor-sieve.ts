@@ -1,7 +1,7 @@
 /** Decides which notifications reach the agent. native/starling-monitor.c has the same rules. */
 
-import type { Message } from './message.ts'
-import type { Order } from './monitor-order.ts'
+import type { NetlinkMessage } from './message.ts'
+import type { MonitorConfig } from './monitor-order.ts'
 import { type RouteFacts, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'
@@ -9,14 +9,14 @@ import { ScopeFilter } from './scope.ts'
 /** Our own writes are reported only once per this many, or just before any other notification. */
 const ownHeldMax = 64
 
-export class MonitorSieve {
+export class NotificationFilter {
   #ownPort = 0
   #filter: ScopeFilter | undefined
   #own: Buffer | undefined
   #ownHeld = 0
   #foreign = 0
 
-  set order({ ownPort, scope, watched }: Order) {
+  set order({ ownPort, scope, watched }: MonitorConfig) {
     this.#ownPort = ownPort
     this.#filter = new ScopeFilter(scope)
     for (const key of watched) this.#filter.watch(key)
@@ -36,7 +36,7 @@ export class MonitorSieve {
    * Returns the messages to send to the agent for `message`, preceded by the marker for any of our own writes that were
    * held back.
    */
-  offer(message: Message): readonly Buffer[] {
+  offer(message: NetlinkMessage): readonly Buffer[] {
     const { data, type, start, end } = message
     const isRoute = type === messageType.newRoute || type === messageType.delRoute
     if (isRoute && message.port === this.#ownPort) {
@@ -55,7 +55,7 @@ export class MonitorSieve {
     return own ? [own] : []
   }
 
-  #concerns(message: Message): boolean {
+  #concerns(message: NetlinkMessage): boolean {
     const facts = readRoute(message)
     if (facts === undefined) return false
     if (this.#filter?.admits(facts)) return true
@@ -65,7 +65,7 @@ export class MonitorSieve {
 }
 
 /** Builds a control message from the monitor, which consists only of a netlink header. */
-export function bareMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
+export function headerOnlyMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
   const bytes = Buffer.alloc(headerBytes)
   bytes.writeUInt32LE(headerBytes, 0)
   bytes.writeUInt16LE(type, 4)
@@ -74,7 +74,8 @@ export function bareMessage(type: number, { seq = 0, port = 0 } = {}): Buffer {
   return bytes
 }
 
-const headerOf = ({ type, seq, port }: Message): Buffer => bareMessage(type, { seq, port })
+const headerOf = ({ type, seq, port }: NetlinkMessage): Buffer =>
+  headerOnlyMessage(type, { seq, port })
 
 /** Adds padding and corrects the length of a truncated message. */
 function whole(message: Buffer): Buffer {

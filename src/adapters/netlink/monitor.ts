@@ -5,16 +5,16 @@ import { extname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { encodeOrder, type Order } from './monitor-order.ts'
-import { type End, MonitorProcess, type ProcessHandlers } from './monitor-process.ts'
-import { MonitorQueue, type News } from './monitor-queue.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import { encodeMonitorConfig, type MonitorConfig } from './monitor-order.ts'
+import { type MonitorExit, MonitorProcess, type MonitorProcessHandlers } from './monitor-process.ts'
+import { MonitorQueue, type NotificationBatch } from './monitor-queue.ts'
 
 export interface MonitorHandlers {
   /** Returns the current configuration and the sequence number of our last write. */
-  readonly setup: () => { readonly order: Omit<Order, 'readsRoutes'>; readonly seq: number }
+  readonly setup: () => { readonly order: Omit<MonitorConfig, 'readsRoutes'>; readonly seq: number }
   /** Called when notifications are pending. It is not called again until `take` has been called. */
-  readonly news: (take: () => News) => void
+  readonly news: (take: () => NotificationBatch) => void
   /**
    * Called once the monitor reports all changes after our write `seq`. If earlier notifications may have been lost,
    * `missed` gives the reason.
@@ -24,7 +24,7 @@ export interface MonitorHandlers {
 }
 
 /** Returns the path of the bundled native monitor, or an empty string if there is none for this architecture. */
-export function nativeReader(): string {
+export function nativeMonitorPath(): string {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const folder = join(import.meta.dirname, dist, 'native', `linux-${process.arch}`)
   const program = join(folder, 'starling-monitor')
@@ -44,7 +44,7 @@ const deathsTolerated = 2
 const restartBackoff: Backoff = { minMs: 50, maxMs: 5_000 }
 const pauseMsMax = 100
 
-export class Monitor {
+export class KernelMonitor {
   #program: string
   /** True once any monitor process has started successfully. */
   #hasRead = false
@@ -115,8 +115,9 @@ export class Monitor {
   #spawn(missed: string | undefined): Promise<void> {
     this.#queue.clear()
     this.#readsRoutes = true
-    const handlers: ProcessHandlers = {
-      order: () => encodeOrder({ ...this.#handlers.setup().order, readsRoutes: this.#readsRoutes }),
+    const handlers: MonitorProcessHandlers = {
+      order: () =>
+        encodeMonitorConfig({ ...this.#handlers.setup().order, readsRoutes: this.#readsRoutes }),
       message: (message) => this.#queue.offer(message),
       rest: () => this.#announce(),
       overrun: () => {
@@ -129,7 +130,7 @@ export class Monitor {
       this.#reader = new MonitorProcess(this.#program, handlers)
     } catch (thrown) {
       // `spawn` throws some errors synchronously and emits others later.
-      this.#readerEnded({ code: null, signal: null, stderr: reasonOf(thrown) })
+      this.#readerEnded({ code: null, signal: null, stderr: errorMessageOf(thrown) })
     }
     return this.#begin(missed)
   }
@@ -168,7 +169,7 @@ export class Monitor {
     })
   }
 
-  #readerEnded(end: End): void {
+  #readerEnded(end: MonitorExit): void {
     this.#reader = undefined
     this.#capacity = 0
     clearTimeout(this.#timer)
@@ -206,7 +207,7 @@ export class Monitor {
 const restartDelayMs = (deaths: number): number =>
   deaths === 1 ? 0 : backoffMs(restartBackoff, deaths - 1)
 
-function causeOf({ code, signal, stderr }: End): string {
+function causeOf({ code, signal, stderr }: MonitorExit): string {
   const how = signal === null ? `exit code ${code}` : signal
   const words = stderr.trim().split('\n')[0]
   return words ? `${how} (${words})` : how

@@ -1,7 +1,7 @@
 /** Reads and writes neighbour messages: neighbour entries, proxies, and the forwarding tables of bridges. */
 
 import type { Address } from '../../core/ip/address.ts'
-import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 
 /** Size of struct ndmsg. */
@@ -33,7 +33,10 @@ export function writeNeighbourRequest(
 }
 
 /** Returns undefined for other messages, and for entries of another table. */
-export function readNeighbour(message: Message, table: NeighbourTable): NeighbourFacts | undefined {
+export function readNeighbour(
+  message: NetlinkMessage,
+  table: NeighbourTable,
+): NeighbourFacts | undefined {
   const { view, data, type, start, end } = message
   const at = start + rt.headerBytes
   if (type !== rt.messageType.newNeighbour || at + neighbourHeaderBytes > end) return undefined
@@ -42,7 +45,7 @@ export function readNeighbour(message: Message, table: NeighbourTable): Neighbou
   walkAttributes(view, { from: at + neighbourHeaderBytes, end }, (attribute, from, until) => {
     const hex = data.toString('hex', from, until)
     if (attribute === rt.neighbourAttribute.destination) facts.value = BigInt(`0x${hex}`)
-    if (attribute === rt.neighbourAttribute.hardwareAddress) facts.mac = hex
+    if (attribute === rt.neighbourAttribute.macAddress) facts.mac = hex
     if (attribute === rt.neighbourAttribute.protocol) facts.protocol = view.getUint8(from)
   })
   return { ...facts, ifindex: view.getInt32(at + 4, true), state: view.getUint16(at + 8, true) }
@@ -69,7 +72,7 @@ export function writeProxyArp(
 }
 
 /** Sets a link's proxy delay to zero. By default, the kernel delays proxy ARP and NDP replies by up to 0.8 s. */
-export function writePromptProxy(
+export function writeZeroProxyDelay(
   writer: MessageWriter,
   { family, ifindex }: { family: 4 | 6; ifindex: number },
 ): void {
@@ -94,10 +97,10 @@ export function writeProxiedNeighbour(
   )
   // Make the entry permanent. Other entries are flushed on carrier loss, which happens when the bridge's last container
   // stops.
-  writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyWord)
+  writer.header(address.family, ifindex, rt.neighbourState.permanent | proxyHeaderFlag)
   writer.attributeAddress(rt.neighbourAttribute.destination, address.family, address.value)
   if (adding) writer.attributeBytes(rt.neighbourAttribute.protocol, Uint8Array.of(protocol))
 }
 
 /** NTF_PROXY, shifted to its position in the last 32-bit word of struct ndmsg. */
-export const proxyWord = rt.neighbourFlagProxy << 16
+export const proxyHeaderFlag = rt.neighbourFlagProxy << 16

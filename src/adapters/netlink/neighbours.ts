@@ -3,12 +3,12 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import type { BridgeScan, NeighbourAnswers, NeighbourQuestion } from '../../core/kernel/route.ts'
-import type { Reader } from './reader.ts'
+import type { BridgeScan, NeighbourAnswers, NeighbourQuery } from '../../core/kernel/route.ts'
+import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
 /** The probe timeout. The kernel waits 5 s after a stale entry is used, and then sends three solicitations. */
-const patienceMs = 12_000
+const probeTimeoutMs = 12_000
 const everyMs = 1_000
 /**
  * A neighbour that stays unresolved for this long counts as silent. The kernel gives up after 3 s, but other traffic
@@ -29,15 +29,15 @@ const sendBufferBytes = 212_992
 const scanWaitsMs = [5, 10, 500]
 
 export function probeNeighbours(
-  questions: readonly NeighbourQuestion[],
-  reader: Reader,
+  questions: readonly NeighbourQuery[],
+  reader: KernelReader,
 ): Promise<NeighbourAnswers> {
   return withSenders(questions, reader, (askable) => ask(askable, reader))
 }
 
 export function scanBridge(
-  questions: readonly NeighbourQuestion[],
-  reader: Reader,
+  questions: readonly NeighbourQuery[],
+  reader: KernelReader,
   bridge: { readonly ifindex: number; forget(addresses: readonly Address[]): Promise<void> },
 ): Promise<BridgeScan> {
   return withSenders(questions, reader, async (askable) => {
@@ -61,7 +61,7 @@ export function scanBridge(
     await read()
     for (const waitMs of scanWaitsMs) {
       if (open.size === 0) break
-      await Promise.all([...open].map(provoke))
+      await Promise.all([...open].map(sendProbe))
       await sleep(waitMs)
       await read()
       if (silentPorts.size === 0) break
@@ -75,7 +75,10 @@ export function scanBridge(
  * Makes the kernel resolve these neighbours, which must all be of one family. The result appears in the neighbour
  * table.
  */
-export async function solicit(addresses: readonly Address[], waitMs: number): Promise<void> {
+export async function solicitNeighbours(
+  addresses: readonly Address[],
+  waitMs: number,
+): Promise<void> {
   const socket = createSocket(addresses[0]?.family === 6 ? 'udp6' : 'udp4').on('error', () => {})
   for (const { text } of addresses) socket.send(Buffer.alloc(1), port, text)
   await sleep(waitMs)
@@ -87,8 +90,8 @@ export async function solicit(addresses: readonly Address[], waitMs: number): Pr
  * usable yet.
  */
 async function withSenders<T>(
-  questions: readonly NeighbourQuestion[],
-  reader: Reader,
+  questions: readonly NeighbourQuery[],
+  reader: KernelReader,
   use: (askable: readonly Solicitation[]) => Promise<T>,
 ): Promise<T> {
   const held = await reader.addresses()
@@ -120,16 +123,19 @@ interface Solicitation extends Sender {
   readonly address: Address
 }
 
-async function ask(questions: readonly Solicitation[], reader: Reader): Promise<NeighbourAnswers> {
+async function ask(
+  questions: readonly Solicitation[],
+  reader: KernelReader,
+): Promise<NeighbourAnswers> {
   const found: Record<'silent' | 'answers', Address[]> = { silent: [], answers: [] }
   let open = questions
   let idle = questions
   const unresolvedSince = new Map<Solicitation, number>()
-  for (let waitedMs = 0; open.length > 0 && waitedMs < patienceMs; waitedMs += everyMs) {
-    await Promise.all(idle.map(provoke))
+  for (let waitedMs = 0; open.length > 0 && waitedMs < probeTimeoutMs; waitedMs += everyMs) {
+    await Promise.all(idle.map(sendProbe))
     await sleep(everyMs)
     const find = await neighboursBy(reader)
-    const judged = open.map((question) => {
+    const evaluated = open.map((question) => {
       const neighbour = find(question)
       const since = unresolvedSince.get(question) ?? waitedMs
       if (neighbour?.state === neighbourState.incomplete) unresolvedSince.set(question, since)
@@ -137,11 +143,11 @@ async function ask(questions: readonly Solicitation[], reader: Reader): Promise<
       const isOverdue = unresolvedSince.has(question) && waitedMs - since >= unresolvedMsMax
       return { question, verdict: isOverdue ? 'silent' : verdictOf(neighbour) }
     })
-    for (const { question, verdict } of judged) {
+    for (const { question, verdict } of evaluated) {
       if (verdict === 'answers' || verdict === 'silent') found[verdict].push(question.address)
     }
     const having = (...verdicts: readonly Verdict[]): Solicitation[] =>
-      judged.flatMap(({ question, verdict }) => (verdicts.includes(verdict) ? [question] : []))
+      evaluated.flatMap(({ question, verdict }) => (verdicts.includes(verdict) ? [question] : []))
     open = having('asking', 'idle')
     idle = having('idle')
   }
@@ -168,7 +174,7 @@ function bound({ family, text }: Address): Promise<Socket | undefined> {
   })
 }
 
-function provoke({ socket, address }: Solicitation): Promise<void> {
+function sendProbe({ socket, address }: Solicitation): Promise<void> {
   return new Promise((resolve) => {
     socket.send(Buffer.alloc(1), port, address.text, () => resolve())
   })
@@ -187,8 +193,8 @@ interface Neighbour {
 
 /** Reads the neighbour table and the forwarding tables of bridges. */
 async function neighboursBy(
-  reader: Reader,
-): Promise<(asked: Solicitation) => Neighbour | undefined> {
+  reader: KernelReader,
+): Promise<(solicitation: Solicitation) => Neighbour | undefined> {
   const neighbours = [...(await reader.neighbours(4)), ...(await reader.neighbours(6))]
   const ports = new Map(
     (await reader.neighbours('bridge')).map(({ mac, ifindex }) => [mac, ifindex]),

@@ -5,8 +5,8 @@
 
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { NftChange, NftHandlers, NftListener } from '../../ports/nftables.ts'
-import { type Message, walkAttributes } from './message.ts'
-import { nativeReader } from './monitor.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
+import { nativeMonitorPath } from './monitor.ts'
 import { MonitorProcess } from './monitor-process.ts'
 import { headerBytes, protocolNetfilter } from './rtnetlink.ts'
 import { RequestSocket } from './socket.ts'
@@ -35,7 +35,7 @@ const restartBackoff: Backoff = { minMs: 50, maxMs: 60_000 }
  * A monitor that does not respond within this time is replaced. The first timeout is longer, because Node starts slowly
  * on a busy host.
  */
-const patienceMs = { running: 1_000, starting: 5_000 } as const
+const timeoutsMs = { running: 1_000, starting: 5_000 } as const
 
 export class NftablesListener implements NftListener {
   readonly #handlers: NftHandlers
@@ -61,7 +61,7 @@ export class NftablesListener implements NftListener {
   /** `program` is the path of the native monitor, or an empty string for the Node fallback. */
   constructor(
     handlers: NftHandlers,
-    { program = nativeReader(), receiveBytes = receiveBytesDefault } = {},
+    { program = nativeMonitorPath(), receiveBytes = receiveBytesDefault } = {},
   ) {
     this.#order.writeUInt32LE(receiveBytes)
     this.#handlers = handlers
@@ -94,7 +94,7 @@ export class NftablesListener implements NftListener {
     this.#hasAnswered = false
     const handlers = {
       order: () => this.#order,
-      message: (message: Message) => this.#receive(message),
+      message: (message: NetlinkMessage) => this.#receive(message),
       rest: () => {},
       overrun: () => this.#lose(),
       ended: () => this.#ended(),
@@ -114,7 +114,7 @@ export class NftablesListener implements NftListener {
     // Defer the kill: after this process has stalled, the timer fires before a pending response is read.
     const timer = setTimeout(
       () => setImmediate(() => isWaiting && void monitor.kill()),
-      patienceMs[this.#hasAnswered ? 'running' : 'starting'],
+      timeoutsMs[this.#hasAnswered ? 'running' : 'starting'],
     )
     const answer = await monitor.order()
     isWaiting = false
@@ -142,7 +142,7 @@ export class NftablesListener implements NftListener {
     void this.catchUp()
   }
 
-  #receive(message: Message): void {
+  #receive(message: NetlinkMessage): void {
     if (message.type !== messageType.newGeneration) {
       const change = changeIn(message)
       return void this.#changes.set(`${change.of} ${change.table} ${change.set}`, change)
@@ -174,7 +174,7 @@ export class NftablesListener implements NftListener {
     let generation: number | undefined
     try {
       this.#socket ??= new RequestSocket(4_096, { protocol: protocolNetfilter })
-      await this.#socket.ask(
+      await this.#socket.request(
         (writer) => {
           writer.begin(messageType.getGeneration)
           writer.u32(0)
@@ -190,9 +190,9 @@ export class NftablesListener implements NftListener {
   }
 }
 
-const attributesOf = ({ start, end }: Message) => ({ from: start + headerBytes + 4, end })
+const attributesOf = ({ start, end }: NetlinkMessage) => ({ from: start + headerBytes + 4, end })
 
-function generationIn(message: Message): number {
+function generationIn(message: NetlinkMessage): number {
   let generation = 0
   walkAttributes(message.view, attributesOf(message), (type, at) => {
     if (type === attribute.generation) generation = message.view.getUint32(at)
@@ -200,7 +200,7 @@ function generationIn(message: Message): number {
   return generation
 }
 
-function changeIn(message: Message): NftChange {
+function changeIn(message: NetlinkMessage): NftChange {
   const { data, view, start } = message
   const family = view.getUint8(start + headerBytes)
   let name = ''

@@ -5,8 +5,8 @@ import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
 import { type Interner, linkOf } from './interner.ts'
 import { readLink } from './link-message.ts'
-import { type Message, walkMessages } from './message.ts'
-import type { Notification } from './monitor-queue.ts'
+import { type NetlinkMessage, walkMessages } from './message.ts'
+import type { KernelNotification } from './monitor-queue.ts'
 import { readRoute } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
@@ -17,7 +17,7 @@ interface Notified {
   readonly seq: number
 }
 
-interface Vocabulary {
+interface NotificationDeps {
   readonly interner: Interner
   readonly filter: ScopeFilter
   /** The protocol number of the agent's addresses. */
@@ -26,8 +26,8 @@ interface Vocabulary {
 }
 
 export function readNotifications(
-  notifications: readonly Notification[],
-  vocabulary: Vocabulary,
+  notifications: readonly KernelNotification[],
+  vocabulary: NotificationDeps,
 ): Notified[] {
   const notified: Notified[] = []
   for (const { seq, bytes } of notifications) {
@@ -40,8 +40,8 @@ export function readNotifications(
 }
 
 function changeOf(
-  message: Message,
-  { interner, filter, protocol, linkSeen }: Vocabulary,
+  message: NetlinkMessage,
+  { interner, filter, protocol, linkSeen }: NotificationDeps,
 ): KernelChange | undefined {
   const facts = readRoute(message)
   if (facts) {

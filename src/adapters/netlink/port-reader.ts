@@ -5,7 +5,7 @@
 
 import type { Clock } from '../../ports/clock.ts'
 import type { LinkFacts, LinkMirror } from '../../ports/links.ts'
-import { readLink, writeLinkQuestion } from './link-message.ts'
+import { readLink, writeLinkQuery } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
 import type { RequestSocket } from './socket.ts'
 
@@ -14,7 +14,7 @@ const rereadMs = 60_000
 /** Up to this many links, a full dump takes only about a millisecond and is always used. */
 const dumpedMax = 64
 
-export interface Ports {
+export interface BridgePortSnapshot {
   /** All links of the host. */
   readonly links: readonly LinkFacts[]
   readonly bridge: LinkFacts | undefined
@@ -23,7 +23,7 @@ export interface Ports {
   readonly macs: ReadonlyMap<number, string>
 }
 
-export interface PortQuestion {
+export interface PortQuery {
   readonly bridge: string
   /**
    * True if a port belongs to a lease and can be cached. The container runtime may still be configuring any other port.
@@ -51,7 +51,7 @@ export class PortReader {
     this.#deps = deps
   }
 
-  async read(question: PortQuestion): Promise<Ports> {
+  async read(question: PortQuery): Promise<BridgePortSnapshot> {
     const now = this.#deps.clock.now()
     if (now >= this.#readAt + rereadMs) {
       this.#macs = new Map()
@@ -68,7 +68,7 @@ export class PortReader {
    * Returns the cached links, after refreshing those that may have changed. Returns undefined if a full dump is needed
    * or just as cheap.
    */
-  async #knownLinks(question: PortQuestion): Promise<LinkFacts[] | undefined> {
+  async #knownLinks(question: PortQuery): Promise<LinkFacts[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
     if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
@@ -80,7 +80,7 @@ export class PortReader {
       .filter((link) => link !== undefined)
   }
 
-  async #portsAmong(links: readonly LinkFacts[], question: PortQuestion): Promise<Ports> {
+  async #portsAmong(links: readonly LinkFacts[], question: PortQuery): Promise<BridgePortSnapshot> {
     const bridge = links.find(({ name, kind }) => name === question.bridge && kind === 'bridge')
     const ports = links.filter(({ master }) => master === bridge?.ifindex)
     const macs = new Map<number, string>()
@@ -91,12 +91,12 @@ export class PortReader {
       else if (port.peer) unread.push(port)
     }
     for (const [ifindex, peer] of await this.#ask(unread, ({ peer }) => peer))
-      macs.set(ifindex, macText(peer.mac))
+      macs.set(ifindex, formatMac(peer.mac))
     this.#macs = macs
     return { links, bridge, ports, macs }
   }
 
-  #isSettled(link: LinkFacts, question: PortQuestion): boolean {
+  #isSettled(link: LinkFacts, question: PortQuery): boolean {
     const mac = this.#macs.get(link.ifindex)
     return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
   }
@@ -104,12 +104,12 @@ export class PortReader {
   /** Sends one link query for each of `links`. The results are keyed by those links' indexes. */
   async #ask(
     links: readonly LinkFacts[],
-    subjectOf: (link: LinkFacts) => Parameters<typeof writeLinkQuestion>[1],
+    subjectOf: (link: LinkFacts) => Parameters<typeof writeLinkQuery>[1],
   ): Promise<Map<number, LinkFacts>> {
     const answers = new Map<number, LinkFacts>()
-    await this.#socket.askEach(
+    await this.#socket.requestEach(
       links,
-      (writer, link) => writeLinkQuestion(writer, subjectOf(link)),
+      (writer, link) => writeLinkQuery(writer, subjectOf(link)),
       (message, { ifindex }) => {
         const answer = readLink(message)
         if (answer) answers.set(ifindex, answer)
@@ -119,5 +119,5 @@ export class PortReader {
   }
 }
 
-export const macText = (mac: Uint8Array | string): string =>
+export const formatMac = (mac: Uint8Array | string): string =>
   (typeof mac === 'string' ? mac : Buffer.from(mac).toString('hex')).replace(/..(?!$)/g, '$&:')

@@ -1,32 +1,32 @@
 /** Reads links, addresses and routes from the kernel, and looks up routes. */
 
 import { type Address, type Family, isLinkLocal } from '../../core/ip/address.ts'
-import { keyText } from '../../core/kernel/kernel-routes.ts'
+import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
   KernelRoute,
   NextHopAnswer,
-  NextHopQuestion,
-  UsageAnswer,
-  UsageQuestion,
+  NextHopQuery,
+  RouteUsageQuery,
+  RouteUsageResult,
 } from '../../core/kernel/route.ts'
-import { routeText } from '../../core/kernel/route-text.ts'
+import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
-import { allOf, dump } from './dump.ts'
+import { dumpObjects, dumpRequest } from './dump.ts'
 import type { Interner } from './interner.ts'
-import { readLink, writeLinkQuestion } from './link-message.ts'
-import type { Message } from './message.ts'
+import { readLink, writeLinkQuery } from './link-message.ts'
+import type { NetlinkMessage } from './message.ts'
 import {
   type NeighbourFacts,
   type NeighbourTable,
-  proxyWord,
+  proxyHeaderFlag,
   readNeighbour,
 } from './neighbour-message.ts'
 import {
   type LearnedRoute,
-  type RouteQuestion,
-  readLearned,
+  type RouteQuery,
+  readLearnedRoute,
   readLookup,
   readRoute,
   readRuleTable,
@@ -34,7 +34,7 @@ import {
 } from './route-message.ts'
 import * as rt from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
-import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
+import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 export interface KernelAddress extends HostAddress {
   readonly scope: 'global' | 'link' | 'other'
@@ -46,7 +46,7 @@ export interface KernelAddress extends HostAddress {
   readonly protocol: number
 }
 
-export interface Lookup {
+export interface RouteLookupResult {
   /** `own`: this host has the destination address. */
   readonly type: 'link' | 'gateway' | 'own' | 'none'
   readonly ifindex: number
@@ -57,9 +57,9 @@ type RouteEntry =
   | { readonly type: 'none'; readonly error: string }
   | { readonly type: 'entry'; readonly route: KernelRoute; readonly isDown: boolean }
 
-const nowhere: Lookup = { type: 'none', ifindex: 0, source: undefined }
+const nowhere: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined }
 
-export class Reader {
+export class KernelReader {
   readonly #socket: RequestSocket
   readonly #filter: ScopeFilter
   readonly #interner: Interner
@@ -104,7 +104,7 @@ export class Reader {
         ...this.#interner.hostAddress(facts, this.#protocol),
         protocol: facts.protocol,
         scope: scopeOf(facts.scope),
-        lasting: (facts.flags & unlasting[family]) === 0,
+        lasting: (facts.flags & unstableFlags[family]) === 0,
         isLearned: family === 6 && (facts.flags & rt.addressFlag.permanent) === 0,
       }
     })
@@ -116,24 +116,33 @@ export class Reader {
 
   /** Returns IPv6 routes from router advertisements in any table. */
   learned(): Promise<LearnedRoute[]> {
-    return dump(this.#socket, allOf(rt.messageType.getRoute, 6, 0, 0), readLearned)
+    return dumpObjects(
+      this.#socket,
+      dumpRequest(rt.messageType.getRoute, 6, 0, 0),
+      readLearnedRoute,
+    )
   }
 
   /** Returns the proxy NDP entries of all links. */
   proxied(): Promise<NeighbourFacts[]> {
-    const proxies = allOf(rt.messageType.getNeighbour, 6, 0, proxyWord)
-    return dump(this.#socket, proxies, (message) => readNeighbour(message, 6))
+    const proxies = dumpRequest(rt.messageType.getNeighbour, 6, 0, proxyHeaderFlag)
+    return dumpObjects(this.#socket, proxies, (message) => readNeighbour(message, 6))
   }
 
   /** Looks up the route to each destination. The results are in the same order. */
-  async lookUp(destinations: readonly Address[]): Promise<Lookup[]> {
-    const asked = destinations.map((destination) => ({ destination }))
-    return this.#ask(asked, 'route', nowhere, (message) => this.#readLookup(message))
+  async lookUp(destinations: readonly Address[]): Promise<RouteLookupResult[]> {
+    const queries = destinations.map((destination) => ({ destination }))
+    return this.#ask(queries, 'route', nowhere, (message) => this.#readLookup(message))
   }
 
-  async lookUpNextHops(questions: readonly NextHopQuestion[]): Promise<NextHopAnswer[]> {
-    const asked = questions.map(({ nextHop, ifindex }) => ({ destination: nextHop, oif: ifindex }))
-    const lookups = await this.#ask(asked, 'route', nowhere, (message) => this.#readLookup(message))
+  async lookUpNextHops(questions: readonly NextHopQuery[]): Promise<NextHopAnswer[]> {
+    const queries = questions.map(({ nextHop, ifindex }) => ({
+      destination: nextHop,
+      oif: ifindex,
+    }))
+    const lookups = await this.#ask(queries, 'route', nowhere, (message) =>
+      this.#readLookup(message),
+    )
     return questions.map((question, index) => {
       const { type, ifindex } = lookups[index] ?? nowhere
       // Without an interface, the kernel chooses an arbitrary link for a link-local address.
@@ -143,7 +152,7 @@ export class Reader {
     })
   }
 
-  async lookUpUsage(questions: readonly UsageQuestion[]): Promise<UsageAnswer[]> {
+  async lookUpUsage(questions: readonly RouteUsageQuery[]): Promise<RouteUsageResult[]> {
     const none = { type: 'none', error: 'ENETUNREACH' } as const
     const entries = await this.#ask<RouteEntry>(questions, 'entry', none, (message) =>
       this.#readEntry(message),
@@ -156,18 +165,18 @@ export class Reader {
 
   /** Performs route lookups, and returns the results in order. Uses `none` where `read` cannot decode the response. */
   async #ask<T>(
-    questions: readonly Omit<RouteQuestion, 'answer'>[],
-    answer: RouteQuestion['answer'],
+    questions: readonly Omit<RouteQuery, 'answer'>[],
+    answer: RouteQuery['answer'],
     none: T,
-    read: (message: Message) => T | undefined,
+    read: (message: NetlinkMessage) => T | undefined,
   ): Promise<T[]> {
     const found: T[] = new Array(questions.length).fill(none)
     let shortage: string | undefined
-    await this.#socket.askEach(
+    await this.#socket.requestEach(
       [...questions.entries()],
       (writer, [, question]) => writeLookup(writer, { ...question, answer }),
       (message, [place]) => {
-        const failure = failureOf(message)
+        const failure = kernelErrorOf(message)
         if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
         const one = read(message)
         if (one !== undefined) found[place] = one
@@ -179,7 +188,7 @@ export class Reader {
   }
 
   /** Decodes a lookup result. Returns undefined for an error, which the caller treats as "no route". */
-  #readLookup(message: Message): Lookup | undefined {
+  #readLookup(message: NetlinkMessage): RouteLookupResult | undefined {
     const facts = readLookup(message)
     if (facts === undefined) return undefined
     const { family, type, oif, gatewayAt, plain, preferredSourceAt } = facts
@@ -188,12 +197,12 @@ export class Reader {
         ? undefined
         : this.#interner.address(message.data, family, preferredSourceAt)
     if (type === rt.routeType.local) return { type: 'own', ifindex: oif, source }
-    if (type !== rt.routeType.unicast || oif === 0 || oif === rt.loopback) return nowhere
+    if (type !== rt.routeType.unicast || oif === 0 || oif === rt.loopbackIndex) return nowhere
     return { type: gatewayAt === 0 && plain ? 'link' : 'gateway', ifindex: oif, source }
   }
 
-  #readEntry(message: Message): RouteEntry | undefined {
-    const failure = failureOf(message)
+  #readEntry(message: NetlinkMessage): RouteEntry | undefined {
+    const failure = kernelErrorOf(message)
     if (failure !== undefined) return { type: 'none', error: failure }
     const facts = readLookup(message)
     if (facts === undefined) return undefined
@@ -212,39 +221,41 @@ export class Reader {
   async #dumpBoth<T>(
     type: number,
     rest: readonly number[],
-    read: (message: Message, family: Family) => T | undefined,
+    read: (message: NetlinkMessage, family: Family) => T | undefined,
   ): Promise<T[]> {
     const of = (family: Family) =>
-      dump(this.#socket, allOf(type, family, ...rest), (message) => read(message, family))
+      dumpObjects(this.#socket, dumpRequest(type, family, ...rest), (message) =>
+        read(message, family),
+      )
     return (await of(4)).concat(await of(6))
   }
 }
 
 export const dumpLinks = (socket: RequestSocket): Promise<LinkFacts[]> =>
-  dump(socket, writeLinkQuestion, readLink)
+  dumpObjects(socket, writeLinkQuery, readLink)
 
 /** Dumps a neighbour table, without permanent entries such as a bridge's own addresses. */
 export const dumpNeighbours = (
   socket: RequestSocket,
   table: NeighbourTable,
 ): Promise<NeighbourFacts[]> =>
-  dump(socket, allOf(rt.messageType.getNeighbour, table, 0, 0), (message) => {
+  dumpObjects(socket, dumpRequest(rt.messageType.getNeighbour, table, 0, 0), (message) => {
     const facts = readNeighbour(message, table)
     return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined
   })
 
 function useOf(
-  { key }: UsageQuestion,
+  { key }: RouteUsageQuery,
   entry: RouteEntry,
   nameOf: (ifindex: number) => string,
-): UsageAnswer['use'] {
+): RouteUsageResult['use'] {
   if (entry.type === 'none') return entry
   const { route, isDown } = entry
-  const isOurs = route.owned && keyText(route) === keyText(key)
+  const isOurs = route.owned && routeKeyString(route) === routeKeyString(key)
   if (isOurs) return { type: isDown ? 'dead' : 'ours' }
   const { prefix, otherTable, target } = route
   const ifindex = 'ifindex' in target ? target.ifindex : undefined
-  return { type: 'other', route: routeText(route, nameOf), prefix, otherTable, ifindex }
+  return { type: 'other', route: formatIpRoute(route, nameOf), prefix, otherTable, ifindex }
 }
 
 function scopeOf(scope: number): KernelAddress['scope'] {
@@ -255,7 +266,7 @@ function scopeOf(scope: number): KernelAddress['scope'] {
 /**
  * The flags that mark an address as unstable. For IPv4, the "temporary" bit means "secondary", so it is not included.
  */
-const unlasting = {
+const unstableFlags = {
   4: rt.addressFlag.deprecated,
   6:
     rt.addressFlag.temporary |

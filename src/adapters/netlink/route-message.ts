@@ -1,8 +1,8 @@
 /** Encodes route requests, and decodes routes and policy rules. */
 
-import { type Address, bitsOf } from '../../core/ip/address.ts'
+import { type Address, addressBits } from '../../core/ip/address.ts'
 import { type RouteChange, type RouteTarget, tunnelTtl } from '../../core/kernel/route.ts'
-import { type Message, type MessageWriter, walkAttributes } from './message.ts'
+import { type MessageWriter, type NetlinkMessage, walkAttributes } from './message.ts'
 import * as rt from './rtnetlink.ts'
 
 const routeHeaderBytes = 12
@@ -10,7 +10,7 @@ const nextHopHeaderBytes = 8
 
 /** A decoded route message. Addresses are given by their position in `message.data`. */
 export interface RouteFacts {
-  readonly message: Message
+  readonly message: NetlinkMessage
   readonly removed: boolean
   readonly family: 4 | 6
   readonly length: number
@@ -42,7 +42,7 @@ export interface RouteFacts {
  * Decodes a route message. Returns undefined for other messages, and for routes that cannot conflict with ours: cloned,
  * local, broadcast, TOS-specific and source-specific routes.
  */
-export function readRoute(message: Message): RouteFacts | undefined {
+export function readRoute(message: NetlinkMessage): RouteFacts | undefined {
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)
     return undefined
   const { view } = message
@@ -57,7 +57,7 @@ export function readRoute(message: Message): RouteFacts | undefined {
 }
 
 /** Decodes the response to a route lookup. Unlike `readRoute`, it accepts cloned routes and every route type. */
-export function readLookup(message: Message): RouteFacts | undefined {
+export function readLookup(message: NetlinkMessage): RouteFacts | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.headerBytes
   if (at + routeHeaderBytes > message.end) return undefined
@@ -65,7 +65,7 @@ export function readLookup(message: Message): RouteFacts | undefined {
   return family && readFacts(message, family)
 }
 
-function readFacts(message: Message, family: 4 | 6): RouteFacts {
+function readFacts(message: NetlinkMessage, family: 4 | 6): RouteFacts {
   const { view } = message
   const at = message.start + rt.headerBytes
   const facts: { -readonly [Key in keyof RouteFacts]: RouteFacts[Key] } = {
@@ -151,7 +151,7 @@ export interface LearnedRoute {
  * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
  * IPv6 routes have only if it was set by hand.
  */
-export function readLearned(message: Message): LearnedRoute | undefined {
+export function readLearnedRoute(message: NetlinkMessage): LearnedRoute | undefined {
   const facts = readRoute(message)
   if (facts?.family !== 6) return undefined
   const { view, data } = message
@@ -188,7 +188,7 @@ export function writeLearnedRemoval(
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
-export function gatewaysAt({ message, multipath }: RouteFacts): number[] {
+export function gatewayOffsets({ message, multipath }: RouteFacts): number[] {
   const { view } = message
   const found: number[] = []
   for (let at = multipath?.from ?? 0; at + nextHopHeaderBytes <= (multipath?.end ?? 0); ) {
@@ -210,7 +210,7 @@ export function isWritable(change: RouteChange): boolean {
 }
 
 /** Writes an add that never replaces a route, or a removal that matches only our protocol number. */
-export function writeChange(
+export function writeRouteChange(
   writer: MessageWriter,
   change: RouteChange,
   { table, protocol }: { table: number; protocol: number },
@@ -288,7 +288,7 @@ const scopeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
 const typeOf = (change: Extract<RouteChange, { type: 'add' }>): number =>
   change.target.type === 'unreachable' ? rt.routeType.unreachable : rt.routeType.unicast
 
-export interface RouteQuestion {
+export interface RouteQuery {
   readonly destination: Address
   /** The interface to use. Absent or 0 for any. */
   readonly oif?: number
@@ -301,9 +301,9 @@ export interface RouteQuestion {
   readonly input?: { readonly from: Address; readonly ifindex: number }
 }
 
-export function writeLookup(writer: MessageWriter, question: RouteQuestion): void {
+export function writeLookup(writer: MessageWriter, question: RouteQuery): void {
   const { destination, oif, answer, input } = question
-  const bits = bitsOf(destination.family)
+  const bits = addressBits(destination.family)
   writer.begin(rt.messageType.getRoute)
   writer.u8(rt.familyNumber[destination.family], bits, input ? bits : 0, 0)
   writer.u32(0)
@@ -319,7 +319,7 @@ export function writeLookup(writer: MessageWriter, question: RouteQuestion): voi
 /** Size of struct fib_rule_hdr. */
 const ruleHeaderBytes = 12
 
-export function readRuleTable(message: Message): number | undefined {
+export function readRuleTable(message: NetlinkMessage): number | undefined {
   if (message.type !== rt.messageType.newRule) return undefined
   const { view } = message
   const at = message.start + rt.headerBytes

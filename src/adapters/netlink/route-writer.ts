@@ -2,8 +2,8 @@
 
 import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
-import { isWritable, writeChange } from './route-message.ts'
-import { failureOf, NetlinkError, type RequestSocket } from './socket.ts'
+import { isWritable, writeRouteChange } from './route-message.ts'
+import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
  * The receive buffer space to budget per change. Each failed change produces a 0.8 KiB error, and the buffer must never
@@ -30,7 +30,7 @@ interface Chunk {
   readonly failures: Map<number, string>
 }
 
-export class RouteWriter {
+export class NetlinkRouteWriter {
   readonly #socket: RequestSocket
   readonly #scope: { table: number; protocol: number }
   readonly #chunkSize: number
@@ -66,7 +66,7 @@ export class RouteWriter {
         firstSeq: (firstSeq + from) >>> 0,
         lastSeq,
         visit: (message) => {
-          const failure = failureOf(message)
+          const failure = kernelErrorOf(message)
           if (failure !== undefined) failures.set((message.seq - firstSeq) >>> 0, failure)
         },
       })
@@ -92,7 +92,7 @@ export class RouteWriter {
       }
       lastSeq = (firstSeq + index) >>> 0
       this.#writer.seq = lastSeq
-      writeChange(this.#writer, change, this.#scope)
+      writeRouteChange(this.#writer, change, this.#scope)
     }
     if (lastSeq !== undefined) this.#writer.acknowledgeLast()
     return lastSeq

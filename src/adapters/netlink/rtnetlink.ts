@@ -147,7 +147,7 @@ export const addressAttribute = {
 /** Attributes that follow struct fib_rule_hdr. */
 export const ruleAttribute = { table: 15 } as const
 export const ruleActionToTable = 1
-export const neighbourAttribute = { destination: 1, hardwareAddress: 2, protocol: 12 } as const
+export const neighbourAttribute = { destination: 1, macAddress: 2, protocol: 12 } as const
 export const neighbourFlagProxy = 0x08
 export const neighbourTableAttribute = { name: 1, parameters: 6 } as const
 export const neighbourTableParameter = { ifindex: 1, proxyDelayMs: 13 } as const
@@ -173,4 +173,4 @@ export const addressFlag = {
 } as const
 
 /** Index of the loopback interface in every network namespace. */
-export const loopback = 1
+export const loopbackIndex = 1

@@ -83,7 +83,7 @@ export function watchKey(prefix: Prefix): string {
   return textOf(Buffer.from(bytesOf(prefix)), prefix.length)
 }
 
-export function prefixWatched(key: string): BytePrefix {
+export function prefixOfWatchKey(key: string): BytePrefix {
   const [address = '', length] = key.split('/')
   const bytes = Buffer.from(address, 'hex')
   return { family: bytes.length === 4 ? 4 : 6, length: Number(length), bytes: [...bytes] }

@@ -3,8 +3,8 @@
  * socket.
  */
 
-import { dump } from './dump.ts'
-import { type Message, walkAttributes } from './message.ts'
+import { dumpObjects } from './dump.ts'
+import { type NetlinkMessage, walkAttributes } from './message.ts'
 import { headerBytes, messageFlag } from './rtnetlink.ts'
 import type { RequestSocket } from './socket.ts'
 
@@ -24,7 +24,7 @@ export async function dumpElements(
   socket: RequestSocket,
   { family, table, set }: { family: keyof typeof familyNumber; table: string; set: string },
 ): Promise<SetElement[]> {
-  const batches = await dump(
+  const batches = await dumpObjects(
     socket,
     (writer) => {
       writer.begin(getElements, messageFlag.dump)
@@ -37,7 +37,7 @@ export async function dumpElements(
   return batches.flat()
 }
 
-function elementsIn(message: Message): SetElement[] {
+function elementsIn(message: NetlinkMessage): SetElement[] {
   const { view, start, end } = message
   const found: SetElement[] = []
   walkAttributes(view, { from: start + headerBytes + 4, end }, (type, from, until) => {
@@ -49,7 +49,10 @@ function elementsIn(message: Message): SetElement[] {
   return found
 }
 
-function elementAt({ view, data }: Message, place: Record<'from' | 'end', number>): SetElement {
+function elementAt(
+  { view, data }: NetlinkMessage,
+  place: Record<'from' | 'end', number>,
+): SetElement {
   const element = { key: Buffer.alloc(0), leftMs: 0 }
   walkAttributes(view, place, (type, from, end) => {
     if (type === attribute.expiration) element.leftMs = Number(view.getBigUint64(from))

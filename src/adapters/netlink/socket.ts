@@ -2,8 +2,14 @@
 
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
-import { CodedError, errorOf } from '../../ports/thrown.ts'
-import { errnoOf, type Message, MessageWriter, type Write, walkMessages } from './message.ts'
+import { CodedError, toError } from '../../ports/thrown.ts'
+import {
+  errnoOf,
+  MessageWriter,
+  type NetlinkMessage,
+  type WriteRequest,
+  walkMessages,
+} from './message.ts'
 import { messageType, protocolRoute } from './rtnetlink.ts'
 
 /** The kernel silently limits this to twice net.core.rmem_max. */
@@ -13,7 +19,7 @@ const receiveBytesWanted = 4 * 1024 * 1024
 const requestsPerExchange = 16
 
 /** The response timeout. The kernel responds immediately, so it expires only if a response was lost. */
-const patienceMsDefault = 2_500
+const defaultTimeoutMs = 2_500
 
 /**
  * A failed netlink request. `code` is the kernel's error name such as EPERM, ETIMEDOUT if there was no response, or
@@ -25,17 +31,17 @@ export class NetlinkError extends CodedError<string> {
   }
 }
 
-export interface Exchange {
+export interface NetlinkExchange {
   /** Complete messages, which must not change until the exchange ends. */
   readonly bytes: Buffer
   readonly firstSeq: number
   /** The exchange ends with the acknowledgement, error or end of dump for this request. */
   readonly lastSeq: number
   /** Called for every answer, including the last one. */
-  readonly visit: (message: Message) => void
+  readonly visit: (message: NetlinkMessage) => void
 }
 
-interface Pending extends Exchange {
+interface Pending extends NetlinkExchange {
   readonly resolve: () => void
   readonly reject: (error: Error) => void
 }
@@ -48,7 +54,7 @@ interface Pending extends Exchange {
  */
 export class RequestSocket {
   readonly #messageBytes: number
-  readonly #patienceMs: number
+  readonly #timeoutMs: number
   readonly #protocol: number
   #socket: RawNetlinkSocket
   #seq = 0
@@ -62,20 +68,20 @@ export class RequestSocket {
 
   constructor(
     messageBytes: number,
-    { patienceMs = patienceMsDefault, protocol = protocolRoute } = {},
+    { timeoutMs = defaultTimeoutMs, protocol = protocolRoute } = {},
   ) {
     this.#protocol = protocol
     this.#messageBytes = messageBytes
-    this.#patienceMs = patienceMs
+    this.#timeoutMs = timeoutMs
     this.#socket = this.#open()
     this.port = this.#socket.address().port
   }
 
   /** Sends one request. If the kernel rejects it, rejects with a NetlinkError whose message starts with `failing`. */
-  async perform(failing: string, write: Write): Promise<void> {
+  async perform(failing: string, write: WriteRequest): Promise<void> {
     let failure: string | undefined
-    await this.ask(write, (message) => {
-      failure = failureOf(message)
+    await this.request(write, (message) => {
+      failure = kernelErrorOf(message)
     })
     if (failure !== undefined) throw new NetlinkError(failure, failing)
   }
@@ -101,15 +107,15 @@ export class RequestSocket {
     return first
   }
 
-  ask(write: Write, visit?: (message: Message) => void): Promise<void> {
-    return this.askEach([undefined], write, visit)
+  request(write: WriteRequest, visit?: (message: NetlinkMessage) => void): Promise<void> {
+    return this.requestEach([undefined], write, visit)
   }
 
   /** Sends one request per item, and calls `visit` with each response. A successful write may get no response. */
-  async askEach<T>(
+  async requestEach<T>(
     items: readonly T[],
     write: (writer: MessageWriter, item: T) => void,
-    visit?: (message: Message, item: T) => void,
+    visit?: (message: NetlinkMessage, item: T) => void,
   ): Promise<void> {
     for (const chunk of chunksOf(items, requestsPerExchange)) {
       const firstSeq = this.reserve(chunk.length)
@@ -128,7 +134,7 @@ export class RequestSocket {
     }
   }
 
-  exchange(exchange: Exchange): Promise<void> {
+  exchange(exchange: NetlinkExchange): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(canceled())
       this.#waiting.push({ ...exchange, resolve, reject })
@@ -159,10 +165,10 @@ export class RequestSocket {
       if (sender.port === 0) this.#receive(data)
     })
     socket.on('truncatedMessage', () => {
-      this.#renew(new NetlinkError('EMSGSIZE', 'an answer was longer than the buffer'))
+      this.#reopen(new NetlinkError('EMSGSIZE', 'an answer was longer than the buffer'))
     })
     socket.on('error', (error) =>
-      this.#renew(new NetlinkError(error.code, 'netlink socket failed')),
+      this.#reopen(new NetlinkError(error.code, 'netlink socket failed')),
     )
     return socket
   }
@@ -179,7 +185,7 @@ export class RequestSocket {
         }
       })
     } catch (thrown) {
-      return this.#renew(errorOf(thrown))
+      return this.#reopen(toError(thrown))
     }
     this.#wait()
   }
@@ -198,7 +204,7 @@ export class RequestSocket {
         if (closing && message.seq === pending.lastSeq) ended = true
       })
     } catch (thrown) {
-      return this.#renew(errorOf(thrown))
+      return this.#reopen(toError(thrown))
     }
     if (ended) this.#finish()
   }
@@ -223,16 +229,16 @@ export class RequestSocket {
       if (this.#answered) return this.#wait()
       this.#timer = setTimeout(() => {
         if (this.#answered) return this.#wait()
-        this.#renew(new NetlinkError('ETIMEDOUT', 'no answer from the kernel'))
-      }, this.#patienceMs)
-    }, this.#patienceMs)
+        this.#reopen(new NetlinkError('ETIMEDOUT', 'no answer from the kernel'))
+      }, this.#timeoutMs)
+    }, this.#timeoutMs)
   }
 
   /**
    * Fails the current exchange and reopens the socket with the same port. The kernel may still be serving the failed
    * dump, and would refuse another dump on the old socket.
    */
-  #renew(error: Error): void {
+  #reopen(error: Error): void {
     if (this.#renewing) return
     this.#renewing = true
     clearTimeout(this.#timer)
@@ -244,12 +250,12 @@ export class RequestSocket {
         this.#socket = this.#open(this.port)
         this.#finish(error)
       })
-      .catch((thrown: unknown) => this.#finish(errorOf(thrown)))
+      .catch((thrown: unknown) => this.#finish(toError(thrown)))
   }
 }
 
 /** Returns the kernel's error, or undefined for an acknowledgement and for other messages. */
-export function failureOf(message: Message): string | undefined {
+export function kernelErrorOf(message: NetlinkMessage): string | undefined {
   if (message.type !== messageType.error) return undefined
   const errno = errnoOf(message)
   return errno === 0 ? undefined : errorName(errno)
@@ -261,7 +267,7 @@ export const chunksOf = <T>(all: readonly T[], size: number): T[][] => [
   ...Map.groupBy(all, (_, at) => Math.floor(at / size)).values(),
 ]
 
-const offset = ({ firstSeq }: Exchange, seq: number): number => (seq - firstSeq) >>> 0
+const offset = ({ firstSeq }: NetlinkExchange, seq: number): number => (seq - firstSeq) >>> 0
 
 const canceled = (): NetlinkError => new NetlinkError('ECANCELED', 'the netlink socket is closed')
 

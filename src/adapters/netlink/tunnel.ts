@@ -3,11 +3,11 @@
  * not on the interface.
  */
 
-import { type Address, bitsOf, isAmong } from '../../core/ip/address.ts'
+import { type Address, addressBits, includesAddress } from '../../core/ip/address.ts'
 import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDevice } from '../../core/text/device-names.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import type { LinkEditor } from './link-editor.ts'
 
 export async function configureTunnel(
@@ -31,10 +31,10 @@ export async function configureTunnel(
     }
     const device = links.find((link) => link.name === name)
     if (!device) return `${name} vanished`
-    await bringUp(editor, device, wanted)
+    await bringUpTunnelDevice(editor, device, wanted)
     return undefined
   } catch (thrown) {
-    return reasonOf(thrown)
+    return errorMessageOf(thrown)
   }
 }
 
@@ -42,7 +42,7 @@ export async function configureTunnel(
  * Brings a VXLAN or WireGuard device up, with its MTU and addresses. This is the step that fails if the UDP port is in
  * use.
  */
-export async function bringUp(
+export async function bringUpTunnelDevice(
   editor: LinkEditor,
   device: Link,
   wanted: TunnelState,
@@ -69,7 +69,7 @@ async function readdress(
   { gateways, trialAddresses }: TunnelState,
 ): Promise<void> {
   const held = (await editor.addresses()).flatMap(({ address, ...one }) =>
-    one.ifindex === ifindex && one.length === bitsOf(address.family) ? address : [],
+    one.ifindex === ifindex && one.length === addressBits(address.family) ? address : [],
   )
   const write = (action: 'add' | 'remove', address: Address): Promise<void> => {
     const role = gateways.includes(address) ? 'source' : 'hidden'
@@ -78,16 +78,16 @@ async function readdress(
       action,
       ifindex,
       address,
-      length: bitsOf(address.family),
+      length: addressBits(address.family),
       role,
     })
   }
   const wanted = [...gateways, ...trialAddresses]
-  for (const address of wanted) if (!isAmong(held, address)) await write('add', address)
+  for (const address of wanted) if (!includesAddress(held, address)) await write('add', address)
   // Before 5.14, Linux treats the first address of the bridge's subnet as a broadcast address, which cannot be used as
   // a source. Remove that broadcast route. On later kernels it does not exist.
   for (const address of trialAddresses.filter(({ family }) => family === 4)) {
     await editor.write('', { type: 'forget-broadcast', address })
   }
-  for (const address of held) if (!isAmong(wanted, address)) await write('remove', address)
+  for (const address of held) if (!includesAddress(wanted, address)) await write('remove', address)
 }

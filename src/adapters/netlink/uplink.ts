@@ -3,17 +3,17 @@
 import {
   type Address,
   address,
-  bitsOf,
+  addressBits,
   compareAddresses,
   isLinkLocal,
   isUnroutable,
 } from '../../core/ip/address.ts'
-import { holds, type Prefix, prefix } from '../../core/ip/prefix.ts'
-import type { Uplink, UplinkLack } from '../../core/kernel/uplink.ts'
+import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
+import type { MissingUplinkReason, Uplink } from '../../core/kernel/uplink.ts'
 import { recordLimits } from '../../core/records/record.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import type { KernelAddress, Reader } from './reader.ts'
-import { loopback } from './rtnetlink.ts'
+import type { KernelAddress, KernelReader } from './reader.ts'
+import { loopbackIndex } from './rtnetlink.ts'
 
 export interface UplinkOptions {
   /** The interface's name or an alternative name. Undefined to search for it. */
@@ -26,11 +26,11 @@ export interface UplinkOptions {
   readonly seedAddresses: () => Promise<readonly Address[]>
 }
 
-interface Surroundings {
+interface HostNetwork {
   readonly links: readonly LinkFacts[]
   readonly addresses: readonly KernelAddress[]
   readonly seeds: readonly Address[]
-  readonly reader: Reader
+  readonly reader: KernelReader
 }
 
 interface Found {
@@ -71,14 +71,14 @@ const virtualKinds: ReadonlySet<string> = new Set([
  */
 export async function locateUplink(
   options: UplinkOptions,
-  reader: Reader,
+  reader: KernelReader,
   subnets: readonly Prefix[],
 ): Promise<Uplink> {
   const seeds = await options.seedAddresses().catch((): readonly Address[] => [])
   const links = await reader.links()
   // Exclude container-side addresses: the agent's gateways, and anything inside its subnets.
   const addresses = (await reader.addresses()).filter(
-    ({ address: own, owned }) => !owned && !subnets.some((subnet) => holds(subnet, own)),
+    ({ address: own, owned }) => !owned && !subnets.some((subnet) => containsAddress(subnet, own)),
   )
   const host = { links, addresses, seeds, reader }
   const found = await find(options, host)
@@ -112,7 +112,7 @@ export async function locateUplink(
  * addresses, which are usually floating or service addresses. Such an address is kept if its interface has no other,
  * because some clouds attach private networks that way.
  */
-function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Address[]): Address[] {
+function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Address[]): Address[] {
   const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
     const link = links.find((one) => one.ifindex === ifindex)
     if (!link?.up || scope !== 'global' || !lasting || isLinkLocal(own)) return false
@@ -125,7 +125,7 @@ function alternatesOf({ links, addresses }: Surroundings, nextHops: readonly Add
         !isSame(own, one.address),
     )
     return (
-      (isVpn(link.kind) || (isLan && (length < bitsOf(own.family) || isOnly))) &&
+      (isVpn(link.kind) || (isLan && (length < addressBits(own.family) || isOnly))) &&
       !nextHops.some((hop) => isSame(hop, own))
     )
   })
@@ -140,8 +140,8 @@ const isVpn = (kind: string): boolean => kind === 'wireguard' || kind === 'tun'
  */
 async function find(
   options: UplinkOptions,
-  host: Surroundings,
-): Promise<Found | UplinkLack | undefined> {
+  host: HostNetwork,
+): Promise<Found | MissingUplinkReason | undefined> {
   const holder = host.addresses.find(
     (held) => options.nextHops.some((hop) => isSame(hop, held.address)) && !isLoopback(held),
   )
@@ -152,20 +152,20 @@ async function find(
   )
 }
 
-function named(wanted: string, { links }: Surroundings): Found | UplinkLack {
+function named(wanted: string, { links }: HostNetwork): Found | MissingUplinkReason {
   const link = links.find(
     ({ name, alternativeNames }) => name === wanted || alternativeNames.includes(wanted),
   )
   if (link) return { ifindex: link.ifindex, source: undefined }
   const names = links
-    .filter(({ ifindex }) => ifindex !== loopback)
+    .filter(({ ifindex }) => ifindex !== loopbackIndex)
     .map(({ name, alternativeNames }) => [name, ...alternativeNames].join(' or '))
   return { type: 'absent', wanted, names }
 }
 
 async function towards(
   destinations: readonly Address[],
-  host: Surroundings,
+  host: HostNetwork,
 ): Promise<Found | undefined> {
   const sought = destinations.filter((destination) => !isUnroutable(destination))
   const lookups = await host.reader.lookUp(sought)
@@ -188,21 +188,24 @@ async function towards(
  * Returns the host's first stable address in the same network as `named`. A seed address may be a floating address that
  * moves to another host.
  */
-const firstOfNetwork = (named: KernelAddress, { addresses }: Surroundings): KernelAddress =>
+const firstOfNetwork = (named: KernelAddress, { addresses }: HostNetwork): KernelAddress =>
   addresses.find(
     ({ ifindex, address: own, length, lasting }) =>
       ifindex === named.ifindex &&
       own.family === named.address.family &&
       lasting &&
-      length < bitsOf(own.family) &&
-      holds(prefix(own.family, own.value, length), named.address),
+      length < addressBits(own.family) &&
+      containsAddress(prefix(own.family, own.value, length), named.address),
   ) ?? named
 
-const hasAddress = (ifindex: number, { addresses }: Surroundings): boolean =>
+const hasAddress = (ifindex: number, { addresses }: HostNetwork): boolean =>
   addresses.some((held) => held.ifindex === ifindex && !isUnroutable(held.address))
 
 /** Without any route, as on an isolated switch, the only interface with a global address is used. */
-function onlyOne(options: UplinkOptions, host: Surroundings): Found | UplinkLack | undefined {
+function onlyOne(
+  options: UplinkOptions,
+  host: HostNetwork,
+): Found | MissingUplinkReason | undefined {
   const able = host.links.filter(
     ({ ifindex, up, name }) =>
       up &&
@@ -227,7 +230,7 @@ export const isLanBridge = ({ ifindex, kind }: LinkFacts, links: readonly LinkFa
 
 /** True for an interface that leads to a LAN. A veth does not count, because its other end may be a container. */
 const isLanLink = ({ ifindex, kind }: LinkFacts): boolean =>
-  ifindex !== loopback && kind !== 'veth' && !virtualKinds.has(kind)
+  ifindex !== loopbackIndex && kind !== 'veth' && !virtualKinds.has(kind)
 
 /**
  * Returns the interfaces that may lead to routers rather than containers. Always includes `located`, the index of the
@@ -240,7 +243,7 @@ export const uplinkNames = (links: readonly LinkFacts[], located: number): reado
 
 /** Returns the kernel's source address, except for privacy addresses, which change. */
 function lastingSource(
-  host: Surroundings,
+  host: HostNetwork,
   source: Address | undefined,
   family: 4 | 6,
 ): Address | undefined {
@@ -251,7 +254,7 @@ function lastingSource(
 }
 
 /** Prefers permanent global addresses, then other global ones, and for IPv6 finally a link-local one. */
-function addressAt(host: Surroundings, ifindex: number, family: 4 | 6): Address | undefined {
+function addressAt(host: HostNetwork, ifindex: number, family: 4 | 6): Address | undefined {
   const held = host.addresses.filter(
     (one) => one.ifindex === ifindex && one.address.family === family && !isUnroutable(one.address),
   )
@@ -261,7 +264,7 @@ function addressAt(host: Surroundings, ifindex: number, family: 4 | 6): Address 
   return best?.address
 }
 
-const isLoopback = (held: KernelAddress): boolean => held.ifindex === loopback
+const isLoopback = (held: KernelAddress): boolean => held.ifindex === loopbackIndex
 
 const isSame = (a: Address, b: Address | undefined): boolean =>
   b !== undefined && compareAddresses(a, b) === 0

@@ -2,15 +2,15 @@
 
 import { readFile } from 'node:fs/promises'
 import type { AdmissionConfig } from '../../core/config.ts'
-import type { OwnState } from '../../core/effect.ts'
+import type { OwnNodeState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
-import { unlessAbsent } from '../../ports/thrown.ts'
+import { ignoreMissingFile } from '../../ports/thrown.ts'
 import {
-  certifyBy,
+  certifyWithToken,
   credentialReader,
-  credentialsIn,
-  matches,
-  parseOperator,
+  matchesNamePattern,
+  parseCredentials,
+  parseOperatorKey,
   parseToken,
 } from '../../wire/credential.ts'
 import { credentialLines } from '../../wire/files/credentials.ts'
@@ -28,17 +28,17 @@ interface Settings {
 }
 
 /** Returns the configuration, or an error message if the certificate or the join token is invalid. */
-export async function openAdmission({
+export async function loadAdmissionConfig({
   config,
   keys,
   stored,
 }: {
   config: Settings
   keys: KeyPair
-  stored: OwnState
+  stored: OwnNodeState
 }): Promise<AdmissionConfig | string> {
   const { operatorKeys, clusterKey, listen } = config
-  const read = credentialReader(operatorKeys.flatMap((text) => parseOperator(text) ?? []))
+  const read = credentialReader(operatorKeys.flatMap((text) => parseOperatorKey(text) ?? []))
   const mode = operatorKeys.length > 0 ? 'signed' : clusterKey !== undefined ? 'key' : 'open'
   const certificate = (await certificateIn(config)) ?? (await selfCertified(config, keys, stored))
   if (typeof certificate === 'string') return certificate
@@ -50,7 +50,7 @@ async function certificateIn({
 }: Settings): Promise<Uint8Array | string | undefined> {
   const text = await contentsOf(path)
   if (text === undefined) return undefined
-  const [certificate] = credentialsIn(text) ?? []
+  const [certificate] = parseCredentials(text) ?? []
   return (
     certificate ?? `${path} holds no certificate: write what starling admin admit printed into it`
   )
@@ -60,7 +60,7 @@ async function certificateIn({
 async function selfCertified(
   { joinToken, joinTokenFile, name, cluster }: Settings,
   keys: KeyPair,
-  stored: OwnState,
+  stored: OwnNodeState,
 ): Promise<Uint8Array | string | undefined> {
   if (stored.certificate) return undefined
   const text = joinToken ?? (await contentsOf(joinTokenFile))
@@ -72,14 +72,14 @@ async function selfCertified(
   if (grant.cluster !== cluster) {
     return `the join token is for cluster ${grant.cluster}, but this node is in ${cluster}: take another token, or set --cluster`
   }
-  if (!matches(name, grant.names)) {
+  if (!matchesNamePattern(name, grant.names)) {
     return `the join token is for names like ${grant.names}, and this node is ${name}: set --name`
   }
-  return certifyBy(token, keys.id, name)
+  return certifyWithToken(token, keys.id, name)
 }
 
 /** Returns undefined if the file does not exist, which may be intended. Rejects on other errors. */
 async function contentsOf(path: string | undefined): Promise<string | undefined> {
-  const bytes = path === undefined ? undefined : await readFile(path).catch(unlessAbsent)
+  const bytes = path === undefined ? undefined : await readFile(path).catch(ignoreMissingFile)
   return bytes && credentialLines(bytes).join('\n')
 }

@@ -6,19 +6,19 @@
 import { randomBytes } from 'node:crypto'
 import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { sharedRun } from '../../ports/shared-run.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { writerOf } from './state-files.ts'
-import { unreadable, unwritable } from './store-error.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { writerPidOf } from './state-files.ts'
+import { unreadableError, unwritableError } from './store-error.ts'
 
 export class DurableFile {
   readonly #place: FileLocation
-  readonly #reserve: Reserve | undefined
+  readonly #reserve: DiskReserve | undefined
   #encodeNewest: () => Uint8Array = () => new Uint8Array()
-  readonly #writeNewest = sharedRun(() => this.#write(this.#encodeNewest()))
+  readonly #writeNewest = coalesceRuns(() => this.#write(this.#encodeNewest()))
 
   /** `reserve` is disk space that is released to retry a failed write. */
-  constructor(place: FileLocation, reserve?: Reserve) {
+  constructor(place: FileLocation, reserve?: DiskReserve) {
     this.#place = place
     this.#reserve = reserve
   }
@@ -34,7 +34,7 @@ export class DurableFile {
       await replaceFile(this.#place, contents)
     } catch (error) {
       if (!this.#reserve) throw error
-      await this.#reserve.giveUp()
+      await this.#reserve.release()
       await replaceFile(this.#place, contents)
     }
     await this.#reserve?.make()
@@ -49,12 +49,12 @@ export interface FileLocation {
 export const pathOf = (place: FileLocation): string => join(place.directory, place.name)
 
 /** Returns undefined if the file does not exist. Rejects with a StoreError. */
-export const readPresent = (place: FileLocation): Promise<Buffer | undefined> =>
+export const readIfPresent = (place: FileLocation): Promise<Buffer | undefined> =>
   ifPresent(pathOf(place), (path) => readFile(path))
 
 /** Creates a complete file durably. Returns false if it exists. */
-export async function createFile(place: FileLocation, contents: Uint8Array): Promise<boolean> {
-  const temporary = temporaryOf(place)
+export async function createStateFile(place: FileLocation, contents: Uint8Array): Promise<boolean> {
+  const temporary = temporaryPathOf(place)
   try {
     await writeDurably(temporary, contents)
     await link(temporary, pathOf(place))
@@ -63,29 +63,29 @@ export async function createFile(place: FileLocation, contents: Uint8Array): Pro
     return true
   } catch (thrown) {
     // ENOENT: a faster process has removed our temporary file.
-    const isSecond = ['EEXIST', 'ENOENT'].includes(codeOf(thrown))
+    const isSecond = ['EEXIST', 'ENOENT'].includes(errorCodeOf(thrown))
     await discard(temporary)
-    if (isSecond && (await readPresent(place))) return false
-    throw unwritable(pathOf(place), thrown)
+    if (isSecond && (await readIfPresent(place))) return false
+    throw unwritableError(pathOf(place), thrown)
   }
 }
 
 /** Removes temporary files of dead processes. */
-export async function removeLeftovers(directory: string): Promise<void> {
-  for (const name of await namesIn(directory)) {
-    const writer = writerOf(name)
+export async function removeStaleTemporaryFiles(directory: string): Promise<void> {
+  for (const name of await listDirectory(directory)) {
+    const writer = writerPidOf(name)
     if (writer && !isRunning(writer)) await discard(join(directory, name))
   }
 }
 
 /** Lists a directory. A missing directory counts as empty. Rejects with a StoreError. */
-export const namesIn = async (directory: string): Promise<readonly string[]> =>
+export const listDirectory = async (directory: string): Promise<readonly string[]> =>
   (await ifPresent(directory, (path) => readdir(path))) ?? []
 
 const ifPresent = <T>(path: string, read: (path: string) => Promise<T>): Promise<T | undefined> =>
   read(path).catch((thrown) => {
-    if (codeOf(thrown) === 'ENOENT') return undefined
-    throw unreadable(path, thrown)
+    if (errorCodeOf(thrown) === 'ENOENT') return undefined
+    throw unreadableError(path, thrown)
   })
 
 export async function syncDirectory(directory: string): Promise<void> {
@@ -94,14 +94,14 @@ export async function syncDirectory(directory: string): Promise<void> {
 }
 
 async function replaceFile(place: FileLocation, contents: Uint8Array): Promise<void> {
-  const temporary = temporaryOf(place)
+  const temporary = temporaryPathOf(place)
   try {
     await writeDurably(temporary, contents)
     await rename(temporary, pathOf(place))
     await syncDirectory(place.directory)
   } catch (thrown) {
     await discard(temporary)
-    throw unwritable(pathOf(place), thrown)
+    throw unwritableError(pathOf(place), thrown)
   }
 }
 
@@ -113,7 +113,7 @@ async function writeDurably(path: string, contents: Uint8Array): Promise<void> {
 
 // Returns a temporary path for a file. It has a random part, because two agents in different containers may share both
 // the directory and their pid.
-export const temporaryOf = (place: FileLocation): string =>
+export const temporaryPathOf = (place: FileLocation): string =>
   `${pathOf(place)}.${randomBytes(4).toString('hex')}.${process.pid}.tmp`
 
 /** Removes a file and ignores errors. A leftover temporary file is removed at a later start. */
@@ -128,7 +128,7 @@ function isRunning(pid: number): boolean {
   try {
     return process.kill(pid, 0)
   } catch (thrown) {
-    return codeOf(thrown) === 'EPERM'
+    return errorCodeOf(thrown) === 'EPERM'
   }
 }
 
@@ -136,7 +136,7 @@ function isRunning(pid: number): boolean {
 const reserveBytes = 262_144
 
 /** A placeholder file that is deleted when the disk is full, to make room for essential writes. */
-export class Reserve {
+export class DiskReserve {
   readonly #path: string
   #isThere = false
 
@@ -154,11 +154,11 @@ export class Reserve {
         await writeFile(this.#path, randomBytes(reserveBytes), { mode: 0o600 })
       this.#isThere = true
     } catch {
-      await this.giveUp()
+      await this.release()
     }
   }
 
-  async giveUp(): Promise<void> {
+  async release(): Promise<void> {
     this.#isThere = false
     await discard(this.#path)
   }

@@ -3,29 +3,29 @@
 import { crc32 } from 'node:zlib'
 import { credentialLimits } from '../../core/admission/credential.ts'
 import type { RotationProgress } from '../../core/admission/keyring.ts'
-import type { OwnState } from '../../core/effect.ts'
+import type { OwnNodeState } from '../../core/effect.ts'
 import type { LinkAddress } from '../../core/kernel/route.ts'
-import type { Detour } from '../../core/paths/path.ts'
+import type { RelayDetour } from '../../core/paths/path.ts'
 import { type NodeId, recordLimits } from '../../core/records/record.ts'
-import type { Carried } from '../../core/sync-message.ts'
-import { carriedFrom, decodeEntry, packCarried } from '../../wire/codec.ts'
-import { packBehind, unpack } from '../../wire/packing.ts'
+import type { EntryWithTtl } from '../../core/sync-message.ts'
+import { decodeEntry, decodeEntryWithLifetime, packEntryWithLifetime } from '../../wire/codec.ts'
+import { packWithHeader, unpack } from '../../wire/packing.ts'
 import {
-  bytes,
   canonicalAddress,
   canonicalPrefix,
-  fail,
-  list,
-  map,
-  natural,
-  text,
+  expectBytes,
+  expectList,
+  expectMap,
+  expectNatural,
+  expectString,
+  throwMalformed,
 } from '../../wire/shape.ts'
-import { Verified } from '../../wire/verified.ts'
+import { VerifiedEntryCache } from '../../wire/verified.ts'
 
 /** `own` and `known` are also the names of the files. `lists` is a directory with a file for each node. */
-export type FileKind = 'own' | 'known' | 'lists'
+export type StateFileKind = 'own' | 'known' | 'lists'
 
-export type Unframed =
+export type UnframeResult =
   | { readonly ok: true; readonly contents: unknown }
   | {
       readonly ok: false
@@ -44,22 +44,22 @@ const versionAt = magic.length
 const checksumAt = versionAt + 4
 const bodyAt = checksumAt + 4
 
-export function frame(file: {
-  readonly kind: FileKind
+export function encodeStateFile(file: {
+  readonly kind: StateFileKind
   readonly owner: NodeId
   readonly contents: unknown
 }): Uint8Array {
-  const framed = packBehind(Buffer.alloc(bodyAt), [file.kind, file.owner, file.contents])
+  const framed = packWithHeader(Buffer.alloc(bodyAt), [file.kind, file.owner, file.contents])
   magic.copy(framed)
   framed.writeUInt32BE(version, versionAt)
   framed.writeUInt32BE(checksum(framed), checksumAt)
   return framed
 }
 
-export function unframe(
+export function decodeStateFile(
   bytes: Buffer,
-  expected: { readonly kind: FileKind; readonly owner: NodeId | 'any' },
-): Unframed {
+  expected: { readonly kind: StateFileKind; readonly owner: NodeId | 'any' },
+): UnframeResult {
   if (bytes.length < bodyAt) return damaged('too short')
   if (!bytes.subarray(0, versionAt).equals(magic)) return damaged('not a starling file')
   if (bytes.readUInt32BE(checksumAt) !== checksum(bytes)) return damaged('checksum')
@@ -86,13 +86,13 @@ function unpackQuietly(body: Uint8Array): unknown {
 const checksum = (framed: Buffer): number =>
   crc32(framed.subarray(bodyAt), crc32(framed.subarray(0, checksumAt)))
 
-const damaged = (fact: string): Unframed => ({ ok: false, code: 'damaged', fact })
+const damaged = (fact: string): UnframeResult => ({ ok: false, code: 'damaged', fact })
 
 /**
  * The most cached entries: enough for the nodes, tombstones and fences at the highest `nodesMax`. Any excess is
  * dropped, which is harmless for a cache.
  */
-export const knownMax = 81_920
+export const knownEntriesMax = 81_920
 
 /**
  * The most stored gateway addresses: one per family on the current bridge, and on each earlier bridge that could not be
@@ -102,8 +102,8 @@ const gatewaysMax = 64
 /** The maximum length of an interface name. */
 const nameMax = 15
 
-/** Converts the node's own state to plain values. `ownFrom` is the inverse, and throws on invalid contents. */
-export const packOwn = (own: OwnState): unknown => ({
+/** Converts the node's own state to plain values. `decodeOwnState` is the inverse, and throws on invalid contents. */
+export const packOwnState = (own: OwnNodeState): unknown => ({
   entry: own.entry?.envelope ?? null,
   incarnation: own.incarnation,
   announced: own.announced.map((prefix) => prefix.text),
@@ -111,93 +111,95 @@ export const packOwn = (own: OwnState): unknown => ({
   certificate: own.certificate ?? null,
   papers: own.credentials ?? [],
   ...(own.detours && {
-    detours: own.detours.slice(0, knownMax).map(({ node, family, relay }) => [node, family, relay]),
+    detours: own.detours
+      .slice(0, knownEntriesMax)
+      .map(({ node, family, relay }) => [node, family, relay]),
   }),
   ...(own.rotation && { rotation: own.rotation }),
   ...(own.inEffect && { inEffect: own.inEffect }),
 })
 
-export function ownFrom(contents: unknown): OwnState {
-  const fields = map(contents, 'the own state')
+export function decodeOwnState(contents: unknown): OwnNodeState {
+  const fields = expectMap(contents, 'the own state')
   return {
     entry: fields.entry === null ? undefined : entryFrom(fields.entry),
-    incarnation: natural(fields.incarnation, 'incarnation'),
-    announced: list(fields.announced, recordLimits.extras, 'announced', (text) =>
+    incarnation: expectNatural(fields.incarnation, 'incarnation'),
+    announced: expectList(fields.announced, recordLimits.extras, 'announced', (text) =>
       canonicalPrefix(text, 'an announced prefix'),
     ),
-    gateways: list(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
+    gateways: expectList(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
     ...credentialsFrom(fields),
     ...(fields.detours !== undefined && {
-      detours: list(fields.detours, knownMax, 'detours', detourFrom),
+      detours: expectList(fields.detours, knownEntriesMax, 'detours', detourFrom),
     }),
     ...(fields.rotation !== undefined && { rotation: rotationFrom(fields.rotation) }),
     ...(fields.inEffect !== undefined && {
-      inEffect: list(fields.inEffect, recordLimits.staged, 'inEffect', shortText),
+      inEffect: expectList(fields.inEffect, recordLimits.staged, 'inEffect', shortText),
     }),
   }
 }
 
 function rotationFrom(value: unknown): RotationProgress {
-  const { keyId, sharedKeyId, awaited } = map(value, 'the rotation')
+  const { keyId, sharedKeyId, awaited } = expectMap(value, 'the rotation')
   return {
     keyId: shortText(keyId),
     sharedKeyId: shortText(sharedKeyId),
-    awaited: list(awaited, knownMax, 'awaited nodes', (each) => {
-      const { tag, id, name } = map(each, 'an awaited node')
+    awaited: expectList(awaited, knownEntriesMax, 'awaited nodes', (each) => {
+      const { tag, id, name } = expectMap(each, 'an awaited node')
       return { tag: shortText(tag), id: shortText(id), name: shortText(name) }
     }),
   }
 }
 
-const shortText = (value: unknown): string => text(value, 64, 'a name')
+const shortText = (value: unknown): string => expectString(value, 64, 'a name')
 
 /** Decodes the stored credentials. Both fields are missing in files from versions without certificates. */
 function credentialsFrom({ certificate = null, papers = [] }: Record<string, unknown>): {
   certificate?: Uint8Array
   credentials?: readonly Uint8Array[]
 } {
-  const kept = list(papers, 2 * credentialLimits.kept, 'papers', (each) =>
-    bytes(each, credentialLimits.bytes, 'a credential'),
+  const kept = expectList(papers, 2 * credentialLimits.kept, 'papers', (each) =>
+    expectBytes(each, credentialLimits.bytes, 'a credential'),
   )
   return {
     ...(certificate === null
       ? {}
-      : { certificate: bytes(certificate, credentialLimits.bytes, 'the certificate') }),
+      : { certificate: expectBytes(certificate, credentialLimits.bytes, 'the certificate') }),
     ...(kept.length > 0 ? { credentials: kept } : {}),
   }
 }
 
-function detourFrom(value: unknown): Detour {
-  const [node, family, relay] = list(value, 3, 'a detour', (part) => part)
+function detourFrom(value: unknown): RelayDetour {
+  const [node, family, relay] = expectList(value, 3, 'a detour', (part) => part)
   return {
-    node: text(node, 64, 'a node') as NodeId,
-    family: family === 4 || family === 6 ? family : fail('a family is neither 4 nor 6'),
-    relay: text(relay, 64, 'a relay') as NodeId,
+    node: expectString(node, 64, 'a node') as NodeId,
+    family: family === 4 || family === 6 ? family : throwMalformed('a family is neither 4 nor 6'),
+    relay: expectString(relay, 64, 'a relay') as NodeId,
   }
 }
 
 function gatewayFrom(value: unknown): LinkAddress {
-  const [link, address, length] = list(value, 3, 'a gateway', (part) => part)
+  const [link, address, length] = expectList(value, 3, 'a gateway', (part) => part)
   return {
-    link: text(link, nameMax, 'a link'),
+    link: expectString(link, nameMax, 'a link'),
     address: canonicalAddress(address, 'a gateway'),
-    length: natural(length, 'a prefix length'),
+    length: expectNatural(length, 'a prefix length'),
   }
 }
 
-export const packKnown = (known: readonly Carried[]): unknown =>
-  known.slice(0, knownMax).map(packCarried)
+export const packKnownEntries = (known: readonly EntryWithTtl[]): unknown =>
+  known.slice(0, knownEntriesMax).map(packEntryWithLifetime)
 
 /** Decodes the cached entries, skipping any that this version cannot read. Their nodes will send them again. */
-export function knownFrom(contents: unknown): Carried[] {
-  const verified = new Verified()
-  const first = Array.isArray(contents) ? contents.slice(0, knownMax) : contents
-  return list(first, knownMax, 'known entries', (item) => carriedFrom(item, verified)).filter(
-    (carried) => carried !== undefined,
-  )
+export function decodeKnownEntries(contents: unknown): EntryWithTtl[] {
+  const verified = new VerifiedEntryCache()
+  const first = Array.isArray(contents) ? contents.slice(0, knownEntriesMax) : contents
+  return expectList(first, knownEntriesMax, 'known entries', (item) =>
+    decodeEntryWithLifetime(item, verified),
+  ).filter((carried) => carried !== undefined)
 }
 
 function entryFrom(value: unknown) {
-  const decoded = decodeEntry(bytes(value, recordLimits.envelopeBytes, 'the own entry'))
-  return decoded.ok ? decoded.value : fail(`the own entry: ${decoded.reason}`)
+  const decoded = decodeEntry(expectBytes(value, recordLimits.envelopeBytes, 'the own entry'))
+  return decoded.ok ? decoded.value : throwMalformed(`the own entry: ${decoded.reason}`)
 }

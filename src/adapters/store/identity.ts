@@ -5,14 +5,14 @@ import { dirname } from 'node:path'
 import { invariant } from '../../core/step/invariant.ts'
 import { type KeyPair, keyPairFromSeed } from '../../wire/signature.ts'
 import {
-  createFile,
+  createStateFile,
   type FileLocation,
-  namesIn,
+  listDirectory,
   pathOf,
-  readPresent,
+  readIfPresent,
   syncDirectory,
 } from './durable-file.ts'
-import { contentError, StoreError, unwritable } from './store-error.ts'
+import { contentError, StoreError, unwritableError } from './store-error.ts'
 
 /**
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
@@ -22,16 +22,18 @@ export async function openIdentity(directory: string, random: () => Uint8Array):
   const place: FileLocation = { directory, name: 'identity' }
   // List the state before reading the identity. A concurrent process writes its identity first, so this order never
   // sees its state without its identity.
-  const state = (await namesIn(directory)).filter((name) => name === 'own' || name === 'known')
-  const stored = await readPresent(place)
+  const state = (await listDirectory(directory)).filter(
+    (name) => name === 'own' || name === 'known',
+  )
+  const stored = await readIfPresent(place)
   if (stored) return parse(stored.toString('latin1'), pathOf(place))
   if (state.length > 0) throw missingIdentity(place, state)
   const seed = random()
   invariant(seed.length === 32, 'an Ed25519 seed has 32 bytes')
   const keys = keyPairFromSeed(seed)
   await makeDirectory(directory)
-  if (await createFile(place, Buffer.from(print(keys), 'latin1'))) return keys
-  const first = await readPresent(place)
+  if (await createStateFile(place, Buffer.from(print(keys), 'latin1'))) return keys
+  const first = await readIfPresent(place)
   if (!first) throw missingIdentity(place, [])
   return parse(first.toString('latin1'), pathOf(place))
 }
@@ -39,7 +41,7 @@ export async function openIdentity(directory: string, random: () => Uint8Array):
 /** Returns the stored identity, if any, and never creates one. Rejects with a StoreError. */
 export async function readIdentity(directory: string): Promise<KeyPair | undefined> {
   const place: FileLocation = { directory, name: 'identity' }
-  const stored = await readPresent(place)
+  const stored = await readIfPresent(place)
   return stored && parse(stored.toString('latin1'), pathOf(place))
 }
 
@@ -77,7 +79,7 @@ async function makeDirectory(directory: string): Promise<void> {
       if (made === first || made === dirname(made)) return
     }
   } catch (thrown) {
-    throw unwritable(directory, thrown)
+    throw unwritableError(directory, thrown)
   }
 }
 

@@ -4,17 +4,22 @@ import { chmodSync, closeSync, fsyncSync, openSync, renameSync, rmSync, statSync
 import { basename, dirname } from 'node:path'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'
 import type {
-  Grantor,
   Lease,
   LeaseChange,
-  RestingAddress,
+  LeaseSource,
+  ReleasedAddress,
   StoredLeases,
 } from '../../core/addresses/lease.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { unreachable } from '../../core/step/invariant.ts'
-import { temporaryOf } from './durable-file.ts'
-import { type DetailTexts, detailKinds, detailTexts, withDetails } from './lease-details.ts'
+import { temporaryPathOf } from './durable-file.ts'
+import {
+  detailKinds,
+  type SerializedLeaseDetails,
+  serializeLeaseDetails,
+  withStoredDetails,
+} from './lease-details.ts'
 import { LeaseFileError, leaseFileError, shortReasonOf } from './store-error.ts'
 
 /** The SQLite application id: "STLG" in ASCII. */
@@ -56,7 +61,7 @@ export class LeaseDatabase {
   #batch: number
 
   /** Creates the file if there is none. Throws a StoreError if the file is damaged or from another node. */
-  static open(setup: LeaseSetup): LeaseDatabase {
+  static open(setup: LeaseDatabaseOptions): LeaseDatabase {
     const { file, mustExist } = setup
     const isThere = statSync(file, { throwIfNoEntry: false }) !== undefined
     if (!isThere && mustExist) throw leaseFileError('missing', file, '')
@@ -110,13 +115,13 @@ export class LeaseDatabase {
   read(): StoredLeases {
     const rows = this.#database.prepare('SELECT * FROM leases ORDER BY released_ms, address').all()
     const leases: Lease[] = []
-    const resting: RestingAddress[] = []
+    const resting: ReleasedAddress[] = []
     const meta = metaOf(this.#database)
     for (const row of rows) {
-      const plain = leaseOf(row)
+      const plain = leaseFromRow(row)
       const lease =
         plain &&
-        withDetails(plain, {
+        withStoredDetails(plain, {
           names: meta.get(keyOf('names', plain)),
           details: meta.get(keyOf('details', plain)),
         })
@@ -169,7 +174,7 @@ export class LeaseDatabase {
   }
 
   #storeDetails(lease: Lease): void {
-    const texts = detailTexts(lease)
+    const texts = serializeLeaseDetails(lease)
     for (const kind of detailKinds) {
       const text = texts[kind]
       if (text) this.#setMeta.run(keyOf(kind, lease), text)
@@ -178,7 +183,7 @@ export class LeaseDatabase {
   }
 }
 
-const keyOf = (kind: keyof DetailTexts, { address }: Pick<Lease, 'address'>): string =>
+const keyOf = (kind: keyof SerializedLeaseDetails, { address }: Pick<Lease, 'address'>): string =>
   `${kind} ${address.text}`
 
 function connect(file: string): DatabaseSync {
@@ -196,9 +201,9 @@ function connect(file: string): DatabaseSync {
 }
 
 /** Creates the database atomically: a crash leaves either the complete file or none. */
-function create({ file, owner }: LeaseSetup): void {
+function create({ file, owner }: LeaseDatabaseOptions): void {
   const directory = dirname(file)
-  const temporary = temporaryOf({ directory, name: basename(file) })
+  const temporary = temporaryPathOf({ directory, name: basename(file) })
   try {
     const database = new DatabaseSync(temporary)
     try {
@@ -226,7 +231,7 @@ function create({ file, owner }: LeaseSetup): void {
 const isEmpty = (database: DatabaseSync): boolean =>
   database.prepare('SELECT 1 FROM sqlite_schema').get() === undefined
 
-function check(database: DatabaseSync, { file, owner }: LeaseSetup): void {
+function check(database: DatabaseSync, { file, owner }: LeaseDatabaseOptions): void {
   const pragma = (name: string) => Object.values(database.prepare(`PRAGMA ${name}`).get() ?? {})[0]
   if (pragma('application_id') !== application) {
     throw leaseFileError('damaged', file, 'it is not a starling file')
@@ -248,7 +253,7 @@ const metaOf = (database: DatabaseSync): ReadonlyMap<string, string> =>
       .map(({ key, value }) => [String(key), String(value)]),
   )
 
-const grantors: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies Grantor[]
+const grantors: readonly string[] = ['cni', 'docker', 'grpc', 'manual'] satisfies LeaseSource[]
 
 const texts = [
   ...['address', 'subnet', 'door', 'network', 'id', 'ifname', 'name'],
@@ -256,7 +261,7 @@ const texts = [
 ] as const
 
 /** Converts a database row to a lease. Returns undefined if the row is invalid. */
-export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefined {
+export function leaseFromRow(row: Readonly<Record<string, unknown>>): Lease | undefined {
   if (texts.some((column) => typeof row[column] !== 'string')) return undefined
   const text = (column: (typeof texts)[number]) => row[column] as string
   const address = parseAddress(text('address'))
@@ -265,7 +270,7 @@ export function leaseOf(row: Readonly<Record<string, unknown>>): Lease | undefin
   if (!Number.isSafeInteger(row.since_ms)) return undefined
   return {
     attachment: {
-      door: text('door') as Grantor,
+      door: text('door') as LeaseSource,
       network: text('network'),
       id: text('id'),
       ifname: text('ifname'),
@@ -289,7 +294,7 @@ function sqliteError(file: string, error: unknown): LeaseFileError {
   return leaseFileError(kind, file, shortReasonOf(error))
 }
 
-export interface LeaseSetup {
+export interface LeaseDatabaseOptions {
   readonly file: string
   readonly owner: string
   /** True if leases were granted before, in which case a missing file means data loss. */

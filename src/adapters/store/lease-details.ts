@@ -4,26 +4,34 @@
  */
 
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
-import { jobNaming, type Naming, namingOf } from '../../core/addresses/naming.ts'
+import { type DnsNaming, jobNaming, toDnsNaming } from '../../core/addresses/naming.ts'
 import {
   nomadWorkload,
-  projectInName,
+  parseComposeName,
   type Workload,
   workloadOf,
 } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import { objectIn } from '../../wire/files/foreign-json.ts'
+import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 
 /** The kinds of `meta` entries. An entry's key is its kind, a space, and the lease's address. */
 export const detailKinds = ['names', 'details'] as const
 
-export type DetailTexts = Readonly<Record<(typeof detailKinds)[number], string | undefined>>
+export type SerializedLeaseDetails = Readonly<
+  Record<(typeof detailKinds)[number], string | undefined>
+>
 
 /**
  * Serializes a lease's details, prefixed with the lease's start time. The prefix exposes stale entries, which an older
  * version leaves behind when it grants the address again.
  */
-export function detailTexts({ sinceMs, naming, workload, port, former }: Lease): DetailTexts {
+export function serializeLeaseDetails({
+  sinceMs,
+  naming,
+  workload,
+  port,
+  former,
+}: Lease): SerializedLeaseDetails {
   return {
     names: naming && [sinceMs, naming.project, ...naming.names].join(' '),
     details:
@@ -31,12 +39,15 @@ export function detailTexts({ sinceMs, naming, workload, port, former }: Lease):
   }
 }
 
-export function withDetails(lease: Lease, { names = '', details = '' }: DetailTexts): Lease {
+export function withStoredDetails(
+  lease: Lease,
+  { names = '', details = '' }: SerializedLeaseDetails,
+): Lease {
   const start = `${lease.sinceMs} `
   const [, project, ...rest] = names.split(' ')
-  const naming = names.startsWith(start) ? namingOf(rest, project) : undefined
+  const naming = names.startsWith(start) ? toDnsNaming(rest, project) : undefined
   const stored: LeaseDetails = details.startsWith(start)
-    ? objectIn(details.slice(start.length))
+    ? parseObjectOrEmpty(details.slice(start.length))
     : {}
   const { port, former } = stored
   const workload = completed({ ...lease, ...(naming && { naming }) }, stored.workload)
@@ -74,7 +85,7 @@ function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | unde
   return readings.findLast((each) => isEqual(jobNaming(each), naming))
 }
 
-function containerOf({ names: [name = '', ...others], project }: Naming): Workload {
+function containerOf({ names: [name = '', ...others], project }: DnsNaming): Workload {
   const aliases = others.map((each) => (project ? each.slice(0, -project.length - 1) : each))
-  return workloadOf({ name, aliases, project, ...(project && projectInName(name, aliases)) })
+  return workloadOf({ name, aliases, project, ...(project && parseComposeName(name, aliases)) })
 }

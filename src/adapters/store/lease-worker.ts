@@ -4,17 +4,17 @@ import { existsSync, renameSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { LeaseChange } from '../../core/addresses/lease.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import {
   type FromLeaseWorker,
   LeaseDatabase,
-  type LeaseSetup,
+  type LeaseDatabaseOptions,
   type ToLeaseWorker,
 } from './lease-database.ts'
 
 const retryMs = 500
 
-const setup = workerData as LeaseSetup
+const setup = workerData as LeaseDatabaseOptions
 let database: LeaseDatabase | undefined
 /** No lease was ever granted, and the file does not exist yet. */
 let isNew = false
@@ -33,7 +33,7 @@ try {
   database = undefined
   isNew = !(setup.mustExist || existsSync(setup.file))
   if (isNew) send({ type: 'opened', stored: { leases: [], resting: [] } })
-  else send({ type: 'unreadable', reason: reasonOf(error) })
+  else send({ type: 'unreadable', reason: errorMessageOf(error) })
 }
 
 async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<void> {
@@ -42,7 +42,7 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     database ??= LeaseDatabase.open({ ...setup, mustExist: !(anew || isNew) })
     isNew = false
   } catch (error) {
-    return send({ type: 'committed', error: reasonOf(error) })
+    return send({ type: 'committed', error: errorMessageOf(error) })
   }
   const batch = database.batch + 1
   try {
@@ -53,7 +53,7 @@ async function commit(changes: readonly LeaseChange[], anew: boolean): Promise<v
     database.close()
     database = undefined
     const isThere = (await readBatch(error)) === batch
-    send({ type: 'committed', error: isThere ? undefined : reasonOf(error) })
+    send({ type: 'committed', error: isThere ? undefined : errorMessageOf(error) })
   }
 }
 
@@ -64,7 +64,8 @@ async function readBatch(cause: unknown): Promise<number> {
       database = LeaseDatabase.open({ ...setup, mustExist: true })
       return database.batch
     } catch (error) {
-      if (isFirst) send({ type: 'stuck', reason: `${reasonOf(cause)}; ${reasonOf(error)}` })
+      if (isFirst)
+        send({ type: 'stuck', reason: `${errorMessageOf(cause)}; ${errorMessageOf(error)}` })
       await sleep(retryMs)
     }
   }

@@ -9,7 +9,7 @@ import type { StoredLeases } from '../../core/addresses/lease.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { LeaseStore } from '../../ports/store.ts'
-import type { FromLeaseWorker, LeaseSetup, ToLeaseWorker } from './lease-database.ts'
+import type { FromLeaseWorker, LeaseDatabaseOptions, ToLeaseWorker } from './lease-database.ts'
 
 /** `.ts` in the sources, `.js` when compiled. */
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
@@ -37,7 +37,7 @@ export async function openLeases(
   owner: NodeId,
   mustExist: boolean,
 ): Promise<OpenedLeases> {
-  const setup: LeaseSetup = { file: join(directory, 'leases'), owner, mustExist }
+  const setup: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
   const thread = new LeaseThread(setup)
   // Without a file there is nothing to read, so delay starting the worker, which takes 20 MB.
   const isNew = !mustExist && !existsSync(setup.file)
@@ -56,11 +56,11 @@ export async function openLeases(
 
 class LeaseThread {
   deliver: (report: ProblemReport) => void = () => undefined
-  readonly #setup: LeaseSetup
+  readonly #setup: LeaseDatabaseOptions
   #worker: Worker | undefined
   #waiting: { resolve(): void; reject(error: Error): void } | undefined
 
-  constructor(setup: LeaseSetup) {
+  constructor(setup: LeaseDatabaseOptions) {
     this.#setup = setup
   }
 

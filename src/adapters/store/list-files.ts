@@ -5,13 +5,13 @@ import { join } from 'node:path'
 import type { StoredLists } from '../../core/effect.ts'
 import { listLimits } from '../../core/lists/pages.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { listFrom, packedList } from '../../wire/lists.ts'
-import { list } from '../../wire/shape.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { decodePagedList, packPagedList } from '../../wire/lists.ts'
+import { expectList } from '../../wire/shape.ts'
 import { isNodeId } from '../../wire/signature.ts'
-import { DurableFile, namesIn, pathOf, readPresent } from './durable-file.ts'
-import { frame, unframe } from './frame.ts'
-import { unwritable } from './store-error.ts'
+import { DurableFile, listDirectory, pathOf, readIfPresent } from './durable-file.ts'
+import { decodeStateFile, encodeStateFile } from './frame.ts'
+import { unwritableError } from './store-error.ts'
 
 export const listsDirectory = (stateDirectory: string): string => join(stateDirectory, 'lists')
 
@@ -27,10 +27,10 @@ export async function writeLists(
     // Not recursive, because that would bring back a state directory that `starling down` has removed.
     await mkdir(place.directory, { mode: 0o700 })
   } catch (thrown) {
-    if (codeOf(thrown) !== 'EEXIST') throw unwritable(pathOf(place), thrown)
+    if (errorCodeOf(thrown) !== 'EEXIST') throw unwritableError(pathOf(place), thrown)
   }
-  const contents = lists.map(packedList)
-  await new DurableFile(place).replace(() => frame({ kind: 'lists', owner, contents }))
+  const contents = lists.map(packPagedList)
+  await new DurableFile(place).replace(() => encodeStateFile({ kind: 'lists', owner, contents }))
 }
 
 /**
@@ -40,9 +40,9 @@ export async function writeLists(
 export async function readLists(stateDirectory: string, owner: NodeId): Promise<StoredLists[]> {
   const directory = listsDirectory(stateDirectory)
   const all: StoredLists[] = []
-  for (const node of (await namesIn(directory)).filter(isNodeId)) {
-    const bytes = await readPresent({ directory, name: node })
-    const unframed = bytes && unframe(bytes, { kind: 'lists', owner })
+  for (const node of (await listDirectory(directory)).filter(isNodeId)) {
+    const bytes = await readIfPresent({ directory, name: node })
+    const unframed = bytes && decodeStateFile(bytes, { kind: 'lists', owner })
     all.push({ node, lists: unframed?.ok ? listsFrom(unframed.contents) : [] })
   }
   return all
@@ -50,7 +50,7 @@ export async function readLists(stateDirectory: string, owner: NodeId): Promise<
 
 function listsFrom(contents: unknown): StoredLists['lists'] {
   try {
-    return list(contents, listLimits.lists, 'lists', listFrom)
+    return expectList(contents, listLimits.lists, 'lists', decodePagedList)
   } catch {
     // The checksum was valid, so the contents come from a newer version.
     return []

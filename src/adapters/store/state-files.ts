@@ -20,4 +20,4 @@ const ofList = new RegExp(`^${nodeId}(?:\\.[0-9a-f.]+\\.tmp)?$`)
 export const isListFile = (name: string): boolean => ofList.test(name)
 
 /** Returns the pid of the process that created a temporary file, or NaN for any other file. */
-export const writerOf = (name: string): number => Number(temporary.exec(name)?.[1])
+export const writerPidOf = (name: string): number => Number(temporary.exec(name)?.[1])

@@ -1,6 +1,6 @@
 /** Describes problems with the state directory, with the file and a fix. */
 
-import { CodedError, codeOf, reasonOf } from '../../ports/thrown.ts'
+import { CodedError, errorCodeOf, errorMessageOf } from '../../ports/thrown.ts'
 
 export type StoreErrorCode =
   /** The file is truncated, altered, or not from an agent. */
@@ -48,10 +48,10 @@ const remedies: Readonly<Record<ContentFault, string>> = {
   'foreign-key': 'restore the identity file that it was written with',
 }
 
-export const unreadable = (file: string, thrown: unknown): StoreError =>
+export const unreadableError = (file: string, thrown: unknown): StoreError =>
   systemError('unreadable', file, thrown)
 
-export const unwritable = (file: string, thrown: unknown): StoreError =>
+export const unwritableError = (file: string, thrown: unknown): StoreError =>
   systemError('unwritable', file, thrown)
 
 /**
@@ -91,7 +91,7 @@ function systemError(code: 'unreadable' | 'unwritable', file: string, thrown: un
 
 /** Returns the system's name of an error, such as ENOSPC, or else its message. */
 export const shortReasonOf = (thrown: unknown): string =>
-  /^E[A-Z]+$/.test(codeOf(thrown)) ? codeOf(thrown) : reasonOf(thrown)
+  /^E[A-Z]+$/.test(errorCodeOf(thrown)) ? errorCodeOf(thrown) : errorMessageOf(thrown)
 
 const permissions = 'give the user that the agent runs as permission, or run it as root'
 const space = 'free space on its filesystem'

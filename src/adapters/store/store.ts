@@ -8,16 +8,24 @@ import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordIn } from '../../core/records/record.ts'
 import type { Store } from '../../ports/store.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import {
+  DiskReserve,
   DurableFile,
   type FileLocation,
   pathOf,
-  Reserve,
-  readPresent,
-  removeLeftovers,
+  readIfPresent,
+  removeStaleTemporaryFiles,
 } from './durable-file.ts'
-import { type FileKind, frame, knownFrom, ownFrom, packKnown, packOwn, unframe } from './frame.ts'
+import {
+  decodeKnownEntries,
+  decodeOwnState,
+  decodeStateFile,
+  encodeStateFile,
+  packKnownEntries,
+  packOwnState,
+  type StateFileKind,
+} from './frame.ts'
 import { listsDirectory, readLists, writeLists } from './list-files.ts'
 import { contentError } from './store-error.ts'
 
@@ -26,43 +34,44 @@ import { contentError } from './store-error.ts'
  * StoreError.
  */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {
-  await removeLeftovers(directory)
-  await removeLeftovers(listsDirectory(directory))
-  const own = new DurableFile({ directory, name: 'own' }, new Reserve(directory))
+  await removeStaleTemporaryFiles(directory)
+  await removeStaleTemporaryFiles(listsDirectory(directory))
+  const own = new DurableFile({ directory, name: 'own' }, new DiskReserve(directory))
   const known = new DurableFile({ directory, name: 'known' })
-  const framed = (kind: FileKind, contents: unknown) => frame({ kind, owner: self, contents })
+  const framed = (kind: StateFileKind, contents: unknown) =>
+    encodeStateFile({ kind, owner: self, contents })
   return {
     load: async () => {
-      const stored = await readStored(directory, self)
+      const stored = await readStoredState(directory, self)
       const lists = await readLists(directory, self)
       return { ...stored, ...(lists.length > 0 && { lists }) }
     },
-    persistOwn: (state) => own.replace(() => framed('own', packOwn(state))),
-    persistKnown: (entries) => known.replace(() => framed('known', packKnown(entries))),
+    persistOwn: (state) => own.replace(() => framed('own', packOwnState(state))),
+    persistKnown: (entries) => known.replace(() => framed('known', packKnownEntries(entries))),
     persistLists: (lists) => writeLists(directory, self, lists),
   }
 }
 
 /** Reads the stored records without creating or removing anything. Rejects with a StoreError. */
-export async function readStored(
+export async function readStoredState(
   directory: string,
   self: NodeId,
 ): Promise<Omit<StoredState, 'leases'>> {
-  const own = await read({ directory, name: 'own' }, self, ownFrom)
+  const own = await read({ directory, name: 'own' }, self, decodeOwnState)
   if (own?.entry && own.entry.body.origin !== self)
     throw contentError('foreign-key', pathOf({ directory, name: 'own' }), own.entry.body.origin)
   return {
     own: own ?? { entry: undefined, incarnation: 0, announced: [], gateways: [] },
-    known: (await read({ directory, name: 'known' }, self, knownFrom)) ?? [],
+    known: (await read({ directory, name: 'known' }, self, decodeKnownEntries)) ?? [],
   }
 }
 
 /** Returns the pools of the node's last record, if containers or other nodes may depend on their subnet lengths. */
-export function storedPools(directory: string): readonly Pool[] {
+export function readStoredPools(directory: string): readonly Pool[] {
   try {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
-    const unframed = unframe(bytes, { kind: 'own', owner: 'any' })
-    const record = unframed.ok ? recordIn(ownFrom(unframed.contents).entry) : undefined
+    const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
+    const record = unframed.ok ? recordIn(decodeOwnState(unframed.contents).entry) : undefined
     // `probePort` is set only with a managed bridge. Without one, containers get their addresses elsewhere, so `used`
     // proves nothing.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
@@ -76,22 +85,22 @@ export function storedPools(directory: string): readonly Pool[] {
 function knowsOthers(directory: string): boolean {
   const path = pathOf({ directory, name: 'known' })
   if (!existsSync(path)) return false
-  const unframed = unframe(readFileSync(path), { kind: 'known', owner: 'any' })
+  const unframed = decodeStateFile(readFileSync(path), { kind: 'known', owner: 'any' })
   return !unframed.ok || !Array.isArray(unframed.contents) || unframed.contents.length > 0
 }
 
 async function read<T>(
-  place: FileLocation & { readonly name: FileKind },
+  place: FileLocation & { readonly name: StateFileKind },
   owner: NodeId,
   decode: (contents: unknown) => T,
 ): Promise<T | undefined> {
-  const bytes = await readPresent(place)
+  const bytes = await readIfPresent(place)
   if (!bytes) return undefined
-  const unframed = unframe(bytes, { kind: place.name, owner })
+  const unframed = decodeStateFile(bytes, { kind: place.name, owner })
   if (!unframed.ok) throw contentError(unframed.code, pathOf(place), unframed.fact)
   try {
     return decode(unframed.contents)
   } catch (thrown) {
-    throw contentError('damaged', pathOf(place), reasonOf(thrown))
+    throw contentError('damaged', pathOf(place), errorMessageOf(thrown))
   }
 }

@@ -1,7 +1,7 @@
 /** The file from which the node's WireGuard key is derived. Without it, the next start makes a new key. */
 
 import { randomBytes } from 'node:crypto'
-import { createFile, pathOf, readPresent } from './durable-file.ts'
+import { createStateFile, pathOf, readIfPresent } from './durable-file.ts'
 import { StoreError } from './store-error.ts'
 
 const name = 'wireguard-secret'
@@ -10,13 +10,13 @@ const name = 'wireguard-secret'
 export async function openWireguardSecret(directory: string): Promise<Uint8Array> {
   const stored = await readWireguardSecret(directory)
   if (stored) return stored
-  await createFile({ directory, name }, Buffer.from(`${randomBytes(32).toString('hex')}\n`))
+  await createStateFile({ directory, name }, Buffer.from(`${randomBytes(32).toString('hex')}\n`))
   return openWireguardSecret(directory)
 }
 
 /** Reads the secret, or returns undefined if it does not exist. Rejects with a StoreError. */
 export async function readWireguardSecret(directory: string): Promise<Uint8Array | undefined> {
-  const text = (await readPresent({ directory, name }))?.toString('latin1').trim()
+  const text = (await readIfPresent({ directory, name }))?.toString('latin1').trim()
   if (text === undefined) return undefined
   if (/^[0-9a-f]{64}$/.test(text)) return Buffer.from(text, 'hex')
   throw new StoreError('damaged', {

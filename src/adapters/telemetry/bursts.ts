@@ -1,19 +1,19 @@
 /** Logs the first notes of a burst and counts the rest, so that logs never flood. */
 
-import type { Level } from '../../core/codes/code.ts'
+import type { SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-export interface Summary {
+export interface SuppressedSummary {
   readonly code: Note['code']
   /** The highest level among the suppressed notes. */
-  readonly level: Level
+  readonly level: SeverityLevel
   readonly suppressed: number
   readonly windowMs: number
 }
 
-export interface Bursts {
-  admit(note: Note, level: Level): boolean
+export interface BurstLimiter {
+  admit(note: Note, level: SeverityLevel): boolean
   close(): void
 }
 
@@ -22,7 +22,10 @@ export interface Bursts {
  * When the window ends, `summarise` reports how many notes were suppressed. Memory is bounded, because there is one
  * window per code and only logged notes add subjects.
  */
-export function limitBursts(clock: Clock, summarise: (summary: Summary) => void): Bursts {
+export function limitBursts(
+  clock: Clock,
+  summarise: (summary: SuppressedSummary) => void,
+): BurstLimiter {
   const windows = new Map<Note['code'], Window>()
   const end = (code: Note['code'], window: Window): void => {
     window.cancel()
@@ -52,7 +55,7 @@ export function limitBursts(clock: Clock, summarise: (summary: Summary) => void)
         window.level = level
       }
       window.suppressed += 1
-      if (gravity[level] > gravity[window.level]) window.level = level
+      if (severity[level] > severity[window.level]) window.level = level
       return false
     },
     close: () => {
@@ -65,17 +68,17 @@ const windowMs = 10_000
 const linesPerSubject = 5
 const linesPerCode = 50
 
-const gravity: Readonly<Record<Level, number>> = { debug: 0, info: 1, warn: 2, error: 3 }
+const severity: Readonly<Record<SeverityLevel, number>> = { debug: 0, info: 1, warn: 2, error: 3 }
 
 class Window {
   readonly endsAt: number
-  level: Level
+  level: SeverityLevel
   suppressed = 0
   cancel: () => void = () => {}
   readonly #bySubject = new Map<string, number>()
   #lines = 0
 
-  constructor(endsAt: number, level: Level) {
+  constructor(endsAt: number, level: SeverityLevel) {
     this.endsAt = endsAt
     this.level = level
   }

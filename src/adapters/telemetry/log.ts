@@ -4,9 +4,9 @@ import { Writable } from 'node:stream'
 import { isatty } from 'node:tty'
 import { type DestinationStream, pino } from 'pino'
 import pretty from 'pino-pretty'
-import type { Description, Level } from '../../core/codes/code.ts'
+import type { CodeDescription, SeverityLevel } from '../../core/codes/code.ts'
 import type { Note } from '../../core/note.ts'
-import { printable } from '../../core/text/printable.ts'
+import { toPrintable } from '../../core/text/printable.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
 import { limitBursts } from './bursts.ts'
@@ -29,7 +29,7 @@ export interface LogOptions {
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error'
   readonly format: 'auto' | 'json' | 'pretty'
   readonly clock: Clock
-  describe(note: Note): Description
+  describe(note: Note): CodeDescription
   /** The file descriptor to write to. 2 is stderr. */
   readonly fd?: number
 }
@@ -48,7 +48,7 @@ export function logTelemetry({ level, format, clock, describe, fd = 2 }: LogOpti
     forPeople ? prettyLines(outlet, fd) : outlet,
   )
   let reportedLost = 0
-  const write = (at: Level, message: string, fields: Fields = {}): void => {
+  const write = (at: SeverityLevel, message: string, fields: Fields = {}): void => {
     const { lost } = outlet
     logger[at](fields, message)
     if (lost === reportedLost || outlet.lost > lost) return
@@ -93,4 +93,4 @@ const prettyLines = (outlet: LogOutput, fd: number): DestinationStream =>
 
 /** Formats a note for people on one line, without control characters. */
 const sentence = (message: string, fix: string): string =>
-  printable(`${message}${fix === '' ? '' : ` -> ${fix}`}`)
+  toPrintable(`${message}${fix === '' ? '' : ` -> ${fix}`}`)

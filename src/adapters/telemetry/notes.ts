@@ -1,16 +1,19 @@
 /** Passes each note to the log, the metrics and subscribers, and remembers the latest ones. */
 
 import type { Note } from '../../core/note.ts'
-import type { Operator } from '../../ports/operator.ts'
-import type { Noted, Telemetry } from '../../ports/telemetry.ts'
+import type { AgentControl } from '../../ports/operator.ts'
+import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
 
-export type FanOut = Telemetry & Pick<Operator, 'watch'>
+export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>
 
 /**
  * Forwards each note to all sinks and listeners. If a listener throws, `lost` is called and the other listeners still
  * get the note.
  */
-export function fanOut(sinks: readonly Telemetry[], lost: (thrown: unknown) => void): FanOut {
+export function createNoteFanOut(
+  sinks: readonly Telemetry[],
+  lost: (thrown: unknown) => void,
+): NoteFanOut {
   const listeners = new Set<(note: Note) => void>()
   return {
     note: (note) => {
@@ -34,13 +37,13 @@ export function fanOut(sinks: readonly Telemetry[], lost: (thrown: unknown) => v
   }
 }
 
-export interface History extends Telemetry {
-  last(count: number): readonly Noted[]
+export interface NoteHistory extends Telemetry {
+  last(count: number): readonly TimestampedNote[]
 }
 
-export function rememberNotes(wallMs: () => number, most = notesMax): History {
+export function createNoteHistory(wallMs: () => number, most = notesMax): NoteHistory {
   // A ring buffer. Once it is full, `next` is the oldest note.
-  const ring: Noted[] = []
+  const ring: TimestampedNote[] = []
   let next = 0
   return {
     note: (note: Note) => {

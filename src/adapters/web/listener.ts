@@ -5,9 +5,9 @@ import { readFileSync } from 'node:fs'
 import { createServer, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
-import { type Listener, unusable } from '../../ports/listener.ts'
-import { CodedError, reasonOf } from '../../ports/thrown.ts'
-import { writtenText } from '../../wire/files/text.ts'
+import { type ClosableListener, describeListenError } from '../../ports/listener.ts'
+import { CodedError, errorMessageOf } from '../../ports/thrown.ts'
+import { decodeText } from '../../wire/files/text.ts'
 
 export interface WebEndpoint {
   readonly host: string
@@ -38,7 +38,7 @@ export async function listenOnWeb(
   { host, port, names, tls }: WebEndpoint,
   flag: '--metrics-listen' | '--ui-listen',
   answer: RequestListener,
-): Promise<Listener> {
+): Promise<ClosableListener> {
   const server = tls ? tlsServer(tls, flag) : createServer({ maxHeaderSize: headerBytesMax })
   server.maxConnections = connectionsMax
   server.headersTimeout = requestMsMax
@@ -49,11 +49,15 @@ export async function listenOnWeb(
     connection.once('close', () => connections.delete(connection))
   })
   server.on('request', (request, response) => {
-    for (const [name, value] of Object.entries(cautions)) response.setHeader(name, value)
+    for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
     if (!isOwnHost(request.headers.host ?? '', names))
-      return reply(response, 421, 'This agent does not answer to that host name (see webName).')
+      return replyWithText(
+        response,
+        421,
+        'This agent does not answer to that host name (see webName).',
+      )
     if (request.method !== 'GET' && request.method !== 'HEAD')
-      return reply(response, 405, 'Only GET and HEAD are answered.')
+      return replyWithText(response, 405, 'Only GET and HEAD are answered.')
     try {
       answer(request, response)
     } catch {
@@ -63,7 +67,7 @@ export async function listenOnWeb(
     }
   })
   await once(server.listen({ host, port }), 'listening').catch((thrown) => {
-    throw new WebError(...unusable(thrown, { host, port }, flag))
+    throw new WebError(...describeListenError(thrown, { host, port }, flag))
   })
   // Once the server is listening, errors affect only single clients and can be ignored.
   server.on('error', () => {})
@@ -77,14 +81,14 @@ export async function listenOnWeb(
 }
 
 /** Answers with one line of text. */
-export function reply(response: ServerResponse, status: number, text: string): void {
+export function replyWithText(response: ServerResponse, status: number, text: string): void {
   response.writeHead(status, plain).end(`${text}\n`)
 }
 
 const plain = { 'content-type': 'text/plain; charset=utf-8' }
 
 /** The default security headers. Pages that need more permissions override them. */
-const cautions: Readonly<Record<string, string>> = {
+const securityHeaders: Readonly<Record<string, string>> = {
   'cache-control': 'no-store',
   'content-security-policy': "default-src 'none'; frame-ancestors 'none'",
   'cross-origin-resource-policy': 'same-origin',
@@ -114,7 +118,7 @@ function tlsServer({ certificate, key, clientCa }: WebTls, flag: string): Server
     return createTlsServer({ ...files, ...clients, maxHeaderSize: headerBytesMax })
   } catch (thrown) {
     throw new WebError(
-      `the certificate for ${flag} cannot be used (${reasonOf(thrown)})`,
+      `the certificate for ${flag} cannot be used (${errorMessageOf(thrown)})`,
       'check --web-cert-file, --web-key-file and --web-client-ca-file: they must be PEM',
     )
   }
@@ -122,10 +126,10 @@ function tlsServer({ certificate, key, clientCa }: WebTls, flag: string): Server
 
 function read(file: string): Buffer {
   try {
-    return Buffer.from(writtenText(readFileSync(file)))
+    return Buffer.from(decodeText(readFileSync(file)))
   } catch (thrown) {
     throw new WebError(
-      `cannot read ${file} (${reasonOf(thrown)})`,
+      `cannot read ${file} (${errorMessageOf(thrown)})`,
       'name a PEM file that the agent can read',
     )
   }

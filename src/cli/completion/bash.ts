@@ -1,26 +1,32 @@
 /** Generates the completion script for bash. */
 
-import { type Flag, inNotation, type Step, type Word, withSubcommands } from './grammar.ts'
+import {
+  type CommandGrammar,
+  type CompletionValue,
+  createValueFormatter,
+  type FlagGrammar,
+  flattenCommands,
+} from './grammar.ts'
 
 /**
  * The script splits the command line itself, because bash also splits at colons, which IPv6 addresses contain.
  * Candidates from the agent are matched as plain strings, because `compgen -W` would expand them as shell code.
  */
-export const bashScript = (program: Step): string => `# bash completion of starling
+export const bashScript = (program: CommandGrammar): string => `# bash completion of starling
 # Written by: starling completion bash
 
 _starling_at() {
   # What the command $1 knows: further commands, options, what its values are
   commands='' options='' values=''
   case $1 in
-${withSubcommands(program).map(stepCase).join('\n')}
+${flattenCommands(program).map(stepCase).join('\n')}
   esac
 }
 
 _starling_option() {
   # What the value of option $2 of command $1 is; empty: it takes none
   case "$1 $2" in
-${withSubcommands(program).flatMap(optionCases).join('\n')}
+${flattenCommands(program).flatMap(optionCases).join('\n')}
   *) kind='' ;;
   esac
 }
@@ -91,26 +97,27 @@ _starling() {
 complete -F _starling starling
 `
 
-function stepCase({ path, steps, flags, values, isVariadic }: Step): string {
+function stepCase({ path, steps, flags, values, isVariadic }: CommandGrammar): string {
   const commands = steps.map((step) => step.path.at(-1)).join(' ')
   const options = flags.flatMap(({ names }) => names).join(' ')
   const kinds = [...values.map(kindOf), ...(isVariadic ? ['*'] : [])].join(';')
   return `  '${path.join(' ')}') commands='${commands}' options='${options}' values='${kinds}' ;;`
 }
 
-const optionCases = ({ path, flags }: Step): string[] =>
+const optionCases = ({ path, flags }: CommandGrammar): string[] =>
   flags.filter(takesValue).map(({ names, value }) => {
     const patterns = names.map((name) => `'${path.join(' ')} ${name}'`).join(' | ')
     return `  ${patterns}) kind='${kindOf(value)}' ;;`
   })
 
-const takesValue = (flag: Flag): flag is Flag & { value: Word } => flag.value !== undefined
+const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: CompletionValue } =>
+  flag.value !== undefined
 
 /** Encodes a value type for the bash script. `any` means no completions, and does not clash with a command name. */
-const kindOf = inNotation({
+const kindOf = createValueFormatter({
   anything: 'any',
   file: 'file',
   directory: 'directory',
   oneOf: (words) => words,
-  asked: (what) => `ask:${what}`,
+  fromAgent: (what) => `ask:${what}`,
 })

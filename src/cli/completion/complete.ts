@@ -3,33 +3,38 @@
  * agent is running.
  */
 
-import { type ApiClient, ApiError, talkTo } from '../../api/client.ts'
-import { usualSocket } from '../../config/socket-path.ts'
+import { type ApiClient, ApiError, withApiClient } from '../../api/client.ts'
+import { socketFromEnvironment } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
-import type { AgentList } from './grammar.ts'
+import type { AgentCompletionKind } from './grammar.ts'
 
 /** The timeout is short, because the user has pressed Tab and is waiting. */
-const patienceMs = 1_000
+const completionTimeoutMs = 1_000
 
-export async function complete(what: AgentList, line: readonly string[]): Promise<number> {
-  const words = await wordsFor(what, line, patienceMs)
+export async function complete(
+  what: AgentCompletionKind,
+  line: readonly string[],
+): Promise<number> {
+  const words = await fetchCompletions(what, line, completionTimeoutMs)
   if (words.length > 0) console.log(words.join('\n'))
   return exitCode.fine
 }
 
 /** Fetches completions from the agent. `line` holds the words typed so far, which may include `--socket`. */
-export async function wordsFor(
-  what: AgentList,
+export async function fetchCompletions(
+  what: AgentCompletionKind,
   line: readonly string[],
   timeoutMs: number,
 ): Promise<readonly string[]> {
-  const words = await talkTo(socketIn(line), (agent) => asked[what](agent, timeoutMs))
+  const words = await withApiClient(socketIn(line), (agent) =>
+    completionQueries[what](agent, timeoutMs),
+  )
   return words instanceof ApiError ? [] : [...new Set(words)].filter(isPlain).slice(0, wordsMax)
 }
 
 type Ask = (agent: ApiClient, timeoutMs: number) => Promise<readonly string[]>
 
-const asked: Readonly<Record<AgentList, Ask>> = {
+const completionQueries: Readonly<Record<AgentCompletionKind, Ask>> = {
   nodes: async (agent, timeoutMs) => {
     const { peers } = await agent.call('Peers', {}, timeoutMs)
     return peers.filter(({ self }) => !self).map(({ name }) => name)
@@ -51,5 +56,5 @@ function socketIn(line: readonly string[]): string {
   const at = line.findIndex((word) => word === '--socket' || word.startsWith('--socket='))
   const word = line[at] ?? ''
   const given = word.includes('=') ? word.slice(word.indexOf('=') + 1) : line[at + 1]
-  return (at >= 0 && given) || usualSocket()
+  return (at >= 0 && given) || socketFromEnvironment()
 }

@@ -5,7 +5,7 @@ import { catalogueOf } from '../../messages/catalogue.ts'
 import type { CommandRunner } from '../command-runner.ts'
 import { codeNames } from '../help.ts'
 import { exitCode } from '../session.ts'
-import { describeSettings } from '../settings-help.ts'
+import { addSettingsHelp } from '../settings-help.ts'
 import { bashScript } from './bash.ts'
 import { fishScript } from './fish.ts'
 import { grammarOf } from './grammar.ts'
@@ -25,6 +25,6 @@ export function completionScript(
   { program, features }: Pick<CommandRunner, 'program' | 'features'>,
   shell: Shell,
 ): string {
-  describeSettings(program, schemaOf(features))
+  addSettingsHelp(program, schemaOf(features))
   return scripts[shell](grammarOf(program, codeNames(catalogueOf(features))))
 }

@@ -1,8 +1,14 @@
 /** Generates the completion script for fish. */
 
-import { type Flag, inNotation, type Step, shortened, withSubcommands } from './grammar.ts'
+import {
+  type CommandGrammar,
+  createValueFormatter,
+  type FlagGrammar,
+  firstSentence,
+  flattenCommands,
+} from './grammar.ts'
 
-export const fishScript = (program: Step): string => `# fish completion of starling
+export const fishScript = (program: CommandGrammar): string => `# fish completion of starling
 # Written by: starling completion fish
 
 function __starling_words
@@ -27,36 +33,36 @@ function __starling_ask
 end
 
 complete -c starling -f
-${withSubcommands(program).flatMap(stepLines).join('\n')}
+${flattenCommands(program).flatMap(stepLines).join('\n')}
 `
 
-function stepLines({ path, steps, flags, values }: Step): string[] {
+function stepLines({ path, steps, flags, values }: CommandGrammar): string[] {
   const at = `-n '__starling_at${path.map((word) => ` ${word}`).join('')}'`
   const within = path.length === 0 ? at : `-n '__starling_in ${path.join(' ')}'`
   return [
     ...steps.map(
       (step) =>
-        `complete -c starling ${at} -f -a ${step.path.at(-1)} -d ${quoted(shortened(step.about))}`,
+        `complete -c starling ${at} -f -a ${step.path.at(-1)} -d ${quoted(firstSentence(step.about))}`,
     ),
     ...flags.map((flag) => `complete -c starling ${within} ${flagText(flag)}`),
     ...values.slice(0, 1).map((value) => `complete -c starling ${within} ${wordText(value)}`),
   ]
 }
 
-function flagText({ names, about, value }: Flag): string {
+function flagText({ names, about, value }: FlagGrammar): string {
   const spelt = names.map((name) =>
     name.startsWith('--') ? `-l ${name.slice(2)}` : `-s ${name.slice(1)}`,
   )
   const takes = value === undefined ? '' : ` -r ${wordText(value)}`
-  return `${spelt.join(' ')}${takes} -d ${quoted(shortened(about))}`
+  return `${spelt.join(' ')}${takes} -d ${quoted(firstSentence(about))}`
 }
 
-const wordText = inNotation({
+const wordText = createValueFormatter({
   anything: '-f',
   file: '-F',
   directory: `-f -a '(__fish_complete_directories)'`,
   oneOf: (words) => `-f -a ${quoted(words)}`,
-  asked: (what) => `-f -a '(__starling_ask ${what})'`,
+  fromAgent: (what) => `-f -a '(__starling_ask ${what})'`,
 })
 
 const quoted = (text: string): string => `'${text.replace(/[\\']/g, '\\$&')}'`

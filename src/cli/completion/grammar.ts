@@ -2,30 +2,30 @@
 
 import type { Argument, Command, Option } from 'commander'
 
-export type Word =
+export type CompletionValue =
   | { readonly type: 'anything' | 'file' | 'directory' }
   | { readonly type: 'one-of'; readonly words: readonly string[] }
   /** Values that `starling complete` fetches from the running agent. */
-  | { readonly type: 'asked'; readonly what: AgentList }
+  | { readonly type: 'from-agent'; readonly what: AgentCompletionKind }
 
-export type AgentList = 'nodes' | 'announced' | 'places'
+export type AgentCompletionKind = 'nodes' | 'announced' | 'places'
 
-export interface Flag {
+export interface FlagGrammar {
   /** All spellings, such as `-V` and `--version`. */
   readonly names: readonly string[]
   readonly about: string
   /** Undefined if the flag takes no value. */
-  readonly value: Word | undefined
+  readonly value: CompletionValue | undefined
   readonly isRepeatable: boolean
 }
 
-export interface Step {
+export interface CommandGrammar {
   /** The command and its subcommands, such as `['ip', 'list']`. */
   readonly path: readonly string[]
   readonly about: string
-  readonly steps: readonly Step[]
-  readonly flags: readonly Flag[]
-  readonly values: readonly Word[]
+  readonly steps: readonly CommandGrammar[]
+  readonly flags: readonly FlagGrammar[]
+  readonly values: readonly CompletionValue[]
   /** The last value may be repeated. */
   readonly isVariadic: boolean
 }
@@ -34,8 +34,8 @@ export interface Step {
  * Derives the completion grammar from the command tree. `topics` lists the arguments of `starling help` other than
  * command names.
  */
-export function grammarOf(program: Command, topics: readonly string[]): Step {
-  const commands = program.commands.filter(isShown).map((each) => each.name())
+export function grammarOf(program: Command, topics: readonly string[]): CommandGrammar {
+  const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
   return stepOf(program, [], new Map([['help', oneOf([...commands, ...topics])]]))
 }
 
@@ -43,33 +43,37 @@ export function grammarOf(program: Command, topics: readonly string[]): Step {
 interface Notation extends Readonly<Record<'anything' | 'file' | 'directory', string>> {
   /** `words` is a space-separated list. */
   oneOf(words: string): string
-  asked(what: AgentList): string
+  fromAgent(what: AgentCompletionKind): string
 }
 
-export const inNotation =
+export const createValueFormatter =
   (notation: Notation) =>
-  (word: Word): string => {
+  (word: CompletionValue): string => {
     if (word.type === 'one-of') return notation.oneOf(word.words.join(' '))
-    return word.type === 'asked' ? notation.asked(word.what) : notation[word.type]
+    return word.type === 'from-agent' ? notation.fromAgent(word.what) : notation[word.type]
   }
 
 /** Returns the first sentence of a description, so that it fits in a shell's completion menu. */
-export const shortened = (about: string): string =>
+export const firstSentence = (about: string): string =>
   about.replace(/([a-z)])[.:;] .*$/s, '$1').replace(/\.$/, '')
 
-export const withSubcommands = (step: Step): Step[] => [
+export const flattenCommands = (step: CommandGrammar): CommandGrammar[] => [
   step,
-  ...step.steps.flatMap(withSubcommands),
+  ...step.steps.flatMap(flattenCommands),
 ]
 
-function stepOf(command: Command, path: readonly string[], known: ReadonlyMap<string, Word>): Step {
+function stepOf(
+  command: Command,
+  path: readonly string[],
+  known: ReadonlyMap<string, CompletionValue>,
+): CommandGrammar {
   const name = path.join(' ')
   const { registeredArguments: values } = command
   return {
     path,
     about: command.description(),
     steps: command.commands
-      .filter(isShown)
+      .filter(isVisibleCommand)
       .map((each) => stepOf(each, [...path, each.name()], known)),
     // Both lists are needed: the visible options omit most settings, and `command.options` omits `--help`.
     flags: [...new Set([...command.options, ...command.createHelp().visibleOptions(command)])].map(
@@ -80,10 +84,10 @@ function stepOf(command: Command, path: readonly string[], known: ReadonlyMap<st
   }
 }
 
-export const isShown = (command: Command): boolean =>
+export const isVisibleCommand = (command: Command): boolean =>
   command.parent?.createHelp().visibleCommands(command.parent).includes(command) ?? true
 
-function flagOf(option: Option): Flag {
+function flagOf(option: Option): FlagGrammar {
   const names = [option.short, option.long].filter((each) => each !== undefined)
   const value = /[<[](.*?)(\.\.\.)?[>\]]$/.exec(option.flags)?.[1]
   return {
@@ -95,18 +99,18 @@ function flagOf(option: Option): Flag {
 }
 
 /** Derives the type of a flag's value from its placeholder in the help, such as `<path>`. */
-function flagWord(name: string): Word {
+function flagWord(name: string): CompletionValue {
   if (name === 'path' || name === 'file') return { type: 'file' }
   if (name === 'directory') return { type: 'directory' }
   return name.includes('|') ? oneOf(name.split('|')) : { type: 'anything' }
 }
 
-function valueWord(command: string, argument: Argument): Word {
+function valueWord(command: string, argument: Argument): CompletionValue {
   if (argument.argChoices) return oneOf(argument.argChoices)
-  if (command === 'evict') return { type: 'asked', what: 'nodes' }
-  if (command === 'withdraw') return { type: 'asked', what: 'announced' }
-  if (command === 'explain') return { type: 'asked', what: 'places' }
+  if (command === 'evict') return { type: 'from-agent', what: 'nodes' }
+  if (command === 'withdraw') return { type: 'from-agent', what: 'announced' }
+  if (command === 'explain') return { type: 'from-agent', what: 'places' }
   return argument.name() === 'file' ? { type: 'file' } : { type: 'anything' }
 }
 
-const oneOf = (words: readonly string[]): Word => ({ type: 'one-of', words })
+const oneOf = (words: readonly string[]): CompletionValue => ({ type: 'one-of', words })

@@ -1,8 +1,14 @@
 /** Generates the completion script for zsh. */
 
-import { type Flag, inNotation, type Step, shortened, withSubcommands } from './grammar.ts'
+import {
+  type CommandGrammar,
+  createValueFormatter,
+  type FlagGrammar,
+  firstSentence,
+  flattenCommands,
+} from './grammar.ts'
 
-export const zshScript = (program: Step): string => `#compdef starling
+export const zshScript = (program: CommandGrammar): string => `#compdef starling
 # zsh completion of starling
 # Written by: starling completion zsh
 
@@ -14,7 +20,7 @@ _starling_ask() {
   (($#found)) && compadd "\${(@)argv[1,-2]}" -a found
 }
 
-${withSubcommands(program).map(stepFunction).join('\n\n')}
+${flattenCommands(program).map(stepFunction).join('\n\n')}
 
 _starling() {
   local -a _starling_line=($words)
@@ -29,7 +35,7 @@ else
 fi
 `
 
-function stepFunction({ path, steps, flags, values, isVariadic }: Step): string {
+function stepFunction({ path, steps, flags, values, isVariadic }: CommandGrammar): string {
   const name = nameOf(path)
   const specs = [
     ...flags.map(flagSpec),
@@ -47,7 +53,7 @@ function stepFunction({ path, steps, flags, values, isVariadic }: Step): string 
   case $state in
   command)
     local -a commands=(
-${steps.map((step) => `      ${quoted(`${step.path.at(-1)}:${shortened(step.about)}`)}`).join('\n')}
+${steps.map((step) => `      ${quoted(`${step.path.at(-1)}:${firstSentence(step.about)}`)}`).join('\n')}
     )
     _describe command commands ;;
   below)
@@ -64,8 +70,8 @@ ${steps.map((step) => `    ${step.path.at(-1)}) ${nameOf(step.path)} ;;`).join('
 
 const nameOf = (path: readonly string[]): string => ['_starling_at', ...path].join('_')
 
-function flagSpec({ names, about, value, isRepeatable }: Flag): string {
-  const text = `[${shortened(about).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${action(value)}` : ''}`
+function flagSpec({ names, about, value, isRepeatable }: FlagGrammar): string {
+  const text = `[${firstSentence(about).replace(/[\][:\\]/g, '\\$&')}]${value ? `: :${action(value)}` : ''}`
   const others = isRepeatable ? '*' : names.length > 1 ? `(${names.join(' ')})` : ''
   // With `=`, the value may be in the same word or in the next one.
   const spelt = names.map((name) => (value && name.startsWith('--') ? `${name}=` : name))
@@ -73,13 +79,13 @@ function flagSpec({ names, about, value, isRepeatable }: Flag): string {
   return `${quoted(others)}{${spelt.join(',')}}${quoted(text)}`
 }
 
-const action = inNotation({
+const action = createValueFormatter({
   // In zsh, a single space as the action offers no completions.
   anything: ' ',
   file: '_files',
   directory: '_files -/',
   oneOf: (words) => `(${words})`,
-  asked: (what) => `_starling_ask ${what}`,
+  fromAgent: (what) => `_starling_ask ${what}`,
 })
 
 const quoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`

@@ -4,12 +4,18 @@
  */
 
 import { createHmac } from 'node:crypto'
-import { type Address, address, bitsOf, type Family, parseAddress } from '../../core/ip/address.ts'
-import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import {
+  type Address,
+  address,
+  addressBits,
+  type Family,
+  parseAddress,
+} from '../../core/ip/address.ts'
+import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 
 export type Anonymize = (text: string) => string
 
-export function anonymizer(
+export function createAnonymizer(
   names: readonly { readonly name: string; readonly kind: string }[],
   key: Uint8Array,
 ): Anonymize {
@@ -94,10 +100,10 @@ class Labels {
 }
 
 /** Special-purpose address blocks, which are not anonymized. */
-const whole = ['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3', '::/127', 'ff00::/8'].map(block)
+const unchangedBlocks = ['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3', '::/127', 'ff00::/8'].map(block)
 
 /** An address in one of these blocks is mapped within the block, so that private addresses remain private. */
-const starts = [
+const privateBlocks = [
   ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', '169.254.0.0/16'],
   ...['fc00::/7', 'fe80::/64'],
 ].map(block)
@@ -120,7 +126,7 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
   const isFlipped = (before: string, family: Family): bigint => {
     const known = flips.get(`${family}${before}`)
     if (known !== undefined) return known
-    const isOnPath = starts.some(
+    const isOnPath = privateBlocks.some(
       (start) =>
         start.family === family &&
         before.length < start.length &&
@@ -135,14 +141,14 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
     const text = bitsText(value, family)
     let mask = 0n
     for (let at = 0; at < bits; at += 1) {
-      mask |= isFlipped(text.slice(0, at), family) << BigInt(bitsOf(family) - 1 - at)
+      mask |= isFlipped(text.slice(0, at), family) << BigInt(addressBits(family) - 1 - at)
     }
     return address(family, value ^ mask)
   }
   return (found, lengthText) => {
     const parsed = parseAddress(found.split('/')[0] ?? '')
-    if (!parsed || whole.some((kept) => holds(kept, parsed))) return found
-    const most = bitsOf(parsed.family) - keptBits
+    if (!parsed || unchangedBlocks.some((kept) => containsAddress(kept, parsed))) return found
+    const most = addressBits(parsed.family) - keptBits
     // The host bits of a network stay zero.
     const isNetwork = lengthText !== undefined && parsePrefix(found) !== undefined
     const bits = isNetwork ? Math.min(most, Number(lengthText)) : most
@@ -152,4 +158,4 @@ function prefixPreserving(key: Uint8Array): (text: string, length: string | unde
 }
 
 const bitsText = (value: bigint, family: Family): string =>
-  value.toString(2).padStart(bitsOf(family), '0')
+  value.toString(2).padStart(addressBits(family), '0')

@@ -6,22 +6,22 @@ import { hostname, release } from 'node:os'
 import { stripVTControlCharacters } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { createTar, type TarFileInput } from 'nanotar'
-import { ask, known } from '../../adapters/doctor/fact.ts'
-import { run } from '../../adapters/firewall/program.ts'
+import { knownFact, readProgramOutput } from '../../adapters/doctor/fact.ts'
+import { runProgram } from '../../adapters/firewall/program.ts'
 import { createFile } from '../../adapters/host/whole-file.ts'
-import { ApiError, talkTo } from '../../api/client.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import type * as api from '../../wire/proto/starling.ts'
-import { answerMs } from '../session.ts'
+import { queryTimeoutMs } from '../session.ts'
 import { eventJson } from '../watch.ts'
-import { type Anonymize, anonymizer } from './anonymize.ts'
-import type { Facts, GatewayProbe, Line, Verdict } from './check.ts'
-import { namesIn } from './names.ts'
-import { reportText } from './report.ts'
+import { type Anonymize, createAnonymizer } from './anonymize.ts'
+import type { CheckVerdict, DoctorFacts, GatewayProbe, ReportLine } from './check.ts'
+import { collectSensitiveNames } from './names.ts'
+import { formatReport } from './report.ts'
 
-export interface Report {
-  readonly verdict: Verdict
-  readonly lines: readonly Line[]
+export interface DoctorReport {
+  readonly verdict: CheckVerdict
+  readonly lines: readonly ReportLine[]
   readonly reachability: readonly GatewayProbe[]
 }
 
@@ -31,22 +31,25 @@ export interface BundleOptions {
   readonly anonymize: boolean
   /** Strings to mask wherever they occur in the bundle. */
   readonly secrets: readonly string[]
-  readonly facts: Facts
+  readonly facts: DoctorFacts
   /** The settings that an agent started here would have. Used when no agent answers. */
   readonly settings: readonly api.SettingMessage[]
-  readonly report: Report
+  readonly report: DoctorReport
 }
 
 /** Returns an error message if `path` already exists, or else undefined. */
-export const refusal = (path: string): string | undefined =>
+export const checkBundlePath = (path: string): string | undefined =>
   existsSync(path) ? `${path} is there already: remove it, or name another file` : undefined
 
 /** Writes the bundle. Resolves with an error message, or with undefined on success. */
-export async function packBundle(options: BundleOptions): Promise<string | undefined> {
+export async function writeBundle(options: BundleOptions): Promise<string | undefined> {
   const { facts, path, socket } = options
   // Fetch leases and events here: no check uses them, so they are not in `facts`.
-  const answers = await talkTo(socket, (agent) =>
-    Promise.all([agent.call('Leases', {}, answerMs), agent.call('Events', { last: 0 }, answerMs)]),
+  const answers = await withApiClient(socket, (agent) =>
+    Promise.all([
+      agent.call('Leases', {}, queryTimeoutMs),
+      agent.call('Events', { last: 0 }, queryTimeoutMs),
+    ]),
   )
   const [leases, { events }] = answers instanceof ApiError ? [undefined, { events: [] }] : answers
   const settings = facts.agent?.settings ?? options.settings
@@ -68,7 +71,7 @@ export async function packBundle(options: BundleOptions): Promise<string | undef
     },
     texts: {
       'doctor.txt': stripVTControlCharacters(
-        reportText(options.report.lines, facts.reachability).join('\n'),
+        formatReport(options.report.lines, facts.reachability).join('\n'),
       ),
     },
     lines: { 'events.jsonl': events.map((event) => JSON.parse(eventJson(event))) },
@@ -76,8 +79,8 @@ export async function packBundle(options: BundleOptions): Promise<string | undef
   await addHost(contents, facts, missing)
   contents.texts['missing.txt'] = missing.join('\n')
   const replace = options.anonymize
-    ? anonymizer(
-        namesIn({
+    ? createAnonymizer(
+        collectSensitiveNames({
           agent: facts.agent,
           leases: leases?.leases ?? [],
           events,
@@ -96,8 +99,8 @@ export async function packBundle(options: BundleOptions): Promise<string | undef
     await createFile(path, gzipSync(archive), 0o600)
     return undefined
   } catch (thrown) {
-    const code = codeOf(thrown)
-    if (code === 'EEXIST') return refusal(path)
+    const code = errorCodeOf(thrown)
+    if (code === 'EEXIST') return checkBundlePath(path)
     return `${path} cannot be written (${code}): name a file where you may write`
   }
 }
@@ -149,7 +152,7 @@ function scrubbed(text: string, secrets: readonly string[]): string {
 
 const mask = '********'
 
-async function addHost(contents: Contents, facts: Facts, missing: string[]): Promise<void> {
+async function addHost(contents: Contents, facts: DoctorFacts, missing: string[]): Promise<void> {
   const shows = [
     ...[4, 6].flatMap((family) => [
       { name: `ip-route${family}.json`, words: [`-${family}`, 'route', 'show', 'table', 'all'] },
@@ -158,13 +161,13 @@ async function addHost(contents: Contents, facts: Facts, missing: string[]): Pro
     ...['addr', 'link', 'neigh'].map((what) => ({ name: `ip-${what}.json`, words: [what] })),
   ]
   for (const { name, words } of shows) {
-    const shown = await ask('ip', '-j', ...words)
+    const shown = await readProgramOutput('ip', '-j', ...words)
     if (shown.isKnown) contents.objects[name] = JSON.parse(shown.value.trim() || '[]')
     else missing.push(`${name}: ${shown.why}; ${shown.fix}`)
   }
-  // Try `run` first, because it picks an nft binary that can read this host's rules.
-  const ruleset = await run(['nft', 'list', 'ruleset']).then(known, () =>
-    ask('nft', 'list', 'ruleset'),
+  // Try `runProgram` first, because it picks an nft binary that can read this host's rules.
+  const ruleset = await runProgram(['nft', 'list', 'ruleset']).then(knownFact, () =>
+    readProgramOutput('nft', 'list', 'ruleset'),
   )
   if (ruleset.isKnown) contents.texts['nft.txt'] = ruleset.value
   else missing.push(`nft.txt: ${ruleset.why}; ${ruleset.fix}`)
@@ -175,11 +178,11 @@ async function addHost(contents: Contents, facts: Facts, missing: string[]): Pro
   } else missing.push(`iptables: ${facts.iptables.why}; ${facts.iptables.fix}`)
 }
 
-async function versions(facts: Facts): Promise<object> {
+async function versions(facts: DoctorFacts): Promise<object> {
   const output = await Promise.all(
     [['ip', '-V'] as const, ['nft', '-v'] as const, ['iptables', '-V'] as const].map(
       async ([program, flag]) => {
-        const answer = await ask(program, flag)
+        const answer = await readProgramOutput(program, flag)
         return [program, answer.isKnown ? answer.value.trim() : answer.why] as const
       },
     ),

@@ -1,73 +1,77 @@
 /** Types for the doctor's checks and the facts that they use. */
 
-import type { Fact } from '../../adapters/doctor/fact.ts'
+import type { HostFact } from '../../adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../adapters/doctor/forwarding.ts'
-import type { Kernel, Module } from '../../adapters/doctor/modules.ts'
+import type { KernelModule, KernelModules } from '../../adapters/doctor/modules.ts'
 import type { Sysctls } from '../../adapters/doctor/network.ts'
 import type { HostRoutes } from '../../adapters/doctor/routes.ts'
-import type { Docker, Networkd, NetworkManager } from '../../adapters/doctor/services.ts'
-import type { StateDirectory, Write } from '../../adapters/doctor/state-directory.ts'
-import type { Flavour } from '../../adapters/firewall/flavours.ts'
-import type { Answer } from '../../adapters/host/probe.ts'
+import type {
+  DockerFacts,
+  NetworkdFacts,
+  NetworkManagerFacts,
+} from '../../adapters/doctor/services.ts'
+import type { FsyncResult, StateDirectorySpace } from '../../adapters/doctor/state-directory.ts'
+import type { IptablesVariant } from '../../adapters/firewall/flavours.ts'
+import type { TcpProbeResult } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-/** The result of a check. `unknown` means that the check could not run, which is neither a pass nor a failure. */
-export type Verdict = 'ok' | 'warn' | 'fail' | 'unknown'
+/** The result of a check. `unknownFinding` means that the check could not run, which is neither a pass nor a failure. */
+export type CheckVerdict = 'ok' | 'warn' | 'fail' | 'unknown'
 
-export type Group = 'host' | 'network' | 'firewall' | 'containers' | 'cluster'
+export type CheckGroup = 'host' | 'network' | 'firewall' | 'containers' | 'cluster'
 
-export interface Finding {
-  /** `ok`, `warn`, `fail` or `unknown` (it could not be checked). */
-  readonly verdict: Verdict
+export interface CheckFinding {
+  /** `ok`, `warningFinding`, `failureFinding` or `unknownFinding` (it could not be checked). */
+  readonly verdict: CheckVerdict
   /** What was found. */
   readonly message: string
   /** How to fix the problem. Empty if there is none. */
   readonly mend: string
 }
 
-export interface Line extends Finding {
+export interface ReportLine extends CheckFinding {
   /** `host`, `network`, `firewall`, `containers` or `cluster`. */
-  readonly group: Group
+  readonly group: CheckGroup
   /** Stable name of the check. */
   readonly code: string
 }
 
-export interface Check<Known extends Facts = Facts> {
+export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
   readonly code: string
   /** The section of the report in which a feature's check appears. */
-  readonly group?: Group
+  readonly group?: CheckGroup
   /** For the documentation: when the check warns or fails, and why that matters. */
   readonly wrong: string
   /** For the documentation: general advice on fixing the problem. */
   readonly fix: string
   /** Returns an empty list if the check does not apply to this host. */
-  judge(facts: Known): Findings
+  evaluate(facts: Known): CheckFindings
 }
 
 /**
  * A feature's additions to `starling doctor`. Its checks receive the common facts, merged with the result of `gather`.
  */
 export interface FeatureChecks {
-  readonly checks?: readonly Check[]
-  gather?(facts: Facts): Promise<object>
-  needs?(setup: Setup): readonly Need[]
+  readonly checks?: readonly DoctorCheck[]
+  gather?(facts: DoctorFacts): Promise<object>
+  needs?(setup: DoctorSettings): readonly ModuleRequirement[]
 }
 
-export type Findings = Finding | readonly Finding[]
+export type CheckFindings = CheckFinding | readonly CheckFinding[]
 
-export interface Facts {
-  readonly setup: Setup
+export interface DoctorFacts {
+  readonly setup: DoctorSettings
   /** Undefined if no agent answers. */
   readonly agent: AgentFacts | undefined
   /** Why no agent answers. */
   readonly absence: string
   readonly ownSoftware: string
-  readonly netAdmin: Fact<boolean>
-  readonly kernel: Kernel
-  readonly featureNeeds: readonly Need[]
-  readonly state: Fact<StateDirectory>
-  readonly write: Write
+  readonly netAdmin: HostFact<boolean>
+  readonly kernel: KernelModules
+  readonly featureNeeds: readonly ModuleRequirement[]
+  readonly state: HostFact<StateDirectorySpace>
+  readonly write: FsyncResult
   /** Links in this network namespace. */
   readonly links: ReadonlyMap<string, number>
   readonly sysctls: Sysctls
@@ -75,11 +79,11 @@ export interface Facts {
   readonly routes: HostRoutes
   /** The interface that leads to other hosts. Empty if unknown. */
   readonly uplink: string
-  readonly networkd: Fact<Networkd>
-  readonly networkManager: Fact<NetworkManager>
-  readonly docker: Fact<Docker>
-  readonly iptables: Fact<readonly Flavour[]>
-  readonly forwarding: Fact<readonly ForwardingChain[]>
+  readonly networkd: HostFact<NetworkdFacts>
+  readonly networkManager: HostFact<NetworkManagerFacts>
+  readonly docker: HostFact<DockerFacts>
+  readonly iptables: HostFact<readonly IptablesVariant[]>
+  readonly forwarding: HostFact<readonly ForwardingChain[]>
   /** The address families for which starling has enabled forwarding and no firewall restricts it. */
   readonly unlimited: readonly (4 | 6)[]
   readonly seeds: readonly SeedFacts[]
@@ -89,8 +93,8 @@ export interface Facts {
 }
 
 /** Kernel modules that a setting requires. */
-export interface Need {
-  readonly modules: readonly Module[]
+export interface ModuleRequirement {
+  readonly modules: readonly KernelModule[]
   /** A clause that says what breaks if one of the modules is missing. */
   readonly loss: string
   /** True if only some hosts with this setting need the modules. */
@@ -112,7 +116,7 @@ export interface SeedFacts {
   /** Empty if the name cannot be resolved. */
   readonly addresses: readonly string[]
   /** The best probe result among the seed's addresses. Undefined if no address was probed. */
-  readonly answer: Answer | undefined
+  readonly answer: TcpProbeResult | undefined
 }
 
 export interface Reachability {
@@ -128,29 +132,33 @@ export interface GatewayProbe {
   /** Address of the node's gateway. */
   readonly gateway: string
   /** How the gateway answered. */
-  readonly outcome: Answer['outcome']
+  readonly outcome: TcpProbeResult['outcome']
   /** Duration of the probe in milliseconds. */
   readonly ms: number
 }
 
-export const ok = (message: string): Finding => ({ verdict: 'ok', message, mend: '' })
+export const okFinding = (message: string): CheckFinding => ({ verdict: 'ok', message, mend: '' })
 const finding =
-  (verdict: Verdict) =>
-  (message: string, fix: string): Finding => ({ verdict, message, mend: fix })
+  (verdict: CheckVerdict) =>
+  (message: string, fix: string): CheckFinding => ({ verdict, message, mend: fix })
 
-export const warn = finding('warn')
-export const fail = finding('fail')
-export const unknown = finding('unknown')
+export const warningFinding = finding('warn')
+export const failureFinding = finding('fail')
+export const unknownFinding = finding('unknown')
 
-/** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
-export function judged<T>(fact: Fact<T>, what: string, judge: (value: T) => Findings): Findings {
-  return fact.isKnown ? judge(fact.value) : unknown(`${what}: ${fact.why}`, fact.fix)
+/** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknownFinding` finding. */
+export function evaluateFact<T>(
+  fact: HostFact<T>,
+  what: string,
+  evaluate: (value: T) => CheckFindings,
+): CheckFindings {
+  return fact.isKnown ? evaluate(fact.value) : unknownFinding(`${what}: ${fact.why}`, fact.fix)
 }
 
 /** The settings that the checks use. A string is empty if its setting is unset or `none`. */
-export type Setup = ReturnType<typeof setupOf>
+export type DoctorSettings = ReturnType<typeof parseDoctorSettings>
 
-export function setupOf(settings: readonly api.SettingMessage[]) {
+export function parseDoctorSettings(settings: readonly api.SettingMessage[]) {
   const values = (key: string): readonly string[] =>
     settings.find((setting) => setting.key === key)?.values ?? []
   const one = (key: string): string => {

@@ -1,30 +1,30 @@
 /** Checks the agent's state and whether other hosts are reachable. */
 
-import { counted, listed } from '../../core/text/listed.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { nestedProblems } from '../../messages/status/problems.ts'
 import {
   type AgentFacts,
-  type Check,
-  type Facts,
-  type Finding,
-  type Findings,
-  fail,
+  type CheckFinding,
+  type CheckFindings,
+  type DoctorCheck,
+  type DoctorFacts,
+  failureFinding,
   type GatewayProbe,
-  ok,
+  okFinding,
   type SeedFacts,
-  unknown,
-  warn,
+  unknownFinding,
+  warningFinding,
 } from './check.ts'
 
-export const clusterChecks: readonly Check[] = [
+export const clusterChecks: readonly DoctorCheck[] = [
   {
     code: 'agent',
     wrong: 'No agent answers, so many checks are unknown. Before the first start that is normal.',
     fix: 'Start it, or run the command as root with the right --socket.',
-    judge: ({ agent, absence }) =>
+    evaluate: ({ agent, absence }) =>
       agent
-        ? ok(`starling ${agent.status.software} runs as ${agent.status.name}`)
-        : unknown(
+        ? okFinding(`starling ${agent.status.software} runs as ${agent.status.name}`)
+        : unknownFinding(
             `what the agent knows: ${absence}`,
             'starling agent, systemctl start starling, or --socket PATH',
           ),
@@ -34,10 +34,10 @@ export const clusterChecks: readonly Check[] = [
     wrong:
       'The agent may run in another network namespace; then the lines on network and firewall are not about its host, and no seed or gateway is asked.',
     fix: 'Run it where the agent runs: docker exec CONTAINER starling doctor.',
-    judge: whereAgentIs(({ isHere }) =>
+    evaluate: ifAgentRuns(({ isHere }) =>
       isHere
-        ? ok('the agent is in this network namespace')
-        : unknown(
+        ? okFinding('the agent is in this network namespace')
+        : unknownFinding(
             'whether the agent is in this network namespace',
             'if it is in a container: docker exec CONTAINER starling doctor',
           ),
@@ -48,37 +48,40 @@ export const clusterChecks: readonly Check[] = [
     wrong:
       'The node has no subnet yet, its records differ from those of its peers, or routes are missing.',
     fix: '`starling status` says what it waits for.',
-    judge: whereAgentIs(({ status }) =>
+    evaluate: ifAgentRuns(({ status }) =>
       status.convergence.converged
-        ? ok(`converged, with ${counted(status.peersConnected, 'peer')} connected`)
-        : warn('not converged', 'starling status --wait'),
+        ? okFinding(`converged, with ${formatCountedNoun(status.peersConnected, 'peer')} connected`)
+        : warningFinding('not converged', 'starling status --wait'),
     ),
   },
   {
     code: 'problem',
     wrong: '[codes.md](codes.md) explains each.',
     fix: 'Follow the advice in the message.',
-    judge: ({ agent }) => (agent ? judgeProblems(agent) : []),
+    evaluate: ({ agent }) => (agent ? checkProblems(agent) : []),
   },
   {
     code: 'seed',
     wrong:
       'This host is alone, and has neither seeds nor a cluster key to find others. Or a seed does not resolve, or does not answer within 2 s. A seed that has left the cluster need not answer.',
     fix: 'Start the agent there, open the port, or correct --seed.',
-    judge: judgeSeeds,
+    evaluate: checkSeeds,
   },
   {
     code: 'clock',
     wrong: 'The clock of this or another host is wrong.',
     fix: 'Synchronise the clocks (NTP), then restart the agent of the one that was wrong.',
-    judge: whereAgentIs(({ status }) => {
+    evaluate: ifAgentRuns(({ status }) => {
       const wrong = status.problems.filter(({ code }) => clockCodes.includes(code))
       if (wrong.length > 0) {
-        return warn(listed(wrong.map(({ message }) => message)), wrong[0]?.mend ?? '')
+        return warningFinding(
+          formatShortList(wrong.map(({ message }) => message)),
+          wrong[0]?.mend ?? '',
+        )
       }
       return status.peersConnected === 0
-        ? unknown('clocks: no peer is connected to compare with', 'starling peers')
-        : ok('the clocks of the peers agree with this one')
+        ? unknownFinding('clocks: no peer is connected to compare with', 'starling peers')
+        : okFinding('the clocks of the peers agree with this one')
     }),
   },
   {
@@ -86,29 +89,29 @@ export const clusterChecks: readonly Check[] = [
     wrong:
       'Nodes run different versions, for example during an upgrade; or this command and the agent do.',
     fix: 'Upgrade all nodes to the newest: [operations.md](../guides/operations.md#upgrade).',
-    judge: ({ agent, ownSoftware }) => (agent ? judgeVersions(agent, ownSoftware) : []),
+    evaluate: ({ agent, ownSoftware }) => (agent ? checkVersions(agent, ownSoftware) : []),
   },
   {
     code: 'reachability',
     wrong:
       "A gateway does not answer within a second. Something on the way drops packets of the pool, as clouds and switches do that only know the hosts' own addresses.",
     fix: 'Switch source and destination checks off, allow the pool there, and run `starling doctor` on that host.',
-    judge: judgeReachability,
+    evaluate: checkReachability,
   },
 ]
 
 const clockCodes = ['clock-skew', 'clock-unset']
 
-function whereAgentIs(judge: (agent: AgentFacts) => Finding): Check['judge'] {
-  return ({ agent }) => (agent ? [judge(agent)] : [])
+function ifAgentRuns(evaluate: (agent: AgentFacts) => CheckFinding): DoctorCheck['evaluate'] {
+  return ({ agent }) => (agent ? [evaluate(agent)] : [])
 }
 
-function judgeProblems({ status }: AgentFacts): Findings {
+function checkProblems({ status }: AgentFacts): CheckFindings {
   const nested = nestedProblems(status.problems, problemsMax)
   const shown = nested.filter(({ code }) => !clockCodes.includes(code))
-  const findings = shown.map(({ code, level, message, mend: fix, depth }): Finding => {
+  const findings = shown.map(({ code, level, message, mend: fix, depth }): CheckFinding => {
     const text = `${message} [${code}]`
-    if (level === 'info') return ok(text)
+    if (level === 'info') return okFinding(text)
     return {
       verdict: level === 'error' ? 'fail' : 'warn',
       message: text,
@@ -117,38 +120,43 @@ function judgeProblems({ status }: AgentFacts): Findings {
   })
   const more = status.problems.length - nested.length
   if (more > 0)
-    findings.push(warn(counted(more, 'more problem'), 'starling status --json shows all'))
-  return findings.length > 0 ? findings : ok('the agent reports no problem')
+    findings.push(
+      warningFinding(formatCountedNoun(more, 'more problem'), 'starling status --json shows all'),
+    )
+  return findings.length > 0 ? findings : okFinding('the agent reports no problem')
 }
 
 const problemsMax = 30
 
-const notFromHere = (what: string): Findings =>
-  unknown(
+const notFromHere = (what: string): CheckFindings =>
+  unknownFinding(
     `${what}: not asked, because the agent may be in another network namespace`,
     'run it where the agent runs: docker exec CONTAINER starling doctor',
   )
 
-function judgeSeeds({ agent, seeds, setup }: Facts): Findings {
+function checkSeeds({ agent, seeds, setup }: DoctorFacts): CheckFindings {
   if (agent?.isHere === false && setup.seeds.length > 0) return notFromHere('seeds')
   if (seeds.length === 0) {
     const isAlone = agent?.status.nodes === 1 && agent.status.looksForNobody
     const fix =
       'name other hosts with --seed, or give all hosts one cluster key (--cluster-key-file)'
     return isAlone
-      ? warn('this host looks for no other host: it has neither seeds nor a cluster key', fix)
+      ? warningFinding(
+          'this host looks for no other host: it has neither seeds nor a cluster key',
+          fix,
+        )
       : []
   }
   const answering = seeds.filter(({ answer }) => answer?.outcome === 'answered')
   const others = seeds.filter((seed) => !answering.includes(seed))
-  const answerText = `${answering.length} of ${counted(seeds.length, 'seed')} ${answering.length === 1 ? 'answers' : 'answer'}`
-  if (others.length === 0) return ok(answerText)
+  const answerText = `${answering.length} of ${formatCountedNoun(seeds.length, 'seed')} ${answering.length === 1 ? 'answers' : 'answer'}`
+  if (others.length === 0) return okFinding(answerText)
   const fix = 'start an agent there, open its port, or correct --seed'
-  const text = `${answerText}: ${listed(others.map(seedText))}`
+  const text = `${answerText}: ${formatShortList(others.map(seedText))}`
   if (agent && others.every((seed) => isFormerSeed(seed, agent)))
-    return ok(`${text}; no node of the cluster is there`)
+    return okFinding(`${text}; no node of the cluster is there`)
   const isAlone = answering.length === 0 && (agent?.status.peersConnected ?? 0) === 0
-  return [isAlone ? fail(text, fix) : warn(text, fix)]
+  return [isAlone ? failureFinding(text, fix) : warningFinding(text, fix)]
 }
 
 /**
@@ -174,29 +182,29 @@ function seedText({ seed, addresses, answer }: SeedFacts): string {
   return `${seed} ${words[answer.outcome]}`
 }
 
-function judgeVersions({ peers, status }: AgentFacts, ownSoftware: string): Findings {
+function checkVersions({ peers, status }: AgentFacts, ownSoftware: string): CheckFindings {
   const counts = new Map<string, number>()
   for (const { software } of peers) counts.set(software, (counts.get(software) ?? 0) + 1)
   const text = [...counts].map(([version, nodes]) => `${nodes} run ${version}`).sort()
   if (counts.size > 1) {
-    return warn(
-      `versions differ: ${listed(text)}`,
+    return warningFinding(
+      `versions differ: ${formatShortList(text)}`,
       'upgrade all nodes to the newest, one after the other (docs/guides/operations.md, Upgrade)',
     )
   }
   if (status.software !== ownSoftware) {
-    return warn(
+    return warningFinding(
       `this command is ${ownSoftware}, and the agent ${status.software}`,
       'restart the agent: systemctl restart starling',
     )
   }
-  return ok(`all nodes run ${status.software}`)
+  return okFinding(`all nodes run ${status.software}`)
 }
 
-function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
+function checkReachability({ agent, reachability, unprobed }: DoctorFacts): CheckFindings {
   if (!agent) return []
   if (!agent.isHere) return notFromHere('reachability')
-  if (!reachability) return unknown(`reachability: ${unprobed}`, 'starling status')
+  if (!reachability) return unknownFinding(`reachability: ${unprobed}`, 'starling status')
   const of = (...outcomes: GatewayProbe['outcome'][]): GatewayProbe[] =>
     reachability.probed.filter(({ outcome }) => outcomes.includes(outcome))
   const there = of('answered', 'refused')
@@ -210,14 +218,17 @@ function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
   const unrouted = of('silent').filter(({ name }) => nodes.has(name))
   const from = reachability.from.join(' and ')
   if (of('no-source').length > 0) {
-    return unknown(
+    return unknownFinding(
       `reachability: this network namespace does not have ${from}`,
       'run it where the agent runs: docker exec CONTAINER starling doctor',
     )
   }
   const failing = (probes: readonly GatewayProbe[], cause: string, fix: string) =>
     probes[0]
-      ? fail(`${probes[0].outcome} from ${from}: ${listed(probes.map(wayText))}${cause}`, fix)
+      ? failureFinding(
+          `${probes[0].outcome} from ${from}: ${formatShortList(probes.map(wayText))}${cause}`,
+          fix,
+        )
       : []
   const gateway = refused[0]?.gateway
   const findings = [
@@ -237,14 +248,14 @@ function judgeReachability({ agent, reachability, unprobed }: Facts): Findings {
   if (reachability.probed.length === 0) {
     return [
       left === ''
-        ? ok('there is no other gateway to ask')
-        : unknown(`reachability: ${left}`, 'starling doctor --all'),
+        ? okFinding('there is no other gateway to ask')
+        : unknownFinding(`reachability: ${left}`, 'starling doctor --all'),
     ]
   }
   if (findings.length > 0)
-    return left === '' ? findings : [...findings, ok(`reachability: ${left}`)]
+    return left === '' ? findings : [...findings, okFinding(`reachability: ${left}`)]
   const text = `${there.length} of ${reachability.probed.length} gateways answer to ${from}`
-  return ok(left === '' ? text : `${text}; ${left}`)
+  return okFinding(left === '' ? text : `${text}; ${left}`)
 }
 
 const wayText = ({ name, gateway }: GatewayProbe): string => `${gateway} of ${name}`

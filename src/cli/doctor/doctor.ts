@@ -2,48 +2,53 @@
 
 import { writtenSetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
-import { loadOrReport } from '../config.ts'
-import { checksOf, type Features } from '../feature.ts'
-import { exitCode, fail, outputOf, print } from '../session.ts'
-import { setupOf } from './check.ts'
-import { checksWith, diagnose, verdictOf } from './checks.ts'
+import { loadConfigOrReport } from '../config.ts'
+import { type CliFeatures, loadFeatureChecks } from '../feature.ts'
+import { exitCode, parseOutputFlags, printResult, reportFailure } from '../session.ts'
+import { parseDoctorSettings } from './check.ts'
+import { allChecks, runChecks, worstVerdict } from './checks.ts'
 import { gatherFacts } from './gather.ts'
-import { reportText } from './report.ts'
+import { formatReport } from './report.ts'
 
 /**
  * Runs the command. It accepts the agent's settings as flags, so that a host can be checked before its agent first
  * starts.
  */
-export async function doctor(args: readonly string[], features: Features): Promise<number> {
+export async function doctor(args: readonly string[], features: CliFeatures): Promise<number> {
   const { value: bundle, rest } = takeOption(args, '--bundle')
   const all = rest.includes('--all')
   const anonymize = rest.includes('--anonymize')
-  const wanted = outputOf(rest)
+  const wanted = parseOutputFlags(rest)
   if (bundle === '')
-    return fail(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
+    return reportFailure(wanted, 'usage', '--bundle has no value: write --bundle FILE.tar.gz')
   if (anonymize && bundle === undefined) {
-    return fail(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
+    return reportFailure(wanted, 'usage', '--anonymize needs --bundle FILE.tar.gz')
   }
-  const loaded = loadOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
+  const loaded = loadConfigOrReport(rest, ['--json', '--all', '--anonymize', '--bundle'], features)
   if (!loaded) return exitCode.usage
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
-  const taken = bundle === undefined ? undefined : packer?.refusal(bundle)
-  if (taken) return fail(wanted, 'bundle-unwritable', taken)
+  const taken = bundle === undefined ? undefined : packer?.checkBundlePath(bundle)
+  if (taken) return reportFailure(wanted, 'bundle-unwritable', taken)
   const settings = loaded.settings.map(writtenSetting)
-  const facts = await gatherFacts(loaded.config.socket, setupOf(settings), all, features)
-  const lines = diagnose(facts, checksWith(await checksOf(features)))
-  const verdict = verdictOf(lines)
+  const facts = await gatherFacts(
+    loaded.config.socket,
+    parseDoctorSettings(settings),
+    all,
+    features,
+  )
+  const lines = runChecks(facts, allChecks(await loadFeatureChecks(features)))
+  const verdict = worstVerdict(lines)
   const { reachability } = facts
   const json = {
-    /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
+    /** The most severe verdict of all lines: `reportFailure`, `warn`, `unknown` or `ok`. */
     verdict,
     lines,
     /** Results of probing the other nodes' gateways. */
     reachability: reachability?.probed ?? [],
   }
-  print(wanted, json, reportText(lines, reachability).join('\n'))
+  printResult(wanted, json, formatReport(lines, reachability).join('\n'))
   if (bundle !== undefined && packer) {
-    const failure = await packer.packBundle({
+    const failure = await packer.writeBundle({
       path: bundle,
       socket: loaded.config.socket,
       anonymize,
@@ -57,7 +62,7 @@ export async function doctor(args: readonly string[], features: Features): Promi
       settings,
       report: json,
     })
-    if (failure !== undefined) return fail(wanted, 'bundle-unwritable', failure)
+    if (failure !== undefined) return reportFailure(wanted, 'bundle-unwritable', failure)
     console.error(`wrote ${bundle}`)
   }
   return verdict === 'fail' ? exitCode.failed : exitCode.fine

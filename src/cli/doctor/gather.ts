@@ -1,51 +1,66 @@
 /** Collects the facts for the checks: from the agent, this host, and the paths to other hosts. */
 
 import { access, constants } from 'node:fs/promises'
-import { readForwarding, readIptables, readUnlimited } from '../../adapters/doctor/forwarding.ts'
-import { readKernel } from '../../adapters/doctor/modules.ts'
 import {
-  isSocketHere,
-  readLinks,
+  readForwarding,
+  readIptables,
+  readUnrestrictedFamilies,
+} from '../../adapters/doctor/forwarding.ts'
+import { readKernelModules } from '../../adapters/doctor/modules.ts'
+import {
+  isSocketInThisNamespace,
+  readLinkMtus,
   readNetAdmin,
   readSysctls,
 } from '../../adapters/doctor/network.ts'
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
-import { readStateDirectory, writeOnce } from '../../adapters/doctor/state-directory.ts'
+import { measureFsync, readStateDirectory } from '../../adapters/doctor/state-directory.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
-import { type Answer, inTurns, probe, resolveName } from '../../adapters/host/probe.ts'
-import { ApiError, talkTo } from '../../api/client.ts'
+import {
+  mapConcurrently,
+  probeTcp,
+  resolveName,
+  type TcpProbeResult,
+} from '../../adapters/host/probe.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import { version } from '../../config/version.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
-import { holds } from '../../core/ip/prefix.ts'
-import { seedPlace } from '../../wire/seed.ts'
-import { checksOf, type Features, protosOf } from '../feature.ts'
-import { answerMs, statusOf } from '../session.ts'
-import { type AgentFacts, type Facts, type SeedFacts, type Setup, setupOf } from './check.ts'
-import { probeGateways, withAgentsProbes } from './reachability.ts'
+import { containsAddress } from '../../core/ip/prefix.ts'
+import { parseSeedEndpoint } from '../../wire/seed.ts'
+import { type CliFeatures, loadFeatureChecks, loadFeatureProtos } from '../feature.ts'
+import { fetchStatus, queryTimeoutMs } from '../session.ts'
+import {
+  type AgentFacts,
+  type DoctorFacts,
+  type DoctorSettings,
+  parseDoctorSettings,
+  type SeedFacts,
+} from './check.ts'
+import { crossCheckWithAgent, probeGateways } from './reachability.ts'
 
 /** Collects all facts. Uses the running agent's settings, or `given` if no agent responds. */
 export async function gatherFacts(
   socket: string,
-  given: Setup,
+  given: DoctorSettings,
   all: boolean,
-  features: Features,
-): Promise<Facts> {
-  const featureChecks = await checksOf(features)
+  features: CliFeatures,
+): Promise<DoctorFacts> {
+  const featureChecks = await loadFeatureChecks(features)
   const agent = await askAgent(socket, features)
   const answering = typeof agent === 'string' ? undefined : agent
-  const setup = answering ? setupOf(answering.settings) : given
+  const setup = answering ? parseDoctorSettings(answering.settings) : given
   // Do not probe if the agent is in another network namespace: its addresses and names may refer to different hosts
   // here.
   const isElsewhere = answering?.isHere === false
   const [seeds, routes, links] = await Promise.all([
-    isElsewhere ? [] : askSeeds(setup),
+    isElsewhere ? [] : probeSeeds(setup),
     readRoutes(),
-    readLinks(),
+    readLinkMtus(),
   ])
   const places = seeds.flatMap(({ addresses }) => addresses)
   const uplink =
-    answering?.status.uplink || setup.interface || uplinkBy(routes.routes, places, setup.bridge)
+    answering?.status.uplink || setup.interface || guessUplink(routes.routes, places, setup.bridge)
   const state = await readStateDirectory(setup.stateDir)
   const present = [uplink, setup.bridge].filter((link) => links.has(link))
   const reachability = answering?.isHere
@@ -53,8 +68,8 @@ export async function gatherFacts(
     : 'no agent answers here'
   const [netAdmin, kernel, write, sysctls, canWriteSysctls] = await Promise.all([
     readNetAdmin(),
-    readKernel(),
-    writeOnce(state.isKnown ? state.value.path : setup.stateDir),
+    readKernelModules(),
+    measureFsync(state.isKnown ? state.value.path : setup.stateDir),
     readSysctls(present),
     canWrite('/proc/sys/net/ipv4/ip_forward'),
   ])
@@ -65,7 +80,7 @@ export async function gatherFacts(
     readIptables(),
   ])
   const forwarding = await readForwarding(iptables, { ...setup, uplink }, ownTablesOf(features))
-  const facts: Facts = {
+  const facts: DoctorFacts = {
     setup,
     agent: answering,
     absence: typeof agent === 'string' ? agent : '',
@@ -86,10 +101,10 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await readUnlimited(ownTablesOf(features)),
+    unlimited: await readUnrestrictedFamilies(ownTablesOf(features)),
     reachability:
       answering && typeof reachability === 'object'
-        ? await withAgentsProbes(reachability, answering, () => askAgent(socket, features))
+        ? await crossCheckWithAgent(reachability, answering, () => askAgent(socket, features))
         : undefined,
     unprobed: typeof reachability === 'string' ? reachability : '',
   }
@@ -98,44 +113,44 @@ export async function gatherFacts(
 }
 
 /** Returns the agent's facts, or an error message if the agent cannot be queried. */
-async function askAgent(socket: string, features: Features): Promise<AgentFacts | string> {
-  const facts = await talkTo(
+async function askAgent(socket: string, features: CliFeatures): Promise<AgentFacts | string> {
+  const facts = await withApiClient(
     socket,
     async (client) => {
       const [status, claims, routes, peers, settings, isHere] = await Promise.all([
-        statusOf(client),
-        client.call('Claims', {}, answerMs),
-        client.call('Routes', {}, answerMs),
-        client.call('Peers', {}, answerMs),
-        client.call('Settings', {}, answerMs),
-        isSocketHere(socket),
+        fetchStatus(client),
+        client.call('Claims', {}, queryTimeoutMs),
+        client.call('Routes', {}, queryTimeoutMs),
+        client.call('Peers', {}, queryTimeoutMs),
+        client.call('Settings', {}, queryTimeoutMs),
+        isSocketInThisNamespace(socket),
       ])
       return { status, ...claims, ...routes, ...peers, ...settings, isHere }
     },
-    await protosOf(features),
+    await loadFeatureProtos(features),
   )
   return facts instanceof ApiError ? facts.message : facts
 }
 
 const seedTurns = { width: 16, withinMs: 15_000 }
 
-async function askSeeds({ seeds, port }: Setup): Promise<readonly SeedFacts[]> {
-  const asked = await inTurns(seeds, seedTurns, async (seed): Promise<SeedFacts> => {
-    const place = seedPlace(seed)
+async function probeSeeds({ seeds, port }: DoctorSettings): Promise<readonly SeedFacts[]> {
+  const probed = await mapConcurrently(seeds, seedTurns, async (seed): Promise<SeedFacts> => {
+    const place = parseSeedEndpoint(seed)
     if (!place) return { seed, addresses: [], answer: undefined }
     const addresses = parseAddress(place.host) ? [place.host] : await resolveName(place.host, 8)
     const answers = await Promise.all(
-      addresses.map((host) => probe({ host, port: place.port ?? port }, seedMs)),
+      addresses.map((host) => probeTcp({ host, port: place.port ?? port }, seedMs)),
     )
     return { seed, addresses, answer: best(answers) }
   })
-  return seeds.map((seed, index) => asked[index] ?? { seed, addresses: [seed], answer: undefined })
+  return seeds.map((seed, index) => probed[index] ?? { seed, addresses: [seed], answer: undefined })
 }
 
 const seedMs = 2_000
 
 /** Picks the best probe result. A seed's name may resolve to several hosts, and one working host is enough. */
-const best = (answers: readonly Answer[]): Answer | undefined =>
+const best = (answers: readonly TcpProbeResult[]): TcpProbeResult | undefined =>
   answers.find(({ outcome }) => outcome === 'answered') ??
   answers.find(({ outcome }) => outcome === 'refused') ??
   answers[0]
@@ -150,7 +165,7 @@ const canWrite = (path: string): Promise<boolean> =>
  * Guesses the uplink: the interface that leads to the seeds, else the default route's interface, else the only
  * interface with routes. Returns an empty string if none applies.
  */
-export function uplinkBy(
+export function guessUplink(
   routes: readonly HostRoute[],
   seeds: readonly string[],
   bridge: string,
@@ -169,6 +184,6 @@ export function uplinkBy(
 /** Returns the most specific route with the lowest metric. */
 function bestRoute(routes: readonly HostRoute[], to: Address): HostRoute | undefined {
   return routes
-    .filter(({ prefix }) => holds(prefix, to))
+    .filter(({ prefix }) => containsAddress(prefix, to))
     .sort((a, b) => b.prefix.length - a.prefix.length || a.metric - b.metric)[0]
 }

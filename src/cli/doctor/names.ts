@@ -2,28 +2,28 @@
 
 import { parseAddress } from '../../core/ip/address.ts'
 import type * as api from '../../wire/proto/starling.ts'
-import { seedPlace } from '../../wire/seed.ts'
+import { parseSeedEndpoint } from '../../wire/seed.ts'
 import type { AgentFacts } from './check.ts'
 
-export interface Named {
+export interface SensitiveName {
   readonly name: string
   readonly kind: string
 }
 
-export function namesIn(sources: {
+export function collectSensitiveNames(sources: {
   readonly agent: AgentFacts | undefined
   readonly leases: readonly api.LeaseMessage[]
   readonly events: readonly api.EventMessage[]
   readonly settings: readonly api.SettingMessage[]
   readonly links: readonly string[]
   readonly hostname: string
-}): readonly Named[] {
+}): readonly SensitiveName[] {
   const { agent, leases, events, settings, links, hostname } = sources
-  const of = (kind: string, ...names: readonly string[]): Named[] =>
+  const of = (kind: string, ...names: readonly string[]): SensitiveName[] =>
     names.filter((name) => name !== '').map((name) => ({ name, kind }))
   const setting = (key: string): readonly string[] =>
     settings.find((each) => each.key === key)?.values ?? []
-  const places = setting('seed').map((seed) => seedPlace(seed)?.host ?? seed)
+  const places = setting('seed').map((seed) => parseSeedEndpoint(seed)?.host ?? seed)
   return [
     ...of('node', agent?.status.name ?? '', ...setting('name'), hostname),
     ...of('node', ...(agent?.peers ?? []).flatMap(({ name, missedBy }) => [name, ...missedBy])),
@@ -77,7 +77,7 @@ function namesOfEvent({ code, fields }: api.EventMessage): string[] {
   const lists = Array.isArray(facts.by) ? textsAt('by') : []
   const hosts = seedCodes.test(code) ? textsAt('subject', 'seeds') : []
   const leases = leaseCodes.test(code) ? textsAt('id', 'network') : []
-  const places = hosts.map((host) => seedPlace(host)?.host ?? host)
+  const places = hosts.map((host) => parseSeedEndpoint(host)?.host ?? host)
   const ofDocker = [
     ...(code === 'docker-containers-down'
       ? textsAt('reason').flatMap((all) => all.split(' '))

@@ -2,42 +2,42 @@
 
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
 import { isLinkLocal, isLoopback, parseAddress } from '../../core/ip/address.ts'
-import { holds, overlaps } from '../../core/ip/prefix.ts'
-import { counted, listed } from '../../core/text/listed.ts'
+import { containsAddress, overlaps } from '../../core/ip/prefix.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import {
   type AgentFacts,
-  type Check,
-  type Facts,
-  type Findings,
-  fail,
-  judged,
-  ok,
-  unknown,
-  warn,
+  type CheckFindings,
+  type DoctorCheck,
+  type DoctorFacts,
+  evaluateFact,
+  failureFinding,
+  okFinding,
+  unknownFinding,
+  warningFinding,
 } from './check.ts'
 
-export const networkChecks: readonly Check[] = [
+export const networkChecks: readonly DoctorCheck[] = [
   {
     code: 'forwarding',
     wrong: 'Forwarding is off, and the agent cannot switch it on: containers reach no other host.',
     fix: 'sysctl -w net.ipv4.ip_forward=1',
-    judge: (facts) => judgeForwarding(facts, families(facts).map(wholeForwarding)),
+    evaluate: (facts) => checkForwarding(facts, families(facts).map(globalForwardingSysctl)),
   },
   {
     code: 'interface-forwarding',
     wrong: 'Forwarding is off for an interface, so its packets end on this host.',
     fix: 'sysctl -w net.ipv4.conf.eth0.forwarding=1',
-    judge: (facts) => {
+    evaluate: (facts) => {
       const links = [facts.uplink, facts.setup.bridge].filter((link) => facts.links.has(link))
       const settings = families(facts).flatMap((family) =>
         links.map((link) => `ipv${family}/conf/${link}/forwarding`),
       )
       // If forwarding is off globally, the previous check already reports it.
       const isWhole = families(facts).every(
-        (each) => facts.sysctls.get(wholeForwarding(each)) === '1',
+        (each) => facts.sysctls.get(globalForwardingSysctl(each)) === '1',
       )
-      return links.length === 0 || !isWhole ? [] : judgeForwarding(facts, settings)
+      return links.length === 0 || !isWhole ? [] : checkForwarding(facts, settings)
     },
   },
   {
@@ -45,33 +45,33 @@ export const networkChecks: readonly Check[] = [
     wrong:
       'The host accepts router advertisements on the bridge, so a container can become its default route and read its traffic. The agent switches this off, unless /proc/sys is read-only or the bridge carries the LAN.',
     fix: 'sysctl -w net.ipv6.conf.starling0.accept_ra=0',
-    judge: judgeAdvertisements,
+    evaluate: checkAdvertisements,
   },
   {
     code: 'rp-filter',
     wrong:
       'The filter is strict (1), and answers may leave by another interface: the kernel silently drops such packets.',
     fix: 'sysctl -w net.ipv4.conf.eth0.rp_filter=2',
-    judge: judgeReversePath,
+    evaluate: checkReversePath,
   },
   {
     code: 'neighbours',
     wrong:
       "The kernel's neighbour table (1024 entries by default) is three quarters full with nodes and containers. Once it is full, packets are lost at random.",
     fix: 'sysctl -w net.ipv4.neigh.default.gc_thresh2=8192 net.ipv4.neigh.default.gc_thresh3=16384',
-    judge: (facts) =>
-      facts.agent ? families(facts).flatMap(judgeNeighbours(facts, facts.agent)) : [],
+    evaluate: (facts) =>
+      facts.agent ? families(facts).flatMap(checkNeighbours(facts, facts.agent)) : [],
   },
   {
     code: 'networkd',
     wrong:
       'systemd-networkd removes foreign routes when it restarts. The agent puts them back, but packets are lost meanwhile.',
     fix: 'Set ManageForeignRoutes=no in /etc/systemd/networkd.conf.d/starling.conf.',
-    judge: ({ networkd }) =>
-      judged(networkd, 'systemd-networkd', ({ isRunning, managesForeignRoutes }) => {
-        if (!isRunning) return ok('systemd-networkd does not run')
-        if (!managesForeignRoutes) return ok('systemd-networkd leaves foreign routes alone')
-        return warn(
+    evaluate: ({ networkd }) =>
+      evaluateFact(networkd, 'systemd-networkd', ({ isRunning, managesForeignRoutes }) => {
+        if (!isRunning) return okFinding('systemd-networkd does not run')
+        if (!managesForeignRoutes) return okFinding('systemd-networkd leaves foreign routes alone')
+        return warningFinding(
           'systemd-networkd removes foreign routes when it restarts',
           "mkdir -p /etc/systemd/networkd.conf.d && printf '[Network]\\nManageForeignRoutes=no\\n' > /etc/systemd/networkd.conf.d/starling.conf && systemctl restart systemd-networkd",
         )
@@ -82,11 +82,11 @@ export const networkChecks: readonly Check[] = [
     wrong:
       'systemd-networkd configures the bridge, because a file matches all interfaces. It takes containers off the bridge, and delays the boot.',
     fix: 'Copy deploy/systemd/00-starling.network to /etc/systemd/network. The Debian package does so.',
-    judge: ({ networkd, setup: { bridge } }) => {
+    evaluate: ({ networkd, setup: { bridge } }) => {
       if (!networkd.isKnown || !networkd.value.isRunning || bridge === '') return []
       const { bridgeFile } = networkd.value
-      if (bridgeFile === '') return ok(`systemd-networkd leaves ${bridge} alone`)
-      return warn(
+      if (bridgeFile === '') return okFinding(`systemd-networkd leaves ${bridge} alone`)
+      return warningFinding(
         `systemd-networkd configures ${bridge} by ${bridgeFile}, and takes containers off it`,
         `printf '[Match]\\nName=${bridge} veth*\\n[Link]\\nUnmanaged=yes\\n' > /etc/systemd/network/00-starling.network && networkctl reload`,
       )
@@ -96,15 +96,15 @@ export const networkChecks: readonly Check[] = [
     code: 'network-manager',
     wrong: 'NetworkManager runs and may take over the bridge.',
     fix: 'Name the bridge in unmanaged-devices.',
-    judge: ({ networkManager, setup: { bridge } }) =>
+    evaluate: ({ networkManager, setup: { bridge } }) =>
       bridge === ''
         ? []
-        : judged(networkManager, 'NetworkManager', ({ isRunning, unmanaged }) => {
-            if (!isRunning) return ok('NetworkManager does not run')
-            if (unmanaged.some((pattern) => fits(pattern, bridge))) {
-              return ok(`NetworkManager leaves ${bridge} alone`)
+        : evaluateFact(networkManager, 'NetworkManager', ({ isRunning, unmanaged }) => {
+            if (!isRunning) return okFinding('NetworkManager does not run')
+            if (unmanaged.some((pattern) => matchesGlob(pattern, bridge))) {
+              return okFinding(`NetworkManager leaves ${bridge} alone`)
             }
-            return warn(
+            return warningFinding(
               `NetworkManager may take over ${bridge}`,
               `printf '[keyfile]\\nunmanaged-devices+=interface-name:${bridge};interface-name:veth*\\n' > /etc/NetworkManager/conf.d/starling.conf && systemctl reload NetworkManager`,
             )
@@ -114,48 +114,51 @@ export const networkChecks: readonly Check[] = [
     code: 'uplink',
     wrong: 'No interface leads to other hosts, or the named one does not exist.',
     fix: 'Give an interface an address, or name it with --interface.',
-    judge: judgeUplink,
+    evaluate: checkUplink,
   },
   {
     code: 'mtu',
     wrong:
       'The bridge takes larger packets than the uplink, and large ones may get lost. IPv6 needs at least 1280.',
     fix: 'Give the bridge the MTU of the uplink, and run `starling cni install` for the containers.',
-    judge: judgeMtu,
+    evaluate: checkMtu,
   },
   {
     code: 'next-hop',
     wrong: 'A next hop is on no network of this host, and tunnels are off.',
     fix: 'Set `tunnel` to `cross-subnet` on all hosts, or `--next-hop` on that node to an address on a common link.',
-    judge: judgeNextHops,
+    evaluate: checkNextHops,
   },
 ]
 
 const nameOf = (setting: string): string => sysctlName(`net/${setting}`)
 
-const families = ({ setup }: Facts): (4 | 6)[] =>
+const families = ({ setup }: DoctorFacts): (4 | 6)[] =>
   ([4, 6] as const).filter((family) => setup.pools.some((pool) => pool.family === family))
 
-const wholeForwarding = (family: 4 | 6): string =>
+const globalForwardingSysctl = (family: 4 | 6): string =>
   family === 4 ? 'ipv4/ip_forward' : 'ipv6/conf/all/forwarding'
 
-function judgeForwarding(facts: Facts, settings: readonly string[]): Findings {
+function checkForwarding(facts: DoctorFacts, settings: readonly string[]): CheckFindings {
   const names = (value: string | undefined): string[] =>
     settings.filter((setting) => facts.sysctls.get(setting) === value).map(nameOf)
   const off = names('0')
   const unread = names(undefined)
   const fix = off.map((name) => `sysctl -w ${name}=1`).join('; ')
   if (off.length > 0 && !facts.agent && facts.canWriteSysctls) {
-    return ok(`off, and switched on when the agent starts: ${listed(off)}`)
+    return okFinding(`off, and switched on when the agent starts: ${formatShortList(off)}`)
   }
-  if (off.length > 0) return fail(`off: ${listed(off)}`, `${fix} (on the host)`)
+  if (off.length > 0) return failureFinding(`off: ${formatShortList(off)}`, `${fix} (on the host)`)
   if (unread.length > 0) {
-    return unknown(`cannot read ${listed(unread)}`, 'run starling doctor on the host itself')
+    return unknownFinding(
+      `cannot read ${formatShortList(unread)}`,
+      'run starling doctor on the host itself',
+    )
   }
-  return ok(`on: ${listed(settings.map(nameOf))}`)
+  return okFinding(`on: ${formatShortList(settings.map(nameOf))}`)
 }
 
-function judgeAdvertisements({ sysctls, setup, uplink, agent }: Facts): Findings {
+function checkAdvertisements({ sysctls, setup, uplink, agent }: DoctorFacts): CheckFindings {
   const { bridge } = setup
   const setting = `ipv6/conf/${bridge}/accept_ra`
   const value = sysctls.get(setting)
@@ -164,30 +167,31 @@ function judgeAdvertisements({ sysctls, setup, uplink, agent }: Facts): Findings
   // accept_ra=1 accepts advertisements only while forwarding is off. accept_ra=2 always accepts them.
   const believes =
     value === '2' || (value === '1' && sysctls.get(`ipv6/conf/${bridge}/forwarding`) !== '1')
-  if (!believes) return ok(`containers on ${bridge} cannot give this host a route`)
+  if (!believes) return okFinding(`containers on ${bridge} cannot give this host a route`)
   if (bridge === uplink) {
-    return warn(
+    return warningFinding(
       `${bridge} carries the LAN and containers: each of them can give this host a default route`,
       'give the containers a bridge of their own: --bridge starling0',
     )
   }
-  if (!agent) return ok(`${bridge} accepts router advertisements until the agent starts`)
-  return fail(
+  if (!agent) return okFinding(`${bridge} accepts router advertisements until the agent starts`)
+  return failureFinding(
     `a container on ${bridge} can give this host a default route (${nameOf(setting)} is ${value})`,
     `sysctl -w ${nameOf(setting)}=0 (on the host)`,
   )
 }
 
-function judgeReversePath({ sysctls, uplink, routes, agent }: Facts): Findings {
+function checkReversePath({ sysctls, uplink, routes, agent }: DoctorFacts): CheckFindings {
   const values = ['all', uplink].map((link) => sysctls.get(`ipv4/conf/${link}/rp_filter`))
   if (uplink === '' || values.includes(undefined)) {
-    return unknown(
+    return unknownFinding(
       'rp_filter: which interface leads to other hosts is not known',
       'name it: --interface',
     )
   }
   const mode = Math.max(...values.map(Number))
-  if (mode !== 1) return ok(`${uplink} takes packets whose answers leave elsewhere (${mode})`)
+  if (mode !== 1)
+    return okFinding(`${uplink} takes packets whose answers leave elsewhere (${mode})`)
   // The kernel has no reverse path filter for IPv6.
   const direct = onLink(routes.routes).filter(({ prefix }) => prefix.family === 4)
   const lans = direct.filter(({ link }) => link === uplink)
@@ -199,22 +203,22 @@ function judgeReversePath({ sysctls, uplink, routes, agent }: Facts): Findings {
   )
   const others = [...new Set([...beside.map(({ link }) => link), ...elsewhere])]
   if (others.length === 0) {
-    return ok(`${uplink} is strict (1), and is the only interface to other hosts`)
+    return okFinding(`${uplink} is strict (1), and is the only interface to other hosts`)
   }
-  return warn(
-    `${uplink} drops packets whose answers leave by ${listed(others)} (strict, 1)`,
+  return warningFinding(
+    `${uplink} drops packets whose answers leave by ${formatShortList(others)} (strict, 1)`,
     `sysctl -w ${nameOf(`ipv4/conf/${uplink}/rp_filter`)}=2`,
   )
 }
 
-const judgeNeighbours =
-  ({ sysctls }: Facts, { peers, status }: AgentFacts) =>
-  (family: 4 | 6): Findings => {
+const checkNeighbours =
+  ({ sysctls }: DoctorFacts, { peers, status }: AgentFacts) =>
+  (family: 4 | 6): CheckFindings => {
     const isOfFamily = (text: string): boolean => text.includes(':') === (family === 6)
     const limit = sysctls.get(`ipv${family}/neigh/default/gc_thresh3`)
     // This sysctl is only visible in the host's initial network namespace.
     if (limit === undefined) {
-      return unknown(
+      return unknownFinding(
         `how many IPv${family} neighbours the kernel remembers`,
         'run starling doctor on the host',
       )
@@ -223,71 +227,74 @@ const judgeNeighbours =
     const containers = status.subnets
       .filter(({ prefix }) => isOfFamily(prefix))
       .reduce((sum, { used }) => sum + used, 0)
-    const needed = `${counted(nodes, 'node')} and ${counted(containers, 'container')}`
+    const needed = `${formatCountedNoun(nodes, 'node')} and ${formatCountedNoun(containers, 'container')}`
     const message = `the kernel remembers ${limit} IPv${family} neighbours, for ${needed}`
-    if (nodes + containers < Number(limit) * 0.75) return ok(message)
+    if (nodes + containers < Number(limit) * 0.75) return okFinding(message)
     const setting = `net.ipv${family}.neigh.default.gc_thresh`
-    return warn(message, `sysctl -w ${setting}2=8192 ${setting}3=16384`)
+    return warningFinding(message, `sysctl -w ${setting}2=8192 ${setting}3=16384`)
   }
 
 /** Matches a name against a glob pattern in which `*` is the only wildcard. */
-function fits(pattern: string, name: string): boolean {
+function matchesGlob(pattern: string, name: string): boolean {
   const parts = pattern.split('*').map((part) => part.replace(/[.+?^${}()|[\]\\]/g, '\\$&'))
   return new RegExp(`^${parts.join('.*')}$`).test(name)
 }
 
-function judgeUplink({ agent, setup, uplink, links, routes }: Facts): Findings {
+function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): CheckFindings {
   const named = setup.interface
   // If the agent has an uplink, the configured name is valid: it is an altname, which `links` does not list.
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
-    return fail(
+    return failureFinding(
       `there is no interface ${named}`,
-      `set --interface to one of ${listed([...links.keys()])}`,
+      `set --interface to one of ${formatShortList([...links.keys()])}`,
     )
   }
   if (agent) {
     const { status } = agent
     const hops = status.nextHops.join(', ')
     if (hops === '') {
-      return fail(
+      return failureFinding(
         'no interface of this host leads to other hosts',
         'give an interface an address, or set --interface or --next-hop',
       )
     }
-    return ok(`others route to ${hops}${status.uplink === '' ? '' : ` on ${status.uplink}`}`)
+    return okFinding(`others route to ${hops}${status.uplink === '' ? '' : ` on ${status.uplink}`}`)
   }
-  if (uplink !== '') return ok(`${uplink} leads to other hosts`)
+  if (uplink !== '') return okFinding(`${uplink} leads to other hosts`)
   return routes.routes.length === 0
-    ? fail('this host has no network', 'give an interface an address')
-    : unknown('which interface leads to other hosts', 'name it: --interface, or give --seed')
+    ? failureFinding('this host has no network', 'give an interface an address')
+    : unknownFinding('which interface leads to other hosts', 'name it: --interface, or give --seed')
 }
 
-function judgeMtu(facts: Facts): Findings {
+function checkMtu(facts: DoctorFacts): CheckFindings {
   const { links, uplink, setup } = facts
   const outer = links.get(uplink)
   const inner = links.get(setup.bridge)
   if (outer === undefined) {
-    return unknown('MTU: which interface leads to other hosts is not known', 'name it: --interface')
+    return unknownFinding(
+      'MTU: which interface leads to other hosts is not known',
+      'name it: --interface',
+    )
   }
   if (outer < 1_280 && families(facts).includes(6)) {
-    return fail(`${uplink} takes ${outer} bytes`, `ip link set dev ${uplink} mtu 1500`)
+    return failureFinding(`${uplink} takes ${outer} bytes`, `ip link set dev ${uplink} mtu 1500`)
   }
   if (inner !== undefined && inner > outer) {
-    return warn(
+    return warningFinding(
       `${setup.bridge} takes ${inner} bytes, and ${uplink} ${outer}`,
       `ip link set dev ${setup.bridge} mtu ${outer}; starling cni install; start the containers again`,
     )
   }
   const problem = facts.agent?.status.problems.find(({ code }) => code === 'path-mtu')
-  if (problem) return fail(problem.message, problem.mend)
+  if (problem) return failureFinding(problem.message, problem.mend)
   const mtus = facts.agent?.peers.flatMap(({ paths }) => paths.map(({ mtu }) => mtu)) ?? []
   const narrowest = mtus.length > 0 ? `, the narrowest path ${Math.min(...mtus)}` : ''
-  return ok(
+  return okFinding(
     `${uplink} takes ${outer} bytes${inner === undefined ? '' : `, ${setup.bridge} ${inner}`}${narrowest}`,
   )
 }
 
-function judgeNextHops({ agent, seeds, routes, setup }: Facts): Findings {
+function checkNextHops({ agent, seeds, routes, setup }: DoctorFacts): CheckFindings {
   const lans = onLink(routes.routes)
   const isReached = (text: string): boolean => {
     const address = parseAddress(text)
@@ -295,7 +302,7 @@ function judgeNextHops({ agent, seeds, routes, setup }: Facts): Findings {
       !address ||
       isLoopback(address) ||
       isLinkLocal(address) ||
-      lans.some(({ prefix }) => holds(prefix, address))
+      lans.some(({ prefix }) => containsAddress(prefix, address))
     )
   }
   const asked = agent
@@ -305,13 +312,16 @@ function judgeNextHops({ agent, seeds, routes, setup }: Facts): Findings {
     : seeds.flatMap(({ seed, addresses }) => addresses.map((text) => ({ text, name: seed })))
   if (asked.length === 0) return []
   const far = asked.filter(({ text }) => !isReached(text))
-  if (far.length === 0) return ok(`${counted(asked.length, 'next hop')} on networks of this host`)
+  if (far.length === 0)
+    return okFinding(`${formatCountedNoun(asked.length, 'next hop')} on networks of this host`)
   if (setup.wraps || setup.wireguardPort) {
-    return ok(`${counted(asked.length, 'next hop')}, ${far.length} of them behind routers`)
+    return okFinding(
+      `${formatCountedNoun(asked.length, 'next hop')}, ${far.length} of them behind routers`,
+    )
   }
   const names = far.map(({ text, name }) => (text === name ? text : `${text} of ${name}`))
-  return warn(
-    `on no network of this host: ${listed(names)}`,
+  return warningFinding(
+    `on no network of this host: ${formatShortList(names)}`,
     'set tunnel to cross-subnet on all hosts; or set --next-hop on that node to an address on a common link',
   )
 }

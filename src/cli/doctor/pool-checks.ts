@@ -3,26 +3,35 @@
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { tunnelDevice, wireguardDevice } from '../../core/text/device-names.ts'
-import { listed } from '../../core/text/listed.ts'
-import { type Check, type Facts, type Findings, fail, judged, ok, unknown, warn } from './check.ts'
+import { formatShortList } from '../../core/text/listed.ts'
+import {
+  type CheckFindings,
+  type DoctorCheck,
+  type DoctorFacts,
+  evaluateFact,
+  failureFinding,
+  okFinding,
+  unknownFinding,
+  warningFinding,
+} from './check.ts'
 
-export const poolChecks: readonly Check[] = [
+export const poolChecks: readonly DoctorCheck[] = [
   {
     code: 'pool-overlap',
     wrong:
       'Networks of this host lie inside the pool, so no node claims those subnets. If they cover all of it, this host gets no subnet.',
     fix: 'Choose a pool outside the networks of your hosts (--pool), or renumber that network.',
-    judge: judgeOverlap,
+    evaluate: checkOverlap,
   },
   {
     code: 'docker-pools',
     wrong: 'Docker may give a new network the subnet of another host.',
     fix: 'In /etc/docker/daemon.json, set default-address-pools outside the pool, and restart dockerd.',
-    judge: judgeDockerPools,
+    evaluate: checkDockerPools,
   },
 ]
 
-function judgeOverlap({ setup, routes, agent }: Facts): Findings {
+function checkOverlap({ setup, routes, agent }: DoctorFacts): CheckFindings {
   const own = new Set(agent?.claims.filter((claim) => claim.own).map(({ prefix }) => prefix))
   const alien = routes.routes.filter((route) => {
     const { prefix, link, protocol, isOnLink } = route
@@ -34,29 +43,31 @@ function judgeOverlap({ setup, routes, agent }: Facts): Findings {
     found.some(({ link }) => isDockers(link))
       ? 'nothing, if the remaining subnets are enough; otherwise set default-address-pools in /etc/docker/daemon.json, or --pool, to another network'
       : 'nothing, if the remaining subnets are enough; otherwise renumber that network, or choose another --pool on all nodes'
-  const findings = setup.pools.flatMap((pool): Findings => {
+  const findings = setup.pools.flatMap((pool): CheckFindings => {
     const inside = distinct(alien.filter(({ prefix }) => overlaps(prefix, pool)))
     if (inside.length === 0) return []
     const taken = covered(inside.map(({ prefix }) => prefix))
     const whole = pool.last - pool.first + 1n
-    const text = `${pool.text} holds ${listed(inside.map(networkText))}`
+    const text = `${pool.text} holds ${formatShortList(inside.map(networkText))}`
     if (taken >= whole) {
-      return fail(
+      return failureFinding(
         `${text}, all of it: this node gets no subnet`,
         'on all nodes, set --pool to a network that this host does not use',
       )
     }
     const share = Number((taken * 1_000n) / whole) / 10 || 'less than 0.1'
-    return warn(`${text}: ${share} % of it stays unclaimed`, fix(inside))
+    return warningFinding(`${text}: ${share} % of it stays unclaimed`, fix(inside))
   })
   if (findings.length > 0) return findings
   if (!routes.isWhole) {
-    return unknown(
+    return unknownFinding(
       'no network of this host lies in the pool; without iproute2, routes by gateways cannot be told from those of starling',
       'apt-get install iproute2',
     )
   }
-  return ok(`no network of this host lies in ${listed(setup.pools.map(({ text }) => text))}`)
+  return okFinding(
+    `no network of this host lies in ${formatShortList(setup.pools.map(({ text }) => text))}`,
+  )
 }
 
 /**
@@ -104,14 +115,14 @@ const dockerDefaults = [
   ...['172.28.0.0/14', '192.168.0.0/16'],
 ]
 
-function judgeDockerPools({ docker, setup }: Facts): Findings {
-  return judged(docker, 'Docker', ({ isThere, pools }) => {
-    if (!isThere) return ok('no Docker is here')
+function checkDockerPools({ docker, setup }: DoctorFacts): CheckFindings {
+  return evaluateFact(docker, 'Docker', ({ isThere, pools }) => {
+    if (!isThere) return okFinding('no Docker is here')
     const bases = (pools ?? dockerDefaults).flatMap((text) => parsePrefix(text) ?? [])
     const inside = bases.filter((base) => setup.pools.some((pool) => overlaps(pool, base)))
-    if (inside.length === 0) return ok('Docker takes its networks from elsewhere')
-    const text = listed(inside.map((base) => base.text))
-    return warn(
+    if (inside.length === 0) return okFinding('Docker takes its networks from elsewhere')
+    const text = formatShortList(inside.map((base) => base.text))
+    return warningFinding(
       `Docker may take new networks from ${text}, where other hosts have subnets`,
       'add "default-address-pools": [{"base": "192.168.0.0/16", "size": 24}] to /etc/docker/daemon.json (a network that is free here), and restart dockerd',
     )

@@ -1,7 +1,7 @@
 /** Tests connectivity from this host's subnet to the other subnets, by connecting to each subnet's gateway. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { inTurns, probe } from '../../adapters/host/probe.ts'
+import { mapConcurrently, probeTcp } from '../../adapters/host/probe.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClaimMessage } from '../../wire/proto/starling.ts'
@@ -28,14 +28,15 @@ export async function probeGateways(
       .map(({ node }) => node),
   )
   const targets = claims.flatMap((claim) => {
-    const gateway = there.has(claim.node) && isStanding(claim) ? gatewayOfClaim(claim) : undefined
+    const gateway =
+      there.has(claim.node) && isRoutedClaim(claim) ? gatewayOfClaim(claim) : undefined
     const from = own.find((each) => isSameFamily(each.gateway, gateway ?? ''))?.gateway
     return gateway && from ? [{ name: claim.name, gateway, from }] : []
   })
-  const chosen = all ? targets : sampled(targets, probedMax)
+  const chosen = all ? targets : randomSample(targets, probedMax)
   const turns = { width: 32, withinMs: 30_000 }
-  const answers = await inTurns(chosen, turns, ({ gateway, from }) =>
-    probe({ host: gateway, port, from }, silenceMs),
+  const answers = await mapConcurrently(chosen, turns, ({ gateway, from }) =>
+    probeTcp({ host: gateway, port, from }, silenceMs),
   )
   const probed = chosen.flatMap(({ name, gateway }, index): GatewayProbe[] => {
     const answer = answers[index]
@@ -55,7 +56,7 @@ const noticeMs = 8_000
  * Marks a silent gateway as reachable if the agent's own probes to it keep succeeding. The remote host's INPUT rules
  * may drop our test connection even though container traffic passes.
  */
-export async function withAgentsProbes(
+export async function crossCheckWithAgent(
   reachability: Reachability,
   agent: AgentFacts,
   askAgain: () => Promise<AgentFacts | string>,
@@ -76,7 +77,7 @@ export async function withAgentsProbes(
 }
 
 /** True for another node's confirmed, winning claim, which therefore has a route. */
-const isStanding = ({ own, standing, state }: ClaimMessage): boolean =>
+const isRoutedClaim = ({ own, standing, state }: ClaimMessage): boolean =>
   !own && standing === 'winner' && state === 'confirmed'
 
 function gatewayOfClaim({ prefix }: Pick<ClaimMessage, 'prefix'>): string | undefined {
@@ -91,7 +92,11 @@ const isSameFamily = (a: string, b: string): boolean =>
 const silenceMs = 1_000
 
 /** Returns a random selection in the original order. */
-export function sampled<Item>(items: readonly Item[], most: number, random = Math.random): Item[] {
+export function randomSample<Item>(
+  items: readonly Item[],
+  most: number,
+  random = Math.random,
+): Item[] {
   const left = items.map((_, index) => index)
   const chosen: number[] = []
   while (chosen.length < most && left.length > 0) {

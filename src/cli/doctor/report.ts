@@ -1,21 +1,21 @@
 /** Formats the doctor's findings by group. The verdict comes last, where it stays on the screen. */
 
-import { type Column, paint, table, wrap } from '../layout.ts'
-import type { GatewayProbe, Line, Reachability, Verdict } from './check.ts'
-import { groups, verdictOf } from './checks.ts'
+import { colourize, formatTable, type TableColumn, wrapText } from '../layout.ts'
+import type { CheckVerdict, GatewayProbe, Reachability, ReportLine } from './check.ts'
+import { checkGroups, worstVerdict } from './checks.ts'
 
-export function reportText(
-  lines: readonly Line[],
+export function formatReport(
+  lines: readonly ReportLine[],
   reachability: Reachability | undefined,
 ): string[] {
-  const printed = groups.flatMap((group) => {
+  const printed = checkGroups.flatMap((group) => {
     const own = lines.filter((line) => line.group === group)
-    return own.length === 0 ? [] : [paint('bold', group), ...own.flatMap(lineText), '']
+    return own.length === 0 ? [] : [colourize('bold', group), ...own.flatMap(lineText), '']
   })
   return [...printed, ...reachabilityText(reachability), ...verdictText(lines)]
 }
 
-const colours: Readonly<Record<Verdict, 'green' | 'yellow' | 'red' | 'cyan'>> = {
+const colours: Readonly<Record<CheckVerdict, 'green' | 'yellow' | 'red' | 'cyan'>> = {
   ok: 'green',
   warn: 'yellow',
   fail: 'red',
@@ -25,18 +25,18 @@ const colours: Readonly<Record<Verdict, 'green' | 'yellow' | 'red' | 'cyan'>> = 
 const codeWidth = 20
 const margin = ' '.repeat(2 + 8 + 1 + codeWidth + 1)
 
-function lineText({ verdict, code, message, mend: fix }: Line): string[] {
-  const head = `  ${paint(colours[verdict], verdict.padEnd(8))} ${paint('dim', code.padEnd(codeWidth))} `
-  return [...wrap(head, message), ...(fix === '' ? [] : wrap(`${margin}-> `, fix))]
+function lineText({ verdict, code, message, mend: fix }: ReportLine): string[] {
+  const head = `  ${colourize(colours[verdict], verdict.padEnd(8))} ${colourize('dim', code.padEnd(codeWidth))} `
+  return [...wrapText(head, message), ...(fix === '' ? [] : wrapText(`${margin}-> `, fix))]
 }
 
 function reachabilityText(reachability: Reachability | undefined): string[] {
   if (!reachability || reachability.probed.length === 0) return []
-  const worst = [...reachability.probed].sort((a, b) => gravity(b) - gravity(a))
+  const worst = [...reachability.probed].sort((a, b) => severityOf(b) - severityOf(a))
   const more = worst.length - shownMax
   return [
-    paint('bold', `from ${reachability.from.join(' and ')} to other gateways`),
-    ...table(worst.slice(0, shownMax), probeColumns).map((line) => `  ${line}`),
+    colourize('bold', `from ${reachability.from.join(' and ')} to other gateways`),
+    ...formatTable(worst.slice(0, shownMax), probeColumns).map((line) => `  ${line}`),
     ...(more > 0 ? [`  and ${more} more: starling doctor --json shows all`] : []),
     '',
   ]
@@ -45,10 +45,10 @@ function reachabilityText(reachability: Reachability | undefined): string[] {
 const shownMax = 16
 
 /** A sort key: failed probes rank highest, followed by the slowest responses. */
-const gravity = ({ outcome, ms }: GatewayProbe): number =>
+const severityOf = ({ outcome, ms }: GatewayProbe): number =>
   outcome === 'answered' || outcome === 'refused' ? ms : 1_000_000
 
-const probeColumns: readonly Column<GatewayProbe>[] = [
+const probeColumns: readonly TableColumn<GatewayProbe>[] = [
   { title: 'NODE', text: ({ name }) => name, shorten: { to: 12, keep: 'start' } },
   { title: 'GATEWAY', text: ({ gateway }) => gateway },
   { title: 'ANSWER', text: ({ outcome }) => outcome },
@@ -58,17 +58,17 @@ const probeColumns: readonly Column<GatewayProbe>[] = [
   },
 ]
 
-function verdictText(lines: readonly Line[]): string[] {
-  const verdict = verdictOf(lines)
-  const count = (each: Verdict): number => lines.filter((line) => line.verdict === each).length
+function verdictText(lines: readonly ReportLine[]): string[] {
+  const verdict = worstVerdict(lines)
+  const count = (each: CheckVerdict): number => lines.filter((line) => line.verdict === each).length
   const counts = (['fail', 'warn', 'unknown', 'ok'] as const)
     .filter((each) => count(each) > 0)
     .map((each) => `${count(each)} ${each}`)
     .join(', ')
-  return wrap(`${paint(['bold', colours[verdict]], words[verdict])}  `, counts)
+  return wrapText(`${colourize(['bold', colours[verdict]], words[verdict])}  `, counts)
 }
 
-const words: Readonly<Record<Verdict, string>> = {
+const words: Readonly<Record<CheckVerdict, string>> = {
   ok: 'OK',
   warn: 'OK, WITH WARNINGS',
   fail: 'SOMETHING FAILS',

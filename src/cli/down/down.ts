@@ -1,24 +1,24 @@
 /** Implements `starling down`, which undoes `starling up`. Each step checks first, so the command can be repeated. */
 
-import { readUnlimited } from '../../adapters/doctor/forwarding.ts'
+import { readUnrestrictedFamilies } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { schemaOf } from '../../config/schema.ts'
-import { listed } from '../../core/text/listed.ts'
-import { type Features, runtimesOf } from '../feature.ts'
-import type { Remains } from '../runtime.ts'
-import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
-import { Steps } from '../steps.ts'
-import { unlimitedText } from '../unlimited-forwarding.ts'
+import { formatShortList } from '../../core/text/listed.ts'
+import { type CliFeatures, loadRuntimes } from '../feature.ts'
+import type { RuntimeLeftovers } from '../runtime.ts'
+import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
+import { StepReporter } from '../steps.ts'
+import { unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
 import { disableService, isServiceOn } from '../up/service.ts'
-import { installedHome, isTarballInstalled } from '../up/tarball.ts'
+import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
 import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const flags = ['--json', '--dry-run', '--delete-settings']
 
-export async function down(args: readonly string[], features: Features): Promise<number> {
-  const steps = new Steps(args)
+export async function down(args: readonly string[], features: CliFeatures): Promise<number> {
+  const steps = new StepReporter(args)
   if (process.getuid?.() !== 0)
     throw new CommandError('not-removed', 'only root can take this host down: use sudo')
   const installation = await findInstallation(
@@ -33,47 +33,48 @@ export async function down(args: readonly string[], features: Features): Promise
   if (steps.all.length === 0)
     steps.print('cluster', 'this host is not in a cluster; nothing to remove')
   if (isTarballInstalled())
-    steps.print('service', `kept the program; ${installedHome}/bin/uninstall removes it`)
-  if (outputOf(args).json) printJson({ steps: steps.all })
+    steps.print('service', `kept the program; ${installDirectory}/bin/uninstall removes it`)
+  if (parseOutputFlags(args).json) printJson({ steps: steps.all })
   return exitCode.fine
 }
 
 async function takeDown(
   installation: Installation,
-  features: Features,
-  steps: Steps,
+  features: CliFeatures,
+  steps: StepReporter,
 ): Promise<void> {
-  const remains: Remains[] = []
-  for (const runtime of await runtimesOf(features))
-    remains.push(await runtime.findRemains(installation))
+  const remains: RuntimeLeftovers[] = []
+  for (const runtime of await loadRuntimes(features))
+    remains.push(await runtime.findLeftovers(installation))
   await refuseWhileInUse(installation, remains)
   await withAgentRunning(installation, steps, async () => {
     for (const each of remains) await each.removeBeforeLeave?.(steps)
     await leaveCluster(installation, steps)
   })
   if (installation.hasService && (await isServiceOn()))
-    await steps.take('service', ['disable', 'starling.service'], disableService)
+    await steps.perform('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
   await removeFromKernel(installation.config, ownTablesOf(features), steps)
   // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
   // restricts it.
-  const unlimited = steps.all.length > 0 ? await readUnlimited(ownTablesOf(features)) : []
+  const unlimited =
+    steps.all.length > 0 ? await readUnrestrictedFamilies(ownTablesOf(features)) : []
   if (unlimited.length > 0)
-    steps.print('firewall', `${unlimitedText(unlimited)} until its next boot`)
+    steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} until its next boot`)
 }
 
 async function refuseWhileInUse(
   { config, status }: Installation,
-  remains: readonly Remains[],
+  remains: readonly RuntimeLeftovers[],
 ): Promise<void> {
   const users = remains.flatMap((each) => each.users ?? []).sort()
   const inUse = (text: string) => new CommandError('in-use', `nothing was changed, because ${text}`)
   if (users.length > 0)
-    throw inUse(`containers use starling's network: remove ${listed(users)} first`)
+    throw inUse(`containers use starling's network: remove ${formatShortList(users)} first`)
   const ports = await bridgePorts(config)
   if (ports.length > 0)
     throw inUse(
-      `${config.bridge} still has ${listed(ports)}: stop those containers first (starling ip list)`,
+      `${config.bridge} still has ${formatShortList(ports)}: stop those containers first (starling ip list)`,
     )
   if (!hasOwnBridge(config) && status?.subnets.some(({ used }) => used > 0))
     throw inUse('containers have addresses: stop them, or release those (starling ip list)')

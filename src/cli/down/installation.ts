@@ -4,23 +4,27 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm, rmdir, writeFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { isListFile, isStateFile } from '../../adapters/store/state-files.ts'
-import { ApiError, talkTo } from '../../api/client.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import { loadConfig } from '../../config/config.ts'
 import type { Config } from '../../config/derived.ts'
 import type { Environment } from '../../config/environment.ts'
 import { readKeysFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { changesFileOf } from '../../config/key-changes.ts'
-import { fileVariable, flagOf } from '../../config/names.ts'
-import type { Schema } from '../../config/schema.ts'
-import { problemText } from '../../config/source.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { writtenEnvironment } from '../../wire/files/text.ts'
+import { keyChangesFileOf } from '../../config/key-changes.ts'
+import { configFileVariable, flagOf } from '../../config/names.ts'
+import type { SettingsSchema } from '../../config/schema.ts'
+import { formatConfigProblem } from '../../config/source.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { normalizeEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
-import { answerMs, CommandError, statusOf } from '../session.ts'
-import { draftOf } from '../settings-file.ts'
-import type { Steps } from '../steps.ts'
-import { readService, usualSettings, variablesFile } from '../up/service.ts'
+import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
+import { draftPathOf } from '../settings-file.ts'
+import type { StepReporter } from '../steps.ts'
+import {
+  defaultSettingsPath,
+  readServiceEnvironment,
+  serviceEnvironmentFile,
+} from '../up/service.ts'
 
 export interface Installation extends InstalledAgent {
   /** The flags and environment variables with which to start the agent. */
@@ -36,38 +40,38 @@ export interface Installation extends InstalledAgent {
  * Throws a CommandError.
  */
 export async function findInstallation(
-  schema: Schema,
+  schema: SettingsSchema,
   args: readonly string[],
   others: readonly string[],
 ): Promise<Installation> {
   const load = (words: readonly string[], given: Environment): Config => {
     const loaded = loadConfig({ schema, args: words, env: given, others })
     if (loaded.ok) return loaded.config
-    throw new CommandError('usage', loaded.problems.map(problemText).join('. '))
+    throw new CommandError('usage', loaded.problems.map(formatConfigProblem).join('. '))
   }
   const settingsOf = (words: readonly string[], variables: Environment, usual = '') => {
     const named =
-      readFlags(schema, words, others).file ?? writtenEnvironment(variables)[fileVariable]
+      readFlags(schema, words, others).file ?? normalizeEnvironment(variables)[configFileVariable]
     const path = [named || usual].find((each) => existsSync(each))
-    const env = { ...variables, [fileVariable]: path ?? '' }
+    const env = { ...variables, [configFileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
   // A missing settings file is tolerated if the service names it. If the operator names it, fail here: falling back to
   // the defaults could take down a different agent.
-  const own = writtenEnvironment(process.env)[fileVariable]
+  const own = normalizeEnvironment(process.env)[configFileVariable]
   if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
-    load([], { [fileVariable]: own })
-  const service = await readService()
-  const usual = settingsOf(args, { ...service, ...process.env }, usualSettings)
+    load([], { [configFileVariable]: own })
+  const service = await readServiceEnvironment()
+  const usual = settingsOf(args, { ...service, ...process.env }, defaultSettingsPath)
   // A socket other than the service's means that the operator is addressing a second agent on this host.
-  const first = settingsOf([], service ?? {}, usualSettings)
+  const first = settingsOf([], service ?? {}, defaultSettingsPath)
   const isUsual = usual.config.socket === first.config.socket
   const written = isUsual
     ? { ...usual, isUsual, hasService: service !== undefined }
     : { ...settingsOf(args, process.env), isUsual, hasService: false }
   const { socket } = written.config
-  const answers = await talkTo(socket, (agent) =>
-    Promise.all([statusOf(agent), agent.call('Settings', {}, answerMs)]),
+  const answers = await withApiClient(socket, (agent) =>
+    Promise.all([fetchStatus(agent), agent.call('Settings', {}, queryTimeoutMs)]),
   )
   if (answers instanceof ApiError) {
     if (!answers.isAbsence) throw new CommandError(answers.code, answers.message)
@@ -104,45 +108,49 @@ function refuseShared(second: Config, first: Config): void {
 
 export async function removeSettings(
   { config, path, isUsual, hasService }: Installation,
-  steps: Steps,
+  steps: StepReporter,
 ): Promise<void> {
   const { stateDir, clusterKeyFile, clusterKeyAcceptFile, joinTokenFile, keyChanges } = config
   const key = join(dirname(path ?? ''), 'cluster.key')
   // Outside /etc/starling, a `cluster.key` may belong to another program, so delete it only if the settings refer to
   // it.
   const isOwnKey =
-    resolve(dirname(key)) === dirname(usualSettings)
-      ? isUsual || !existsSync(usualSettings)
+    resolve(dirname(key)) === dirname(defaultSettingsPath)
+      ? isUsual || !existsSync(defaultSettingsPath)
       : clusterKeyFile === resolve(key)
   // After a rotation, the key file holds a key that starling wrote, even if the operator created the file.
   const rotated = clusterKeyFile && keyChanges.length > 0 ? [clusterKeyFile] : []
   const ownKeys = new Set([...(path && isOwnKey ? [resolve(key)] : []), ...rotated])
   const written = [
     ...(path ? [path] : []),
-    ...[...ownKeys].flatMap((each) => [each, changesFileOf(each)]),
+    ...[...ownKeys].flatMap((each) => [each, keyChangesFileOf(each)]),
   ]
-    .flatMap((each) => [each, draftOf(each)])
+    .flatMap((each) => [each, draftPathOf(each)])
     .filter(existsSync)
   const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
   const others = [
-    ...new Set([...named, ...(isUsual ? await keyFilesIn(dirname(usualSettings)) : [])]),
+    ...new Set([...named, ...(isUsual ? await keyFilesIn(dirname(defaultSettingsPath)) : [])]),
   ].filter((each) => existsSync(each) && !written.includes(each))
   const state = await stateFilesIn(stateDir)
   const variables =
-    hasService && existsSync(variablesFile) ? await readFile(variablesFile, 'utf8') : ''
+    hasService && existsSync(serviceEnvironmentFile)
+      ? await readFile(serviceEnvironmentFile, 'utf8')
+      : ''
   const without = variables.replace(/^\s*STARLING_.*\n?/gm, '')
   const remove = (what: string, act: () => Promise<void>) =>
-    steps.take('settings', ['remove', what], () =>
+    steps.perform('settings', ['remove', what], () =>
       act().catch((thrown) => {
         throw new CommandError(
           'not-removed',
-          `cannot remove ${what} (${codeOf(thrown)}): check its disk`,
+          `cannot remove ${what} (${errorCodeOf(thrown)}): check its disk`,
         )
       }),
     )
   if (state.length > 0) await remove(`the node's state in ${stateDir}`, () => removeFiles(state))
   if (without !== variables)
-    await remove(`the variables in ${variablesFile}`, () => writeFile(variablesFile, without))
+    await remove(`the variables in ${serviceEnvironmentFile}`, () =>
+      writeFile(serviceEnvironmentFile, without),
+    )
   if (written.length > 0) await remove(written.join(' and '), () => removeFiles(written))
   if (others.length > 0)
     steps.print('warning', `kept keys that starling did not write: ${others.join(', ')}`)

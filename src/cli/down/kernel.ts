@@ -1,9 +1,9 @@
 /** Removes what an agent has left in the kernel. */
 
-import { ask } from '../../adapters/doctor/fact.ts'
-import { remainsOf, removeRules } from '../../adapters/firewall/remains.ts'
+import { readProgramOutput } from '../../adapters/doctor/fact.ts'
+import { findFirewallLeftovers, removeRules } from '../../adapters/firewall/remains.ts'
 import type { Config } from '../../config/derived.ts'
-import type { Table } from '../../core/kernel/tables/table.ts'
+import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   firewallName,
   isOwnBridge,
@@ -11,9 +11,9 @@ import {
   wireguardDevice,
 } from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
-import type { Steps } from '../steps.ts'
+import type { StepReporter } from '../steps.ts'
 
 const unfiltered = ['nf_call_iptables', '0', 'nf_call_ip6tables', '0']
 
@@ -30,16 +30,16 @@ export async function bridgePorts(config: Config): Promise<string[]> {
 
 export async function removeFromKernel(
   config: Config,
-  ownTables: readonly Table[],
-  steps: Steps,
+  ownTables: readonly TableDefinition[],
+  steps: StepReporter,
 ): Promise<void> {
   const { protocol, table, bridge } = config
   const own = ['proto', `${protocol}`, 'table', `${table}`]
   for (const family of ['-4', '-6']) {
     // `ip` fails for an empty routing table, because such a table does not exist in the kernel.
-    const routes = await ask('ip', family, 'route', 'show', ...own)
+    const routes = await readProgramOutput('ip', family, 'route', 'show', ...own)
     if (!routes.isKnown || routes.value === '') continue
-    await steps.take(
+    await steps.perform(
       'routes',
       ['remove', `the IPv${family[1]} routes of protocol ${protocol}`],
       () => ip(family, 'route', 'flush', ...own),
@@ -51,21 +51,21 @@ export async function removeFromKernel(
     if (ifname === bridge && isBridgeKept)
       steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
     else if ([bridge, tunnelDevice(protocol), wireguardDevice(protocol)].includes(ifname))
-      await steps.take('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
+      await steps.perform('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)
-  const { hasAny, filtersBridge } = await remainsOf(name, ownTables)
+  const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
   if (!hasAny) return
   if (isBridgeKept && filtersBridge)
-    await steps.take('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
+    await steps.perform('firewall', ['remove', `the netfilter flags of ${bridge}`], () =>
       ip('link', 'set', 'dev', bridge, 'type', 'bridge', ...unfiltered),
     )
-  await steps.take('firewall', ['remove', "starling's rules"], () =>
+  await steps.perform('firewall', ['remove', "starling's rules"], () =>
     removeRules(name, ownTables).catch((thrown) => {
       const parts = [
         'cannot remove the firewall rules',
-        reasonOf(thrown),
-        nftCrashFix(reasonOf(thrown)),
+        errorMessageOf(thrown),
+        nftCrashFix(errorMessageOf(thrown)),
       ]
       throw new CommandError('not-removed', parts.filter(Boolean).join(': '))
     }),
@@ -76,7 +76,7 @@ const links = async (): Promise<readonly { ifname: string; master?: string }[]> 
   JSON.parse(await ip('-json', 'link', 'show'))
 
 async function ip(...words: readonly string[]): Promise<string> {
-  const output = await ask('ip', ...words)
+  const output = await readProgramOutput('ip', ...words)
   if (output.isKnown) return output.value
   const fix = output.fix.startsWith('apt-get') ? output.fix : 'run starling down again'
   throw new CommandError('not-removed', `${output.why}: ${fix}`)

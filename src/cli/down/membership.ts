@@ -3,24 +3,24 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readIdentity } from '../../adapters/store/identity.ts'
-import { readStored } from '../../adapters/store/store.ts'
-import { ApiError, talkTo } from '../../api/client.ts'
+import { readStoredState } from '../../adapters/store/store.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import type { Config } from '../../config/derived.ts'
-import { until } from '../../ports/clock.ts'
+import { pollUntil } from '../../ports/clock.ts'
 import { systemClock } from '../../ports/system-clock.ts'
-import { actionMs, answerMs, CommandError, statusOf } from '../session.ts'
-import type { Steps } from '../steps.ts'
+import { actionTimeoutMs, CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
+import type { StepReporter } from '../steps.ts'
 import { stopService } from '../up/service.ts'
 import type { Installation } from './installation.ts'
 import { hasOwnBridge } from './kernel.ts'
 
 /** The polling interval and timeout while waiting for the agent to start, find a peer or exit. */
-const patience = { everyMs: 100, withinMs: 20_000 }
+const polling = { everyMs: 100, withinMs: 20_000 }
 
 /** Runs `use`. If the host is a cluster member but no agent is running, starts a temporary agent for the duration. */
 export async function withAgentRunning(
   { config, args, env, hasService, status }: Installation,
-  steps: Steps,
+  steps: StepReporter,
   use: () => Promise<void>,
 ): Promise<void> {
   if (status || steps.isDry || !(await isMember(config))) return use()
@@ -30,10 +30,10 @@ export async function withAgentRunning(
   const agent = spawn(process.execPath, words, { env, stdio: 'ignore' })
   const ended = once(agent, 'exit')
   try {
-    await until(
+    await pollUntil(
       systemClock,
       async () => agent.exitCode !== null || (await isAnswering(config)),
-      patience,
+      polling,
     )
     await use()
   } finally {
@@ -42,33 +42,37 @@ export async function withAgentRunning(
   }
 }
 
-export async function leaveCluster({ config }: Installation, steps: Steps): Promise<void> {
+export async function leaveCluster({ config }: Installation, steps: StepReporter): Promise<void> {
   const warnUnconfirmed = (node: string) =>
     steps.print('warning', `no other host confirmed it: run starling evict ${node} on one of them`)
-  const status = await talkTo(config.socket, statusOf)
+  const status = await withApiClient(config.socket, fetchStatus)
   if (status instanceof ApiError) {
     if (!(await isMember(config))) return
     if (steps.isDry) return steps.print('cluster', 'would start the agent, and leave the cluster')
     return warnUnconfirmed(await idOf(config))
   }
   let isUnconfirmed = false
-  await steps.take('cluster', ['leave', 'the cluster'], async () => {
-    const outcome = await talkTo(config.socket, async (agent) => {
+  await steps.perform('cluster', ['leave', 'the cluster'], async () => {
+    const outcome = await withApiClient(config.socket, async (agent) => {
       const hasPeer = async () => {
-        const { nodes, peersConnected, phase } = await statusOf(agent)
+        const { nodes, peersConnected, phase } = await fetchStatus(agent)
         isUnconfirmed = nodes !== 1 && (peersConnected === 0 || phase === 'joining')
         return !isUnconfirmed
       }
-      await until(systemClock, hasPeer, patience)
+      await pollUntil(systemClock, hasPeer, polling)
       // Forcing is safe with starling's own bridge: it was checked to have no ports, so no container uses the remaining
       // leases.
-      const left = await agent.call('Leave', { force: hasOwnBridge(config) }, actionMs + answerMs)
+      const left = await agent.call(
+        'Leave',
+        { force: hasOwnBridge(config) },
+        actionTimeoutMs + queryTimeoutMs,
+      )
       // Older agents never set `unconfirmed`, so keep the result of the peer check too.
       isUnconfirmed ||= left.unconfirmed
     })
     if (outcome instanceof ApiError && outcome.code !== 'left')
       throw new CommandError(outcome.code, outcome.message)
-    await until(systemClock, async () => !(await isAnswering(config)), patience)
+    await pollUntil(systemClock, async () => !(await isAnswering(config)), polling)
   })
   if (isUnconfirmed) warnUnconfirmed(status.node)
 }
@@ -81,7 +85,7 @@ const idOf = async ({ stateDir, name }: Config): Promise<string> =>
 async function isMember({ stateDir }: Config): Promise<boolean> {
   try {
     const identity = await readIdentity(stateDir)
-    const stored = identity && (await readStored(stateDir, identity.id))
+    const stored = identity && (await readStoredState(stateDir, identity.id))
     return stored?.own.entry?.body.kind === 'record'
   } catch {
     return true
@@ -89,4 +93,4 @@ async function isMember({ stateDir }: Config): Promise<boolean> {
 }
 
 const isAnswering = async ({ socket }: Config): Promise<boolean> =>
-  !((await talkTo(socket, statusOf)) instanceof ApiError)
+  !((await withApiClient(socket, fetchStatus)) instanceof ApiError)

@@ -1,11 +1,11 @@
 /** Finds and rewrites this host's cluster key file, and makes the agent reload it. */
 
 import { readIdentity } from '../../adapters/store/identity.ts'
-import { ApiError, talkTo } from '../../api/client.ts'
-import { changeLines, changesFileOf } from '../../config/key-changes.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
+import { formatKeyChanges, keyChangesFileOf } from '../../config/key-changes.ts'
 import type { KeyHistory } from '../../wire/key-history.ts'
-import { actionMs, CommandError, type Shared } from '../session.ts'
-import { findSettingsFile, notInFile, rewrite } from '../settings-file.ts'
+import { actionTimeoutMs, CommandError, type CommonOptions } from '../session.ts'
+import { findSettingsFile, notInFileError, rewriteFile } from '../settings-file.ts'
 
 export interface KeyFile extends KeyHistory {
   readonly path: string
@@ -16,40 +16,42 @@ export interface KeyFile extends KeyHistory {
 const byHand = 'see "Change the key" in docs/guides/security.md'
 
 /** Locates and reads the cluster key file. Throws a CommandError unless the settings file sets `clusterKeyFile`. */
-export async function findKeyFile(options: Shared): Promise<KeyFile> {
+export async function findKeyFile(options: CommonOptions): Promise<KeyFile> {
   const settings = await findSettingsFile(options, 'clusterKey', byHand)
   settings.refuseOverridden(['clusterKey', 'clusterKeyFile'])
   const { config } = settings.load()
   const { clusterKey: key, clusterKeyFile: path, keyChanges: changes, stateDir } = config
   if (key === undefined)
-    throw notInFile(
+    throw notInFileError(
       'this cluster has no key',
       'see "Add a key to an open cluster" in docs/guides/security.md',
     )
   if (path === undefined)
-    throw notInFile(
+    throw notInFileError(
       `the key is in ${settings.path} itself`,
       'copy it to a file, and run starling set --unset clusterKey clusterKeyFile=FILE',
     )
   if (config.clusterKeysAccepted.length > 0)
-    throw notInFile(
+    throw notInFileError(
       'further keys would go on working',
       `finish the change of keys with starling set --unset ${config.clusterKeyAcceptFile ? 'clusterKeyAcceptFile' : 'clusterKeyAccept'}`,
     )
   const running = settings.running?.find((each) => each.key === 'clusterKeyFile')
   if (running && running.values.join() !== path)
-    throw notInFile(`the running agent does not read ${path}`, 'restart it first')
+    throw notInFileError(`the running agent does not read ${path}`, 'restart it first')
   return { path, key, changes, stateDir, isRunning: running !== undefined }
 }
 
 /** Writes the rotation history and then the key. The newest rotation takes effect only once the key file is written. */
 export async function writeKeyFile({ path }: KeyFile, { key, changes }: KeyHistory): Promise<void> {
-  await rewrite(changesFileOf(path), `${changeLines(changes).join('\n')}\n`, path)
-  await rewrite(path, `${key}\n`)
+  await rewriteFile(keyChangesFileOf(path), `${formatKeyChanges(changes).join('\n')}\n`, path)
+  await rewriteFile(path, `${key}\n`)
 }
 
 export async function reloadKey(socket: string): Promise<void> {
-  const answer = await talkTo(socket, (agent) => agent.call('ReloadKey', {}, actionMs))
+  const answer = await withApiClient(socket, (agent) =>
+    agent.call('ReloadKey', {}, actionTimeoutMs),
+  )
   if (!(answer instanceof ApiError)) return
   throw new CommandError(
     answer.code,

@@ -2,21 +2,31 @@
 
 import { randomBytes } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
-import { ApiError, talkTo } from '../../api/client.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { isEarlyVersion, type NodeId, recordLimits } from '../../core/records/record.ts'
-import { counted, listed } from '../../core/text/listed.ts'
-import { type KeyChange, parseKeyChange, printKeyChange, rosterOf } from '../../wire/cluster-key.ts'
-import { writtenText } from '../../wire/files/text.ts'
-import { newChange, type Standing, standingOf, withChange } from '../../wire/key-history.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import {
+  encodeKeyChange,
+  type KeyChange,
+  nodeTagsOf,
+  parseKeyChange,
+} from '../../wire/cluster-key.ts'
+import { decodeText } from '../../wire/files/text.ts'
+import {
+  applyKeyChange,
+  classifyKeyChange,
+  createKeyChange,
+  type KeyChangeRelation,
+} from '../../wire/key-history.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
-import { CommandError, exitCode, printJson, type Shared, statusOf } from '../session.ts'
-import { whileLocked } from '../settings-file.ts'
-import { Steps } from '../steps.ts'
-import { nodesOf } from '../up/running-agent.ts'
+import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
+import { withSettingsLock } from '../settings-file.ts'
+import { StepReporter } from '../steps.ts'
+import { fetchNodes } from '../up/running-agent.ts'
 import { findKeyFile, type KeyFile, ownNodeId, reloadKey, writeKeyFile } from './key-file.ts'
 
-export interface KeyOptions extends Shared {
+export interface KeyOptions extends CommonOptions {
   readonly dryRun?: true
 }
 
@@ -25,7 +35,7 @@ export interface RotateOptions extends KeyOptions {
 }
 
 export async function rotate(options: RotateOptions): Promise<number> {
-  const steps = Steps.of(options)
+  const steps = StepReporter.of(options)
   const change = await withKeyFile(options, async (file) => {
     const { status } = file
     if (!status)
@@ -33,11 +43,11 @@ export async function rotate(options: RotateOptions): Promise<number> {
         'unreachable',
         'only a running agent knows which hosts are in the cluster: start it, or use another host',
       )
-    const nodes = await nodesOf(options.socket)
+    const nodes = await fetchNodes(options.socket)
     const leaving = (options.without ?? []).map((text) => nodeNamed(text, nodes))
     refuseUntimely(status, leaving, steps)
     const staying = nodes.filter((node) => !leaving.includes(node))
-    const change = newChange(file, {
+    const change = createKeyChange(file, {
       key: randomBytes(32).toString('hex'),
       wallMs: Date.now(),
       keyIds: status.keyIds,
@@ -55,15 +65,15 @@ export async function rotate(options: RotateOptions): Promise<number> {
 }
 
 export async function switchKey(word: string, options: KeyOptions): Promise<number> {
-  const steps = Steps.of(options)
-  const change = parseKeyChange(word === '-' ? writtenText(await buffer(process.stdin)) : word)
+  const steps = StepReporter.of(options)
+  const change = parseKeyChange(word === '-' ? decodeText(await buffer(process.stdin)) : word)
   if (typeof change === 'string')
     throw new CommandError(
       'usage',
       `the new key ${change}: copy it whole from starling key show on a host that has it`,
     )
   await withKeyFile(options, async (file) => {
-    const standing = standingOf(change, file)
+    const standing = classifyKeyChange(change, file)
     const refusal = refusals[standing]
     if (refusal) throw new CommandError('key-refused', `nothing was changed, because ${refusal}`)
     if (change.lockedOut.some((node) => node === file.node))
@@ -71,21 +81,21 @@ export async function switchKey(word: string, options: KeyOptions): Promise<numb
         'key-refused',
         'nothing was changed, because the line locks this host out: if somebody else may control it, rotate the key again on another host',
       )
-    const nodes = file.status ? await nodesOf(options.socket) : []
+    const nodes = file.status ? await fetchNodes(options.socket) : []
     if (standing === 'applied') steps.print('key', 'this host has the new key already')
     else await apply(change, file, { steps, nodes })
     const forgotten = file.changes.at(-1)?.lockedOut.filter((id) => !change.lockedOut.includes(id))
     if (standing === 'winning-rival' && forgotten?.length)
       steps.print(
         'warning',
-        `this line replaces another rotation, but does not lock out ${listed(forgotten)}: run starling key rotate here, and its line on all other hosts`,
+        `this line replaces another rotation, but does not lock out ${formatShortList(forgotten)}: run starling key rotate here, and its line on all other hosts`,
       )
   })
   if (options.json) printJson({ steps: steps.all })
   return exitCode.fine
 }
 
-export async function show(options: Shared): Promise<number> {
+export async function show(options: CommonOptions): Promise<number> {
   const change = (await findKeyFile(options)).changes.at(-1)
   if (!change)
     throw new CommandError(
@@ -97,7 +107,7 @@ export async function show(options: Shared): Promise<number> {
   return exitCode.fine
 }
 
-const refusals: Readonly<Partial<Record<Standing, string>>> = {
+const refusals: Readonly<Partial<Record<KeyChangeRelation, string>>> = {
   earlier: 'the line is from an earlier rotation: starling key show prints the line of this host',
   'losing-rival':
     'two rotations began at once, and this host has the key of the later one: run the line from starling key show on all other hosts',
@@ -107,7 +117,7 @@ const refusals: Readonly<Partial<Record<Standing, string>>> = {
 
 const idsOf = (nodes: readonly PeerMessage[]): NodeId[] => nodes.map(({ node }) => node as NodeId)
 
-const lineOf = (change: KeyChange): string => `starling key switch ${printKeyChange(change)}`
+const lineOf = (change: KeyChange): string => `starling key switch ${encodeKeyChange(change)}`
 
 const lineJson = (line: string) => ({
   /** The command to run on the other hosts. It contains the new key. Empty in a dry run. */
@@ -132,11 +142,11 @@ function withKeyFile<T>(options: KeyOptions, use: (state: KeyState) => Promise<T
     const file = await findKeyFile(options)
     // Reload first, in case an earlier run was interrupted after writing the key but before notifying the agent.
     if (file.isRunning && !dryRun) await reloadKey(socket)
-    const status = file.isRunning ? await talkTo(socket, statusOf) : undefined
+    const status = file.isRunning ? await withApiClient(socket, fetchStatus) : undefined
     if (status instanceof ApiError) throw new CommandError(status.code, status.message)
     return use({ ...file, socket, status, node: status?.node ?? (await ownNodeId(file)) })
   }
-  return dryRun ? run() : whileLocked(socket, run)
+  return dryRun ? run() : withSettingsLock(socket, run)
 }
 
 /**
@@ -155,7 +165,7 @@ function nodeNamed(text: string, nodes: readonly PeerMessage[]): PeerMessage {
   if (others.length > 0)
     throw new CommandError(
       'ambiguous-node',
-      `${text} fits ${others.length + 1} nodes, so give their ids: ${listed([found, ...others].map(({ node }) => node))}`,
+      `${text} fits ${others.length + 1} nodes, so give their ids: ${formatShortList([found, ...others].map(({ node }) => node))}`,
     )
   if (found.self)
     throw new CommandError('is-self', `${text} is this host: run the command on a host that stays`)
@@ -165,7 +175,7 @@ function nodeNamed(text: string, nodes: readonly PeerMessage[]): PeerMessage {
 function refuseUntimely(
   status: StatusResponse,
   leaving: readonly PeerMessage[],
-  steps: Steps,
+  steps: StepReporter,
 ): void {
   const refuse = (text: string) =>
     new CommandError('key-refused', `nothing was changed, because ${text}`)
@@ -173,7 +183,7 @@ function refuseUntimely(
     throw refuse('this host has not yet learned who is in the cluster: run starling status --wait')
   if (status.keyIds.length >= recordLimits.keyProofs)
     throw refuse(
-      `${counted(status.keyIds.length - 1, 'rotation')} are unfinished: starling status names the hosts that have not switched`,
+      `${formatCountedNoun(status.keyIds.length - 1, 'rotation')} are unfinished: starling status names the hosts that have not switched`,
     )
   const outdated: ProblemCode = 'key-outdated'
   const problem = status.problems.find(({ code }) => code === outdated)
@@ -189,17 +199,17 @@ function refuseUntimely(
 async function apply(
   change: KeyChange,
   file: KeyState,
-  { steps, nodes }: { readonly steps: Steps; readonly nodes: readonly PeerMessage[] },
+  { steps, nodes }: { readonly steps: StepReporter; readonly nodes: readonly PeerMessage[] },
 ): Promise<void> {
-  await steps.take('key', ['write', `a new key to ${file.path}`], () =>
-    writeKeyFile(file, withChange(file, change, file.status?.keyIds)),
+  await steps.perform('key', ['write', `a new key to ${file.path}`], () =>
+    writeKeyFile(file, applyKeyChange(file, change, file.status?.keyIds)),
   )
   if (!file.isRunning)
     return steps.print('service', 'no agent runs; it takes the key when it starts')
   if (!steps.isDry) await reloadKey(file.socket)
-  const tags = rosterOf(change.key, idsOf(nodes))
+  const tags = nodeTagsOf(change.key, idsOf(nodes))
   const roster = new Set(change.roster)
-  const remaining = new Set((await nodesOf(file.socket)).map(({ node }) => node))
+  const remaining = new Set((await fetchNodes(file.socket)).map(({ node }) => node))
   const dropped = nodes.filter(({ node, self }, at) =>
     steps.isDry ? !self && !roster.has(tags[at] ?? '') : !remaining.has(node),
   )
@@ -207,9 +217,10 @@ async function apply(
     steps.print('cluster', `${steps.isDry ? 'would lock' : 'locked'} out ${name} (${node})`)
 }
 
-function warnAbout(staying: readonly PeerMessage[], steps: Steps): void {
+function warnAbout(staying: readonly PeerMessage[], steps: StepReporter): void {
   const others = staying.filter(({ self }) => !self)
-  const namesOf = (nodes: readonly PeerMessage[]) => listed(nodes.map(({ name }) => name).sort())
+  const namesOf = (nodes: readonly PeerMessage[]) =>
+    formatShortList(nodes.map(({ name }) => name).sort())
   if (others.length > 0) steps.print('cluster', `waits for ${namesOf(others)}`)
   const old = others.filter(({ software }) => isEarlyVersion(software))
   if (old.length > 0)

@@ -1,12 +1,12 @@
 /** Computes the file that `starling set` writes, and rejects settings with which the agent would not start. */
 
 import { readFile } from 'node:fs/promises'
-import { type Edits, editSettings } from '../../config/edit.ts'
-import { readYaml, settingsText } from '../../config/file.ts'
+import { editSettings, type SettingEdits } from '../../config/edit.ts'
+import { decodeSettingsFile, readYaml } from '../../config/file.ts'
 import { didYouMean, flagOf } from '../../config/names.ts'
-import type { Schema } from '../../config/schema.ts'
-import { type LoadedConfig, writtenValues } from '../../config/source.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import type { SettingsSchema } from '../../config/schema.ts'
+import { type LoadedConfig, splitRawValues } from '../../config/source.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import { CommandError } from '../session.ts'
 import type { SettingsFile } from '../settings-file.ts'
 
@@ -19,9 +19,9 @@ export interface SetPlan extends LoadedConfig {
 
 /** Parses the `key=value` and `--unset` arguments. Throws a CommandError if one is invalid. */
 export function parseEdits(
-  schema: Schema,
+  schema: SettingsSchema,
   { assignments, unset }: Record<'assignments' | 'unset', readonly string[]>,
-): Edits {
+): SettingEdits {
   const edits = new Map<string, readonly string[] | undefined>()
   const add = (key: string, values: readonly string[] | undefined): void => {
     if (edits.has(key)) throw new CommandError('usage', `${key} is given twice: give it once`)
@@ -31,7 +31,7 @@ export function parseEdits(
     const [name = '', ...rest] = assignment.split('=')
     const key = keyNamed(schema, name)
     if (!key) throw unknownSetting(schema, name)
-    const values = writtenValues(rest.join('='), schema.fieldOf(key).list, key)
+    const values = splitRawValues(rest.join('='), schema.fieldOf(key).list, key)
     if (values.every(({ text }) => text === ''))
       throw new CommandError('usage', `${key} has no value: write ${key}=VALUE, or --unset ${key}`)
     add(
@@ -47,31 +47,34 @@ export function parseEdits(
 }
 
 /** Looks up a setting by its key or by its flag name, such as `open-forward`. */
-const keyNamed = ({ keys }: Schema, name: string): string | undefined =>
+const keyNamed = ({ keys }: SettingsSchema, name: string): string | undefined =>
   keys.find((key) => key === name || flagOf(key) === `--${name}`)
 
-function unknownSetting({ keys }: Schema, name: string): CommandError {
+function unknownSetting({ keys }: SettingsSchema, name: string): CommandError {
   const fix = didYouMean(name, keys) ?? 'starling config lists them all'
   return new CommandError('usage', `${JSON.stringify(name)} is not a setting: ${fix}`)
 }
 
 /** Applies the edits in memory and validates the result. Throws a CommandError if it is invalid. */
-export async function planEdits(file: SettingsFile, wished: Edits): Promise<SetPlan> {
+export async function planEdits(file: SettingsFile, requested: SettingEdits): Promise<SetPlan> {
   const { schema, path } = file
   const before = await readFile(path).catch((thrown) => {
-    throw new CommandError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
+    throw new CommandError(
+      'unreadable',
+      `cannot read ${path} (${errorCodeOf(thrown)}): run it as root`,
+    )
   })
-  const text = settingsText(before)
+  const text = decodeSettingsFile(before)
   const { readings } = readYaml(schema, text, path)
   const written = (key: string) => readings.get(key)?.values.map((value) => value.text)
-  for (const key of wished.keys())
+  for (const key of requested.keys())
     if (!schema.keys.includes(key) && !text.includes(key)) throw unknownSetting(schema, key)
   const isChanged = ([key, values]: readonly [string, readonly string[] | undefined]) =>
     !schema.keys.includes(key) || values?.join() !== written(key)?.join()
-  const edits = new Map([...wished].filter(isChanged))
+  const edits = new Map([...requested].filter(isChanged))
   const staged = stagedAfter(schema, edits, written('staged') ?? [])
-  if (!wished.has('staged') && isChanged(['staged', staged])) edits.set('staged', staged)
-  file.refuseOverridden([...wished.keys(), ...edits.keys()])
+  if (!requested.has('staged') && isChanged(['staged', staged])) edits.set('staged', staged)
+  file.refuseOverridden([...requested.keys(), ...edits.keys()])
   const edited = edits.size > 0 ? editSettings(schema, text, edits) : undefined
   return { ...file.load(edited), before, text: edited }
 }
@@ -81,8 +84,8 @@ export async function planEdits(file: SettingsFile, wished: Edits): Promise<SetP
  * staged, so repeating a command never weakens a setting that is already enforced.
  */
 function stagedAfter(
-  schema: Schema,
-  edits: Edits,
+  schema: SettingsSchema,
+  edits: SettingEdits,
   before: readonly string[],
 ): string[] | undefined {
   const added = schema

@@ -1,20 +1,25 @@
 /** Implements `starling set`, which changes the settings file and restarts the agent. */
 
-import { ApiError, talkTo } from '../../api/client.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import { writtenSetting } from '../../config/config.ts'
-import type { Edits } from '../../config/edit.ts'
+import type { SettingEdits } from '../../config/edit.ts'
 import { schemaOf } from '../../config/schema.ts'
 import { isSubnet } from '../../core/ip/pool.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import { counted } from '../../core/text/listed.ts'
-import { verdictOf } from '../../messages/status/verdict.ts'
+import { formatCountedNoun } from '../../core/text/listed.ts'
+import { summarizeStatus } from '../../messages/status/verdict.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
-import { runtimesOf } from '../feature.ts'
-import { CommandError, exitCode, printJson, type Shared, statusOf } from '../session.ts'
-import { findSettingsFile, rewrite, type SettingsFile, whileLocked } from '../settings-file.ts'
-import { Steps } from '../steps.ts'
-import { isUp, printNetwork, statusOnceUp } from '../up/running-agent.ts'
-import { connectRuntimes, type Found } from '../up/runtimes.ts'
+import { loadRuntimes } from '../feature.ts'
+import { CommandError, type CommonOptions, exitCode, fetchStatus, printJson } from '../session.ts'
+import {
+  findSettingsFile,
+  rewriteFile,
+  type SettingsFile,
+  withSettingsLock,
+} from '../settings-file.ts'
+import { StepReporter } from '../steps.ts'
+import { isNetworkUp, printNetworkStatus, waitUntilUp } from '../up/running-agent.ts'
+import { connectRuntimes, type DetectedRuntime } from '../up/runtimes.ts'
 import {
   hasServiceFailed,
   isServiceOn,
@@ -24,7 +29,7 @@ import {
 } from '../up/service.ts'
 import { parseEdits, planEdits, type SetPlan } from './plan.ts'
 
-export interface SetOptions extends Shared {
+export interface SetOptions extends CommonOptions {
   readonly unset?: readonly string[]
   readonly dryRun?: true
   /** In seconds. */
@@ -32,10 +37,10 @@ export interface SetOptions extends Shared {
 }
 
 export async function set(assignments: readonly string[], options: SetOptions): Promise<number> {
-  const steps = Steps.of(options)
+  const steps = StepReporter.of(options)
   const edits = parseEdits(schemaOf(options.features), { assignments, unset: options.unset ?? [] })
   const run = () => change(edits, options, steps)
-  const { code, needsRestart } = await (steps.isDry ? run() : whileLocked(options.socket, run))
+  const { code, needsRestart } = await (steps.isDry ? run() : withSettingsLock(options.socket, run))
   if (options.json)
     printJson({
       steps: steps.all,
@@ -46,9 +51,9 @@ export async function set(assignments: readonly string[], options: SetOptions): 
 }
 
 async function change(
-  edits: Edits,
+  edits: SettingEdits,
   options: SetOptions,
-  steps: Steps,
+  steps: StepReporter,
 ): Promise<{ code: number; needsRestart: boolean }> {
   const file = await findSettingsFile(options, [...edits.keys()][0] ?? '')
   const plan = await planEdits(file, edits)
@@ -57,8 +62,8 @@ async function change(
   const values = [...edits].map(([key, all]) => assignmentText(plan, key, all)).join(', ')
   if (text === undefined) steps.print('settings', `kept ${file.path}, which already has ${values}`)
   else
-    await steps.take('settings', ['write', `${values} to ${file.path}`], () =>
-      rewrite(file.path, text),
+    await steps.perform('settings', ['write', `${values} to ${file.path}`], () =>
+      rewriteFile(file.path, text),
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
 
@@ -72,7 +77,7 @@ async function change(
     return { code: exitCode.fine, needsRestart: file.running !== undefined }
   }
   const wait = () =>
-    statusOnceUp(
+    waitUntilUp(
       plan.config.socket,
       options.timeout * 1_000,
       options.features,
@@ -81,17 +86,17 @@ async function change(
   let status: StatusResponse | undefined
   try {
     if (isCurrent) steps.print('service', 'the agent already runs with these settings')
-    else await steps.take('service', ['run', restartCommand.join(' ')], restartService)
+    else await steps.perform('service', ['run', restartCommand.join(' ')], restartService)
     if (!steps.isDry) status = await wait()
   } catch (thrown) {
     throw thrown instanceof CommandError && text !== undefined ? await restore(file, plan) : thrown
   }
-  if (status) printNetwork(status, steps)
+  if (status) printNetworkStatus(status, steps)
   const code = await connectRuntimes(await outdatedRuntimes(plan, options), plan, steps)
-  if (status && !isUp(status))
+  if (status && !isNetworkUp(status))
     throw new CommandError(
       'not-up',
-      `the agent runs with the new settings, but its network does not work (${verdictOf(status).text}): fix what starling status names, or set the former values`,
+      `the agent runs with the new settings, but its network does not work (${summarizeStatus(status).text}): fix what starling status names, or set the former values`,
     )
   return { code, needsRestart: false }
 }
@@ -109,7 +114,7 @@ function assignmentText(
  * Whether the running agent already uses the edited values. The file alone does not prove it, because an earlier run
  * may have been interrupted before the restart.
  */
-function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Edits): boolean {
+function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: SettingEdits): boolean {
   return settings
     .filter(({ key }) => edits.has(key) || key === 'staged')
     .map(writtenSetting)
@@ -124,14 +129,14 @@ function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Edits
  * would lose connectivity.
  */
 async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<void> {
-  const status = await talkTo(socket, statusOf)
+  const status = await withApiClient(socket, fetchStatus)
   if (status instanceof ApiError) return
   for (const { prefix: text, used } of status.subnets) {
     const prefix = parsePrefix(text)
     if (used === 0 || !prefix || config.pools.some((pool) => isSubnet(pool, prefix))) continue
     throw new CommandError(
       'leases-live',
-      `nothing was changed, because this host would lose ${text}, and with it ${counted(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/operations.md`,
+      `nothing was changed, because this host would lose ${text}, and with it ${formatCountedNoun(used, 'address', 'addresses')} in use: see "Change the pool" in docs/guides/operations.md`,
     )
   }
 }
@@ -139,7 +144,7 @@ async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<v
 /** Restores the old file and restarts the agent. Returns an error that describes the rollback. */
 async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<CommandError> {
   const cause = await lastLogError(performance.timeOrigin)
-  await rewrite(path, before)
+  await rewriteFile(path, before)
   const isBack = await restartService().then(
     async () => !(await hasServiceFailed()),
     () => false,
@@ -151,9 +156,12 @@ async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<Com
   )
 }
 
-async function outdatedRuntimes({ config }: SetPlan, { features }: Shared): Promise<Found[]> {
-  const found: Found[] = []
-  for (const runtime of config.bridge === '' ? [] : await runtimesOf(features)) {
+async function outdatedRuntimes(
+  { config }: SetPlan,
+  { features }: CommonOptions,
+): Promise<DetectedRuntime[]> {
+  const found: DetectedRuntime[] = []
+  for (const runtime of config.bridge === '' ? [] : await loadRuntimes(features)) {
     const connection = await runtime.refresh?.(config)
     if (connection) found.push({ ...connection, runtime })
   }

@@ -2,13 +2,13 @@
 
 import { getServers } from 'node:dns'
 import { networkInterfaces } from 'node:os'
-import { ask } from '../../adapters/doctor/fact.ts'
+import { readProgramOutput } from '../../adapters/doctor/fact.ts'
 import { readRoutes } from '../../adapters/doctor/routes.ts'
 import { readDocker } from '../../adapters/doctor/services.ts'
 import type { Config } from '../../config/derived.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import { hostPrefix, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
-import { uplinkBy } from '../doctor/gather.ts'
+import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
+import { guessUplink } from '../doctor/gather.ts'
 
 /**
  * Returns the prefixes that this host uses: its routes, addresses and name servers, and Docker's configured address
@@ -22,7 +22,7 @@ export async function usedNetworks(): Promise<Prefix[]> {
   const ranges = (docker.isKnown && docker.value.pools) || []
   return [
     ...routes.map(({ prefix }) => prefix),
-    ...[...own, ...ranges].flatMap((text) => parseInterface(text)?.prefix ?? []),
+    ...[...own, ...ranges].flatMap((text) => parseInterfaceAddress(text)?.prefix ?? []),
     ...getServers()
       .flatMap((text) => parseAddress(text) ?? [])
       .map(hostPrefix),
@@ -35,10 +35,11 @@ export async function likelyNextHops(config: Config): Promise<string[]> {
   const routes = (await readRoutes()).routes.filter(
     ({ link }) => !/^(docker|podman|veth|br-)/.test(link),
   )
-  const uplink = config.interface ?? uplinkBy(routes, config.seeds, config.bridge)
+  const uplink = config.interface ?? guessUplink(routes, config.seeds, config.bridge)
   return (networkInterfaces()[uplink] ?? []).map(({ address }) => address)
 }
 
 /** Whether an interface exists. Falls back to `ip`, because Node does not list altnames. */
 export const hasLink = async (name: string): Promise<boolean> =>
-  name in networkInterfaces() || (await ask('ip', 'link', 'show', 'dev', name)).isKnown
+  name in networkInterfaces() ||
+  (await readProgramOutput('ip', 'link', 'show', 'dev', name)).isKnown

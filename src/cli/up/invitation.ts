@@ -1,19 +1,19 @@
 /** Chooses the contents of this host's invitation. */
 
 import { resolveName } from '../../adapters/host/probe.ts'
-import { isGiven } from '../../config/config.ts'
+import { isExplicitlySet } from '../../config/config.ts'
 import {
-  essentialKeys,
+  encodeInvitation,
+  essentialSettingKeys,
   keyChangesKey,
-  printInvitation,
-  sharedKeys,
+  sharedSettingKeys,
 } from '../../config/invitation.ts'
-import { changeLines } from '../../config/key-changes.ts'
+import { formatKeyChanges } from '../../config/key-changes.ts'
 import { parseAddress } from '../../core/ip/address.ts'
-import { unfinishedChanges } from '../../wire/key-history.ts'
+import { unfinishedKeyChanges } from '../../wire/key-history.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
-import { seedPlace } from '../../wire/seed.ts'
-import { type Plan, valuesOf } from './plan.ts'
+import { parseSeedEndpoint } from '../../wire/seed.ts'
+import { effectiveValues, type UpPlan } from './plan.ts'
 
 const seedsMax = 3
 const addressesMax = 64
@@ -22,8 +22,8 @@ const addressesMax = 64
  * Builds the invitation, or returns an empty string if this host has no usable address. `status` is undefined if no
  * agent is running.
  */
-export function invitationOf(
-  plan: Plan,
+export function buildInvitation(
+  plan: UpPlan,
   nextHops: readonly string[],
   seeds: readonly string[],
   status?: Pick<StatusResponse, 'keyIds' | 'staged'>,
@@ -32,33 +32,33 @@ export function invitationOf(
     (text) => !text.startsWith('fe80:'),
   )
   if (own === undefined) return ''
-  const keys = sharedKeys(plan.schema).filter(
+  const keys = sharedSettingKeys(plan.schema).filter(
     (key) =>
-      isGiven(plan, key) ||
-      (essentialKeys(plan.schema).includes(key) && valuesOf(plan, key).length > 0),
+      isExplicitlySet(plan, key) ||
+      (essentialSettingKeys(plan.schema).includes(key) && effectiveValues(plan, key).length > 0),
   )
-  const values = new Map(keys.map((key) => [key, valuesOf(plan, key)]))
+  const values = new Map(keys.map((key) => [key, effectiveValues(plan, key)]))
   const { keyChanges, staged } = plan.config
   // Include only the staged settings and key rotations that are still in progress. A new host does not need the
   // finished ones, and older versions would reject them.
   const pending = {
     staged: status?.staged ?? staged,
-    [keyChangesKey]: changeLines(
-      status ? unfinishedChanges(keyChanges, status.keyIds) : keyChanges,
+    [keyChangesKey]: formatKeyChanges(
+      status ? unfinishedKeyChanges(keyChanges, status.keyIds) : keyChanges,
     ),
   }
   for (const [key, all] of Object.entries(pending)) {
     if (all.length > 0) values.set(key, all)
     else values.delete(key)
   }
-  return printInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))
+  return encodeInvitation(values.set('seed', [...new Set([own, ...seeds])].slice(0, seedsMax)))
 }
 
 /**
  * Replaces each seed that does not point to a cluster node with the address of a live node. The list never gets longer,
  * so the invitation stays the same as the cluster grows.
  */
-export async function livingSeeds(
+export async function replaceDeadSeeds(
   seeds: readonly string[],
   nodes: readonly PeerMessage[],
 ): Promise<string[]> {
@@ -76,7 +76,7 @@ export async function livingSeeds(
 }
 
 async function addressesOf(seed: string): Promise<readonly string[]> {
-  const { host = '' } = seedPlace(seed) ?? {}
+  const { host = '' } = parseSeedEndpoint(seed) ?? {}
   const address = parseAddress(host)
   return address ? [address.text] : resolveName(host, addressesMax)
 }

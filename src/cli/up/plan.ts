@@ -3,46 +3,51 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { storedPools } from '../../adapters/store/store.ts'
-import { type ConfigResult, isGiven, loadConfig, writtenSetting } from '../../config/config.ts'
-import { hasSmallSubnets, zipPools } from '../../config/derived.ts'
-import { shownValue } from '../../config/effective.ts'
-import { type Environment, readEnvironment } from '../../config/environment.ts'
-import { printFile } from '../../config/file.ts'
-import { readFlags } from '../../config/flags.ts'
-import { essentialKeys, keyChangesKey } from '../../config/invitation.ts'
-import { changesFileOf, parseChanges } from '../../config/key-changes.ts'
-import { fileVariable, flagOf, variableOf } from '../../config/names.ts'
-import type { Schema } from '../../config/schema.ts'
+import { readStoredPools } from '../../adapters/store/store.ts'
 import {
+  type ConfigResult,
+  isExplicitlySet,
+  loadConfig,
+  writtenSetting,
+} from '../../config/config.ts'
+import { hasSmallSubnets, zipPools } from '../../config/derived.ts'
+import { toDisplayValue } from '../../config/effective.ts'
+import { type Environment, readEnvironment } from '../../config/environment.ts'
+import { formatSettingsFile } from '../../config/file.ts'
+import { readFlags } from '../../config/flags.ts'
+import { essentialSettingKeys, keyChangesKey } from '../../config/invitation.ts'
+import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
+import { configFileVariable, flagOf, variableOf } from '../../config/names.ts'
+import type { SettingsSchema } from '../../config/schema.ts'
+import {
+  type ConfigProblem,
+  formatConfigProblem,
   type LoadedConfig,
-  type Problem,
-  problemText,
-  type Source,
-  type Values,
+  type RawSettingValues,
+  type SettingsSource,
 } from '../../config/source.ts'
-import { clashesWith, clearPool } from '../../core/ip/clear-pool.ts'
+import { findUnusedPool, poolClashesWith } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
-import { shellWord } from '../../core/text/shell-word.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { writtenEnvironment } from '../../wire/files/text.ts'
+import { quoteShellWord } from '../../core/text/shell-word.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { normalizeEnvironment } from '../../wire/files/text.ts'
 import { CommandError } from '../session.ts'
-import { usualSettings, variablesFile } from './service.ts'
+import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'
 
-export interface Request {
-  readonly schema: Schema
+export interface UpRequest {
+  readonly schema: SettingsSchema
   /** The command's arguments and environment. `others` lists the command's own flags, which are not settings. */
   readonly args: readonly string[]
   readonly others: readonly string[]
   readonly env: Environment
-  readonly invitation: Values | undefined
+  readonly invitation: RawSettingValues | undefined
   /** The environment variables already configured for the systemd service. */
   readonly serviceEnv: Environment
   /** Networks that a new pool must avoid. */
   readonly used: readonly Prefix[]
 }
 
-export interface Plan extends LoadedConfig {
+export interface UpPlan extends LoadedConfig {
   /** The settings file. Undefined if the service has only variables. */
   readonly path: string | undefined
   /** Contents of new files by path, in the order of writing. Empty if the host keeps its settings. */
@@ -53,24 +58,24 @@ export interface Plan extends LoadedConfig {
  * Combines the flags, the invitation and the host's existing settings. Throws a CommandError if they are invalid or
  * conflict.
  */
-export function planSettings(request: Request): Plan {
+export function planSettings(request: UpRequest): UpPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
   invitation?.delete(keyChangesKey)
-  const essential = essentialKeys(schema)
-  const env = writtenEnvironment(request.env)
+  const essential = essentialSettingKeys(schema)
+  const env = normalizeEnvironment(request.env)
   const flags = readFlags(schema, withBareValues(request), request.others)
   const given = valuesIn([readEnvironment(schema, env), flags])
-  const served = serviceEnv[fileVariable]
-  const path = resolve(flags.file ?? (env[fileVariable] || served || usualSettings))
+  const served = serviceEnv[configFileVariable]
+  const path = resolve(flags.file ?? (env[configFileVariable] || served || defaultSettingsPath))
   if (served && resolve(served) !== path)
     throw new CommandError(
       'settings-differ',
       `the service reads ${served}, not ${path}: leave out --config`,
     )
-  const wishes = new Map([...(invitation ?? []), ...given])
+  const requestedValues = new Map([...(invitation ?? []), ...given])
   const firm = new Map(
-    [...wishes].filter(
+    [...requestedValues].filter(
       ([key]) => given.has(key) || schema.fieldOf(key).bare || essential.includes(key),
     ),
   )
@@ -85,14 +90,14 @@ export function planSettings(request: Request): Plan {
     const kept = load(
       schema,
       new Map(),
-      hasFile ? { ...serviceEnv, [fileVariable]: path } : serviceEnv,
+      hasFile ? { ...serviceEnv, [configFileVariable]: path } : serviceEnv,
     )
-    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : variablesFile)
+    refuseChanges(kept, firm, [...firm.keys()], hasFile ? path : serviceEnvironmentFile)
     return { ...kept, path: hasFile ? path : undefined, files: new Map() }
   }
-  const bare = { ...serviceEnv, [fileVariable]: '' }
-  refuseChanges(load(schema, new Map(), bare), firm, [...variables.keys()], variablesFile)
-  const values = new Map([...wishes].filter(([key]) => !variables.has(key)))
+  const bare = { ...serviceEnv, [configFileVariable]: '' }
+  refuseChanges(load(schema, new Map(), bare), firm, [...variables.keys()], serviceEnvironmentFile)
+  const values = new Map([...requestedValues].filter(([key]) => !variables.has(key)))
   for (const key of schema.keys) {
     const { suggested } = schema.fieldOf(key)
     if (suggested === undefined || values.has(key) || variables.has(key)) continue
@@ -102,7 +107,7 @@ export function planSettings(request: Request): Plan {
 }
 
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
-const withBareValues = ({ schema, args }: Request): string[] =>
+const withBareValues = ({ schema, args }: UpRequest): string[] =>
   args.map((word, at) => {
     const key = schema.keysWhere(({ bare }) => bare).find((each) => flagOf(each) === word)
     return key && (args[at + 1] ?? '-').startsWith('-')
@@ -113,24 +118,24 @@ const withBareValues = ({ schema, args }: Request): string[] =>
 function newSettings(
   values: Map<string, readonly string[]>,
   path: string,
-  { schema, serviceEnv, used, invitation }: Request,
-): Plan {
-  const wished = load(schema, values, serviceEnv)
-  const { seeds, stateDir, clusterKey } = wished.config
+  { schema, serviceEnv, used, invitation }: UpRequest,
+): UpPlan {
+  const requestedConfig = load(schema, values, serviceEnv)
+  const { seeds, stateDir, clusterKey } = requestedConfig.config
   if (
     (values.has('joinToken') || values.has('joinTokenFile')) &&
-    wished.config.operatorKeys.length === 0
+    requestedConfig.config.operatorKeys.length === 0
   )
     throw new CommandError(
       'usage',
       'a join token is for signed admission: add --join with an invitation of such a cluster',
     )
-  if (wished.config.kubernetes)
+  if (requestedConfig.config.kubernetes)
     throw new CommandError(
       'usage',
       'on Kubernetes, apply the manifest instead: docs/guides/kubernetes.md',
     )
-  const hasPool = isGiven(wished, 'pool')
+  const hasPool = isExplicitlySet(requestedConfig, 'pool')
   const hasRun = exists(join(stateDir, 'own'))
   if (hasRun && !hasPool && seeds.length === 0) {
     const fix = `give its flags to starling up, with --pool, or remove ${stateDir} for a new cluster`
@@ -148,7 +153,7 @@ function newSettings(
   if (!hasRun && seeds.length === 0) {
     if (!clusterKey)
       values.set('clusterKey', [left?.config.clusterKey ?? randomBytes(32).toString('hex')])
-    const pool = clearPool(used)
+    const pool = findUnusedPool(used)
     if (!hasPool && !pool)
       throw new CommandError(
         'usage',
@@ -158,29 +163,29 @@ function newSettings(
   }
   // Write the subnet length to the file, so that widening the pool later does not change it, even if the host has left
   // or lost its state. Do not pin very small subnets, which may come from a typo in the pool.
-  const isSmall = wished.config.pools.some(hasSmallSubnets)
-  if (values.has('pool') && !isGiven(wished, 'prefixLength') && !isSmall)
-    values.set('prefixLength', valuesOf(load(schema, values, serviceEnv), 'prefixLength'))
+  const isSmall = requestedConfig.config.pools.some(hasSmallSubnets)
+  if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
+    values.set('prefixLength', effectiveValues(load(schema, values, serviceEnv), 'prefixLength'))
   const loaded = load(schema, values, serviceEnv)
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
     const changes = invitation?.get(keyChangesKey) ?? []
-    if (!parseChanges(changes))
+    if (!parseKeyChanges(changes))
       throw new CommandError(
         'usage',
         'the invitation is from a later version: upgrade starling on this host',
       )
-    if (changes.length > 0 && !exists(changesFileOf(keyPath)))
-      files.set(changesFileOf(keyPath), `${changes.join('\n')}\n`)
+    if (changes.length > 0 && !exists(keyChangesFileOf(keyPath)))
+      files.set(keyChangesFileOf(keyPath), `${changes.join('\n')}\n`)
     if (!left) files.set(keyPath, `${loaded.config.clusterKey}\n`)
   }
   files.set(
     path,
-    `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${printFile(schema, values)}`,
+    `# Written by starling up. Change it with starling set. See docs/reference/configuration.md.\n${formatSettingsFile(schema, values)}`,
   )
   const clashes = used.filter((each) =>
-    loaded.config.pools.some(({ prefix }) => clashesWith(prefix, each)),
+    loaded.config.pools.some(({ prefix }) => poolClashesWith(prefix, each)),
   )
   const warnings = clashes
     .slice(0, 1)
@@ -196,12 +201,18 @@ function exists(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
   } catch (thrown) {
-    throw new CommandError('unreadable', `cannot read ${path} (${codeOf(thrown)}): run it as root`)
+    throw new CommandError(
+      'unreadable',
+      `cannot read ${path} (${errorCodeOf(thrown)}): run it as root`,
+    )
   }
 }
 
 /** Returns a setting's effective value, with secrets unmasked. */
-export function valuesOf({ config, settings }: LoadedConfig, key: string): readonly string[] {
+export function effectiveValues(
+  { config, settings }: LoadedConfig,
+  key: string,
+): readonly string[] {
   if (key === 'clusterKey' || key === 'joinToken') return [config[key] ?? []].flat()
   if (key === 'clusterKeyAccept') return config.clusterKeysAccepted
   return settings.filter((each) => each.key === key).flatMap((each) => writtenSetting(each).values)
@@ -209,45 +220,58 @@ export function valuesOf({ config, settings }: LoadedConfig, key: string): reado
 
 function refuseChanges(
   has: LoadedConfig,
-  wishes: Values,
+  requestedValues: RawSettingValues,
   keys: readonly string[],
   place: string,
 ): void {
   const differing = keys.filter((key) => {
-    const wish = wishes.get(key)
-    return wish && effectOf(has, key, wish).join() !== valuesOf(has, key).join()
+    const requestedValue = requestedValues.get(key)
+    return (
+      requestedValue &&
+      effectOf(has, key, requestedValue).join() !== effectiveValues(has, key).join()
+    )
   })
   if (differing.length === 0) return
-  const fix = fixOf(has, new Map(differing.map((key) => [key, wishes.get(key) ?? []])), place)
+  const fix = fixOf(
+    has,
+    new Map(differing.map((key) => [key, requestedValues.get(key) ?? []])),
+    place,
+  )
   throw new CommandError(
     'settings-differ',
     `${place} differs in ${differing.join(' and ')}, so nothing was changed: ${fix}`,
   )
 }
 
-function fixOf({ schema, settings }: LoadedConfig, wishes: Values, place: string): string {
-  if (wishes.has('clusterKey'))
+function fixOf(
+  { schema, settings }: LoadedConfig,
+  requestedValues: RawSettingValues,
+  place: string,
+): string {
+  if (requestedValues.has('clusterKey'))
     return 'if this host has missed a change of the key, run the line from starling key show here; if the invitation is old, get a new one; otherwise see "Move a host to another cluster" in docs/guides/operations.md'
-  const isVariable = settings.some(({ key, from }) => wishes.has(key) && from === 'environment')
+  const isVariable = settings.some(
+    ({ key, from }) => requestedValues.has(key) && from === 'environment',
+  )
   if (place === invitationPlace) return 'leave the setting out'
-  if (place === variablesFile || isVariable)
-    return `leave the setting out, or write it in ${variablesFile} and restart the agent`
-  const assignments = [...wishes].map(([key, values]) =>
-    schema.fieldOf(key).secret ? `${key}=VALUE` : shellWord(`${key}=${values.join()}`),
+  if (place === serviceEnvironmentFile || isVariable)
+    return `leave the setting out, or write it in ${serviceEnvironmentFile} and restart the agent`
+  const assignments = [...requestedValues].map(([key, values]) =>
+    schema.fieldOf(key).secret ? `${key}=VALUE` : quoteShellWord(`${key}=${values.join()}`),
   )
   return `leave the setting out, or run starling set ${assignments.join(' ')}`
 }
 
 const invitationPlace = 'the invitation'
 
-/** Normalizes the `written` values of a setting, so that they can be compared with the result of `valuesOf`. */
+/** Normalizes the `written` values of a setting, so that they can be compared with the result of `effectiveValues`. */
 function effectOf(
   { schema, config }: LoadedConfig,
   key: string,
   written: readonly string[],
 ): string[] {
   const result = schema.fieldOf(key).parse(written)
-  const texts = [('value' in result ? shownValue(result.value) : null) ?? []].flat().map(String)
+  const texts = [('value' in result ? toDisplayValue(result.value) : null) ?? []].flat().map(String)
   if (key !== 'prefixLength') return texts
   // Pools without a length of their own get the default.
   const rest = config.pools.slice(texts.length).map(({ prefix }) => prefix)
@@ -258,34 +282,38 @@ function effectOf(
  * Returns a shell command that changes a setting and restarts the service. It edits the settings file or the variables
  * file, whichever applies on this host.
  */
-export function commandToSet({ settings, path }: Plan, key: string, value: string): string {
+export function commandToSet({ settings, path }: UpPlan, key: string, value: string): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
   if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
   const start = `${variableOf(key)}=`
-  return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${variablesFile} && systemctl restart starling`
+  return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${serviceEnvironmentFile} && systemctl restart starling`
 }
 
 /** Merges the values of several sources. Later sources override earlier ones. */
-function valuesIn(sources: readonly Source[]): Values {
+function valuesIn(sources: readonly SettingsSource[]): RawSettingValues {
   const problems = sources.flatMap((source) => source.problems)
   if (problems.length > 0) throw errorOf(problems)
   const readings = sources.flatMap((source) => [...source.readings])
   return new Map(readings.map(([key, { values }]) => [key, values.map(({ text }) => text)]))
 }
 
-const tryLoad = (schema: Schema, values: Values, env: Environment): ConfigResult =>
+const tryLoad = (
+  schema: SettingsSchema,
+  values: RawSettingValues,
+  env: Environment,
+): ConfigResult =>
   loadConfig({
     schema,
     args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
     env,
-    storedPools,
+    storedPools: readStoredPools,
   })
 
-function load(schema: Schema, values: Values, env: Environment): LoadedConfig {
+function load(schema: SettingsSchema, values: RawSettingValues, env: Environment): LoadedConfig {
   const result = tryLoad(schema, values, env)
   if (!result.ok) throw errorOf(result.problems)
   return result
 }
 
-const errorOf = (problems: readonly Problem[]): CommandError =>
-  new CommandError('usage', problems.map(problemText).join('. '))
+const errorOf = (problems: readonly ConfigProblem[]): CommandError =>
+  new CommandError('usage', problems.map(formatConfigProblem).join('. '))

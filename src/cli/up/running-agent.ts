@@ -2,24 +2,26 @@
 
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ApiError, talkTo } from '../../api/client.ts'
+import { ApiError, withApiClient } from '../../api/client.ts'
 import { writtenSetting } from '../../config/config.ts'
 import type { ProblemCode } from '../../core/note.ts'
-import { counted, listed } from '../../core/text/listed.ts'
-import { verdictOf } from '../../messages/status/verdict.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { summarizeStatus } from '../../messages/status/verdict.ts'
 import { clusterKeyOf } from '../../wire/cluster-key.ts'
 import type { PeerMessage, StatusResponse } from '../../wire/proto/starling.ts'
-import { type Features, protosOf } from '../feature.ts'
-import { answerMs, CommandError, statusOf } from '../session.ts'
-import type { Steps } from '../steps.ts'
-import { type Plan, valuesOf } from './plan.ts'
+import { type CliFeatures, loadFeatureProtos } from '../feature.ts'
+import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
+import type { StepReporter } from '../steps.ts'
+import { effectiveValues, type UpPlan } from './plan.ts'
 
 /**
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
  * settings differ.
  */
-export async function runsAsPlanned({ schema, config, settings, files }: Plan): Promise<boolean> {
-  const answer = await talkTo(config.socket, (agent) => agent.call('Settings', {}, answerMs))
+export async function runsAsPlanned({ schema, config, settings, files }: UpPlan): Promise<boolean> {
+  const answer = await withApiClient(config.socket, (agent) =>
+    agent.call('Settings', {}, queryTimeoutMs),
+  )
   if (answer instanceof ApiError) {
     if (answer.isAbsence) return false
     throw new CommandError(answer.code, answer.message)
@@ -40,7 +42,7 @@ export async function runsAsPlanned({ schema, config, settings, files }: Plan): 
     )
     .filter(({ key, values }) => running.has(key) && running.get(key) !== values.join())
   if (differing.length === 0) return true
-  const keys = listed(differing.map(({ key }) => key))
+  const keys = formatShortList(differing.map(({ key }) => key))
   throw new CommandError(
     'already-running',
     `the running agent differs from its settings in ${keys}: systemctl restart starling`,
@@ -51,10 +53,10 @@ export async function runsAsPlanned({ schema, config, settings, files }: Plan): 
  * Whether the running agent's cluster key differs from the configured key. Older agents report no key id, so for them
  * this checks whether the key file changed after they started.
  */
-export function hasOtherKey(plan: Plan, { keyIds, uptimeMs }: StatusResponse): boolean {
+export function hasOtherKey(plan: UpPlan, { keyIds, uptimeMs }: StatusResponse): boolean {
   const { clusterKey } = plan.config
   if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
-  return valuesOf(plan, 'clusterKeyFile').some(
+  return effectiveValues(plan, 'clusterKeyFile').some(
     (file) => statSync(file).mtimeMs > Date.now() - uptimeMs,
   )
 }
@@ -63,18 +65,21 @@ export function hasOtherKey(plan: Plan, { keyIds, uptimeMs }: StatusResponse): b
  * Polls the status until the network is up, the timeout expires or waiting cannot help, and returns the last status.
  * Throws if the agent is still unreachable at the timeout, or when `hasFailed` returns true.
  */
-export async function statusOnceUp(
+export async function waitUntilUp(
   socket: string,
   timeoutMs: number,
-  features: Features,
+  features: CliFeatures,
   hasFailed = async (): Promise<boolean> => false,
 ): Promise<StatusResponse> {
-  const protos = await protosOf(features)
+  const protos = await loadFeatureProtos(features)
   const until = performance.now() + timeoutMs
   for (; ; await sleep(200)) {
-    const status = await talkTo(socket, statusOf, protos)
+    const status = await withApiClient(socket, fetchStatus, protos)
     const isLate = performance.now() >= until
-    if (!(status instanceof ApiError) && (isLate || isUp(status) || isRefusedByAll(status)))
+    if (
+      !(status instanceof ApiError) &&
+      (isLate || isNetworkUp(status) || isEncryptionRefusedByAll(status))
+    )
       return status
     if (isLate || (status instanceof ApiError && (await hasFailed())))
       throw new CommandError(
@@ -84,8 +89,8 @@ export async function statusOnceUp(
   }
 }
 
-export async function nodesOf(socket: string): Promise<readonly PeerMessage[]> {
-  const answer = await talkTo(socket, (agent) => agent.call('Peers', {}, answerMs))
+export async function fetchNodes(socket: string): Promise<readonly PeerMessage[]> {
+  const answer = await withApiClient(socket, (agent) => agent.call('Peers', {}, queryTimeoutMs))
   if (answer instanceof ApiError) throw new CommandError(answer.code, answer.message)
   return answer.peers
 }
@@ -100,7 +105,13 @@ const blocking: ReadonlySet<string> = new Set<ProblemCode>([
   'encryption-failed',
 ])
 
-export function isUp({ convergence, problems, nodes, paths, routes }: StatusResponse): boolean {
+export function isNetworkUp({
+  convergence,
+  problems,
+  nodes,
+  paths,
+  routes,
+}: StatusResponse): boolean {
   if (!convergence.converged || problems.some(({ code }) => blocking.has(code))) return false
   // A successful probe is not enough without an installed route: a peer's gateway may respond while another route
   // captures the traffic to its containers.
@@ -110,19 +121,19 @@ export function isUp({ convergence, problems, nodes, paths, routes }: StatusResp
 }
 
 /** True if this host's `encrypt` setting is incompatible with every other host's. */
-export function isRefusedByAll({ problems, nodes }: StatusResponse): boolean {
+export function isEncryptionRefusedByAll({ problems, nodes }: StatusResponse): boolean {
   const code: ProblemCode = 'encryption-refused'
   return nodes > 1 && problems.filter((problem) => problem.code === code).length >= nodes - 1
 }
 
-export function printNetwork(status: StatusResponse, steps: Steps): void {
-  steps.print('network', isUp(status) ? reachText(status) : verdictOf(status).text)
+export function printNetworkStatus(status: StatusResponse, steps: StepReporter): void {
+  steps.print('network', isNetworkUp(status) ? reachText(status) : summarizeStatus(status).text)
   for (const { message, code, mend: fix } of status.problems.slice(0, 3))
     steps.print('warning', `${message} [${code}] -> ${fix}`)
 }
 
 function reachText({ name, claims, nodes, paths }: StatusResponse): string {
-  const all = counted(paths.works + paths.silent + paths.untested, 'path')
+  const all = formatCountedNoun(paths.works + paths.silent + paths.untested, 'path')
   const reach =
     nodes === 1 ? 'it is the only host so far' : `${paths.works} of ${all} passed the test`
   return `${name} has ${claims.map(({ prefix }) => prefix).join(' and ')}; ${reach}`

@@ -3,17 +3,20 @@
 import { execFile } from 'node:child_process'
 import type { Config } from '../../config/derived.ts'
 import type { LoadedConfig } from '../../config/source.ts'
-import { type Features, runtimesOf } from '../feature.ts'
-import type { Connection, Runtime } from '../runtime.ts'
+import { type CliFeatures, loadRuntimes } from '../feature.ts'
+import type { ContainerRuntime, RuntimeSetup } from '../runtime.ts'
 import { exitCode } from '../session.ts'
-import type { Steps } from '../steps.ts'
+import type { StepReporter } from '../steps.ts'
 
-export type Found = Connection & { readonly runtime: Runtime }
+export type DetectedRuntime = RuntimeSetup & { readonly runtime: ContainerRuntime }
 
-export async function findRuntimes(config: Config, features: Features): Promise<Found[]> {
+export async function findRuntimes(
+  config: Config,
+  features: CliFeatures,
+): Promise<DetectedRuntime[]> {
   if (config.bridge === '') return []
-  const found: Found[] = []
-  for (const runtime of await runtimesOf(features)) {
+  const found: DetectedRuntime[] = []
+  for (const runtime of await loadRuntimes(features)) {
     const connection = await runtime.find(config)
     if (connection) found.push({ ...connection, runtime })
   }
@@ -22,9 +25,9 @@ export async function findRuntimes(config: Config, features: Features): Promise<
 
 /** Returns the exit code. */
 export async function connectRuntimes(
-  runtimes: readonly Found[],
+  runtimes: readonly DetectedRuntime[],
   { config }: LoadedConfig,
-  steps: Steps,
+  steps: StepReporter,
 ): Promise<number> {
   let code: number = exitCode.fine
   for (const { runtime, ...connection } of runtimes) {

@@ -3,25 +3,32 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { parseEnv, promisify } from 'node:util'
-import { ask, readText } from '../../adapters/doctor/fact.ts'
+import { readProgramOutput, readText } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { objectIn } from '../../wire/files/foreign-json.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { CommandError } from '../session.ts'
 
-export const variablesFile = '/etc/default/starling'
-export const usualSettings = '/etc/starling/starling.yaml'
+export const serviceEnvironmentFile = '/etc/default/starling'
+export const defaultSettingsPath = '/etc/starling/starling.yaml'
 export const startCommand = ['systemctl', 'enable', '--now', 'starling'] as const
 
 /**
  * Returns the service's environment variables. Returns undefined if systemd is not running or the unit is missing. Set
  * `installs` if the caller is about to install the unit.
  */
-export async function readService({ installs = false } = {}): Promise<Environment | undefined> {
+export async function readServiceEnvironment({
+  installs = false,
+} = {}): Promise<Environment | undefined> {
   if (!hasSystemd()) return undefined
-  const shown = await ask('systemctl', 'show', '--property=LoadState,Environment', 'starling')
+  const shown = await readProgramOutput(
+    'systemctl',
+    'show',
+    '--property=LoadState,Environment',
+    'starling',
+  )
   if (!shown.isKnown || (!installs && /^LoadState=not-found$/m.test(shown.value))) return undefined
-  const text = await readText(variablesFile)
+  const text = await readText(serviceEnvironmentFile)
   if (!text.isKnown) throw new CommandError('unreadable', `${text.why}: run it as root`)
   // The unit may have variables of its own, added with `systemctl edit`. The variables file overrides them.
   const ofUnit = shown.value.match(/(?<=")STARLING_[^"]*|STARLING_\S*/g) ?? []
@@ -32,7 +39,13 @@ const hasSystemd = (): boolean => existsSync('/run/systemd/system')
 
 /** Returns the path of the service's unit file, or undefined if it is not installed. */
 export async function unitFile(): Promise<string | undefined> {
-  const shown = await ask('systemctl', 'show', '--value', '--property=FragmentPath', 'starling')
+  const shown = await readProgramOutput(
+    'systemctl',
+    'show',
+    '--value',
+    '--property=FragmentPath',
+    'starling',
+  )
   return (shown.isKnown && shown.value.trim()) || undefined
 }
 
@@ -51,7 +64,7 @@ export const restartService = (): Promise<void> => change(restartCommand, 'resta
 
 /** True if the agent has exited since `restartService`, even if systemd keeps restarting it. */
 export async function hasServiceFailed(): Promise<boolean> {
-  const shown = await ask(
+  const shown = await readProgramOutput(
     'systemctl',
     'show',
     '--property=ActiveState,SubState,NRestarts',
@@ -63,8 +76,8 @@ export async function hasServiceFailed(): Promise<boolean> {
 /** Returns the last error that the agent logged to the journal after `sinceMs`, or an empty string. */
 export async function lastLogError(sinceMs: number): Promise<string> {
   const since = `--since=@${Math.floor(sinceMs / 1_000)}`
-  const shown = await ask('journalctl', '--unit=starling', since, '--output=cat')
-  const entries = shown.isKnown ? shown.value.split('\n').map(objectIn) : []
+  const shown = await readProgramOutput('journalctl', '--unit=starling', since, '--output=cat')
+  const entries = shown.isKnown ? shown.value.split('\n').map(parseObjectOrEmpty) : []
   return String(entries.findLast(({ level }) => level === 'error')?.msg ?? '')
 }
 
@@ -75,7 +88,12 @@ export const disableService = (): Promise<void> =>
 
 /** True if the service is running or enabled. */
 export async function isServiceOn(): Promise<boolean> {
-  const shown = await ask('systemctl', 'show', '--property=UnitFileState,ActiveState', 'starling')
+  const shown = await readProgramOutput(
+    'systemctl',
+    'show',
+    '--property=UnitFileState,ActiveState',
+    'starling',
+  )
   return !shown.isKnown || /=(enabled|activ|reloading)/.test(shown.value)
 }
 
@@ -86,7 +104,7 @@ async function change(
   try {
     await promisify(execFile)(program, words)
   } catch (thrown) {
-    const reason = reasonOf(thrown)
+    const reason = errorMessageOf(thrown)
       .split('\n')
       .findLast((line) => /fail/i.test(line))
     throw new CommandError(

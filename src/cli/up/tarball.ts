@@ -6,14 +6,14 @@ import { existsSync } from 'node:fs'
 import { chmod, chown, mkdir, readFile, realpath, rm, symlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { replaceFile } from '../../adapters/host/whole-file.ts'
-import { codeOf, reasonOf, unlessAbsent } from '../../ports/thrown.ts'
-import type { Features } from '../feature.ts'
+import { errorCodeOf, errorMessageOf, ignoreMissingFile } from '../../ports/thrown.ts'
+import type { CliFeatures } from '../feature.ts'
 import { limitForwarding } from '../limit-forwarding.ts'
 import { CommandError } from '../session.ts'
-import type { Steps } from '../steps.ts'
+import type { StepReporter } from '../steps.ts'
 import { reloadService, unitFile } from './service.ts'
 
-export const installedHome = '/opt/starling'
+export const installDirectory = '/opt/starling'
 const command = '/usr/local/bin/starling'
 const cache = '/var/cache/starling'
 /** The folder above dist/. */
@@ -22,7 +22,7 @@ const ownHome = dirname(import.meta.dirname)
  * A copy of the installed tarball's `system` folder, which holds the files for /etc, the manifest `files`, and `build`
  * (version and digest). Later runs use the copy to tell which files are starling's and whether they were edited.
  */
-const record = join(installedHome, 'installed')
+const record = join(installDirectory, 'installed')
 
 export const runsFromTarball = (): boolean => existsSync(join(ownHome, 'system/build'))
 
@@ -32,7 +32,7 @@ export const isTarballInstalled = (): boolean => existsSync(join(record, 'files'
  * Installs this build unless it is already installed. The `build` marker is written last, so an interrupted
  * installation is completed by the next run.
  */
-export async function installTarball(steps: Steps, features: Features): Promise<void> {
+export async function installTarball(steps: StepReporter, features: CliFeatures): Promise<void> {
   const build = await readFile(join(ownHome, 'system/build'), 'utf8')
   const former = await textAt(join(record, 'build'))
   if (former === build) return
@@ -40,11 +40,11 @@ export async function installTarball(steps: Steps, features: Features): Promise<
   if (!isTarballInstalled()) await refuseOtherInstallation(files)
   const warnings: string[] = []
   const replaced = former ? `, in place of ${former.split(' ')[0]}` : ''
-  const what = `starling ${build.split(' ')[0]} in ${installedHome}${replaced}`
-  await steps.take('service', ['install', what], async () => {
+  const what = `starling ${build.split(' ')[0]} in ${installDirectory}${replaced}`
+  await steps.perform('service', ['install', what], async () => {
     if (former?.startsWith('0.2.'))
       await limitForwarding('after-upgrade', { features }).catch((thrown) =>
-        warnings.push(reasonOf(thrown)),
+        warnings.push(errorMessageOf(thrown)),
       )
     await installing(async () => {
       await rm(join(record, 'build'), { force: true })
@@ -65,9 +65,9 @@ async function refuseOtherInstallation(files: readonly string[]): Promise<void> 
     throw refusal(
       `${unit} belongs to another installation: use its own starling up, or remove it first`,
     )
-  const taken = files.map((file) => join(installedHome, file)).find((path) => existsSync(path))
-  if (taken && ownHome !== installedHome)
-    throw refusal(`${taken} exists: move ${installedHome} away`)
+  const taken = files.map((file) => join(installDirectory, file)).find((path) => existsSync(path))
+  if (taken && ownHome !== installDirectory)
+    throw refusal(`${taken} exists: move ${installDirectory} away`)
 }
 
 /**
@@ -77,7 +77,7 @@ async function refuseOtherInstallation(files: readonly string[]): Promise<void> 
 async function placeProgram(files: readonly string[]): Promise<void> {
   const list = join(record, 'files')
   const obsolete = (await listAt(list)).filter((file) => !files.includes(file))
-  await makeDirectory(dirname(installedHome))
+  await makeDirectory(dirname(installDirectory))
   // Reset owner and mode even on existing directories: the tarball may have been unpacked in place with any owner and
   // mode.
   for (const directory of new Set([record, ...files.flatMap(directoriesOf)].sort())) {
@@ -88,13 +88,13 @@ async function placeProgram(files: readonly string[]): Promise<void> {
   await place(list, `${[...files, ...obsolete].join('\n')}\n`)
   for (const file of files) {
     const mode = /^(bin|dist\/native)\//.test(file) ? 0o755 : 0o644
-    await place(join(installedHome, file), await readFile(join(ownHome, file)), mode)
+    await place(join(installDirectory, file), await readFile(join(ownHome, file)), mode)
   }
-  for (const file of obsolete) await rm(join(installedHome, file), { force: true })
+  for (const file of obsolete) await rm(join(installDirectory, file), { force: true })
   await place(list, `${files.join('\n')}\n`)
   // Clear the compile cache, which the new version rebuilds. Ignore failures, because a running command may be writing
   // to it.
-  const link = join(installedHome, 'dist/cache')
+  const link = join(installDirectory, 'dist/cache')
   for (const each of [link, cache])
     await rm(each, { recursive: true, force: true }).catch(() => undefined)
   await makeDirectory(cache)
@@ -102,7 +102,7 @@ async function placeProgram(files: readonly string[]): Promise<void> {
 }
 
 const directoriesOf = (file: string): string[] =>
-  file.split('/').map((_, depth, names) => join(installedHome, ...names.slice(0, depth)))
+  file.split('/').map((_, depth, names) => join(installDirectory, ...names.slice(0, depth)))
 
 /**
  * Installs the files under /etc. A file that the operator has edited is kept, with a warning if the new version would
@@ -120,15 +120,15 @@ async function placeSystemFiles(files: readonly string[]): Promise<string[]> {
     if (present === undefined || (present === former && present !== wanted))
       await place(path, wanted)
     else if (wanted !== present && wanted !== former)
-      warnings.push(`kept your ${path}; compare it with ${join(installedHome, file)}`)
+      warnings.push(`kept your ${path}; compare it with ${join(installDirectory, file)}`)
     await place(join(record, path), wanted)
   }
   return warnings
 }
 
 async function linkCommand(): Promise<string[]> {
-  const target = join(installedHome, 'bin/starling')
-  const code = await symlink(target, command).catch(codeOf)
+  const target = join(installDirectory, 'bin/starling')
+  const code = await symlink(target, command).catch(errorCodeOf)
   const isLinked = (await realpath(command).catch(() => '')) === (await realpath(target))
   return isLinked ? [] : [`cannot create ${command} (${code}): call starling as ${target}`]
 }
@@ -149,11 +149,11 @@ async function makeDirectory(path: string): Promise<void> {
 const installing = (write: () => Promise<void>): Promise<void> =>
   write().catch((thrown) => {
     const fix = process.getuid?.() === 0 ? 'check its disk' : 'run it as root'
-    const { path = installedHome } = thrown as NodeJS.ErrnoException
-    throw new CommandError('unwritable', `cannot install ${path} (${codeOf(thrown)}): ${fix}`)
+    const { path = installDirectory } = thrown as NodeJS.ErrnoException
+    throw new CommandError('unwritable', `cannot install ${path} (${errorCodeOf(thrown)}): ${fix}`)
   })
 
 const textAt = (path: string): Promise<string | undefined> =>
-  readFile(path, 'utf8').catch(unlessAbsent)
+  readFile(path, 'utf8').catch(ignoreMissingFile)
 
 const listAt = async (path: string): Promise<string[]> => (await textAt(path))?.match(/.+/g) ?? []

@@ -2,46 +2,51 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { readUnlimited } from '../../adapters/doctor/forwarding.ts'
+import { readUnrestrictedFamilies } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/whole-file.ts'
 import { takeOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
-import { fileVariable, invitationVariable } from '../../config/names.ts'
-import { type Schema, schemaOf } from '../../config/schema.ts'
-import type { Values } from '../../config/source.ts'
-import { poolText } from '../../core/ip/pool.ts'
-import { printable } from '../../core/text/printable.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { writtenText } from '../../wire/files/text.ts'
+import { configFileVariable, invitationVariable } from '../../config/names.ts'
+import { type SettingsSchema, schemaOf } from '../../config/schema.ts'
+import type { RawSettingValues } from '../../config/source.ts'
+import { formatPool } from '../../core/ip/pool.ts'
+import { toPrintable } from '../../core/text/printable.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { decodeText } from '../../wire/files/text.ts'
 import type { StatusResponse } from '../../wire/proto/starling.ts'
-import type { Features } from '../feature.ts'
-import { CommandError, exitCode, outputOf, printJson } from '../session.ts'
-import { Steps } from '../steps.ts'
-import { unlimitedFix, unlimitedText } from '../unlimited-forwarding.ts'
+import type { CliFeatures } from '../feature.ts'
+import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
+import { StepReporter } from '../steps.ts'
+import { unlimitedForwardingFix, unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
-import { invitationOf, livingSeeds } from './invitation.ts'
-import { commandToSet, type Plan, planSettings } from './plan.ts'
+import { buildInvitation, replaceDeadSeeds } from './invitation.ts'
+import { commandToSet, planSettings, type UpPlan } from './plan.ts'
 import {
+  fetchNodes,
   hasOtherKey,
-  isRefusedByAll,
-  isUp,
-  nodesOf,
-  printNetwork,
+  isEncryptionRefusedByAll,
+  isNetworkUp,
+  printNetworkStatus,
   runsAsPlanned,
-  statusOnceUp,
+  waitUntilUp,
 } from './running-agent.ts'
-import { connectRuntimes, type Found, findRuntimes } from './runtimes.ts'
-import { readService, startCommand, startService, variablesFile } from './service.ts'
+import { connectRuntimes, type DetectedRuntime, findRuntimes } from './runtimes.ts'
+import {
+  readServiceEnvironment,
+  serviceEnvironmentFile,
+  startCommand,
+  startService,
+} from './service.ts'
 import { installTarball, runsFromTarball } from './tarball.ts'
 
 const others = ['--json', '--dry-run', '--join', '--join-file', '--timeout']
 
-export async function up(args: readonly string[], features: Features): Promise<number> {
-  const steps = new Steps(args)
+export async function up(args: readonly string[], features: CliFeatures): Promise<number> {
+  const steps = new StepReporter(args)
   const options = await readOptions(args, features)
   const { invitation, agentCommand, dockerDns = [], code } = await bringUp(options, steps)
-  if (outputOf(args).json) {
+  if (parseOutputFlags(args).json) {
     printJson({
       steps: steps.all,
       /** The value for `--join` on other hosts, with the cluster key in it. Empty in a dry run. */
@@ -53,9 +58,11 @@ export async function up(args: readonly string[], features: Features): Promise<n
     })
     return code
   }
-  if (dockerDns.length > 0) console.log(['', ...dockerDns.map(printable)].join('\n'))
+  if (dockerDns.length > 0) console.log(['', ...dockerDns.map(toPrintable)].join('\n'))
   if (agentCommand)
-    console.log(`\nStart the agent, then run starling up again:\n\n    ${printable(agentCommand)}`)
+    console.log(
+      `\nStart the agent, then run starling up again:\n\n    ${toPrintable(agentCommand)}`,
+    )
   if (invitation && !options.invitation)
     console.log(
       `\nRun this on the other hosts. Keep it secret, because it holds the cluster's key:\n\n    starling up --join ${invitation}`,
@@ -64,14 +71,14 @@ export async function up(args: readonly string[], features: Features): Promise<n
 }
 
 interface Options {
-  readonly features: Features
-  readonly schema: Schema
+  readonly features: CliFeatures
+  readonly schema: SettingsSchema
   readonly args: readonly string[]
-  readonly invitation: Values | undefined
+  readonly invitation: RawSettingValues | undefined
   readonly timeoutMs: number
 }
 
-async function readOptions(args: readonly string[], features: Features): Promise<Options> {
+async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
   const schema = schemaOf(features)
   const word = takeOption(args, '--join')
   const file = takeOption(word.rest, '--join-file')
@@ -85,10 +92,10 @@ async function readOptions(args: readonly string[], features: Features): Promise
   if (rest.some((arg) => /starling-invitation:|^eyJ/.test(arg)))
     throw new CommandError('usage', 'give the invitation once, after --join')
   const read = (path: string) =>
-    readFile(path).then(writtenText, (thrown) => {
+    readFile(path).then(decodeText, (thrown) => {
       throw new CommandError(
         'usage',
-        `cannot read --join-file (${codeOf(thrown)}): name a file with the invitation`,
+        `cannot read --join-file (${errorCodeOf(thrown)}): name a file with the invitation`,
       )
     })
   const text =
@@ -102,10 +109,10 @@ async function readOptions(args: readonly string[], features: Features): Promise
 
 async function bringUp(
   options: Options,
-  steps: Steps,
+  steps: StepReporter,
 ): Promise<{ invitation: string; agentCommand: string; dockerDns?: string[]; code: number }> {
   const installs = runsFromTarball()
-  const [service, used] = await Promise.all([readService({ installs }), usedNetworks()])
+  const [service, used] = await Promise.all([readServiceEnvironment({ installs }), usedNetworks()])
   const plan = planSettings({
     ...options,
     others,
@@ -119,14 +126,19 @@ async function bringUp(
   if (plan.files.size > 0 && link && !(await hasLink(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
   await writeSettings(plan, steps)
-  if (service && plan.path && !service[fileVariable])
-    await steps.take('service', ['add', `${fileVariable} to ${variablesFile}`], () =>
-      writing(variablesFile, () => appendFile(variablesFile, `\n${fileVariable}=${plan.path}\n`)),
+  if (service && plan.path && !service[configFileVariable])
+    await steps.perform(
+      'service',
+      ['add', `${configFileVariable} to ${serviceEnvironmentFile}`],
+      () =>
+        writing(serviceEnvironmentFile, () =>
+          appendFile(serviceEnvironmentFile, `\n${configFileVariable}=${plan.path}\n`),
+        ),
     )
   if (isRunning) steps.print('service', 'the agent is running')
   else if (!service)
     steps.print('service', 'not started: systemd does not run here, or lacks starling.service')
-  else await steps.take('service', ['run', startCommand.join(' ')], startService)
+  else await steps.perform('service', ['run', startCommand.join(' ')], startService)
   const agentCommand = isRunning || service ? '' : `starling agent --config ${plan.path}`
   if (steps.isDry)
     return {
@@ -136,33 +148,33 @@ async function bringUp(
     }
   if (agentCommand)
     return {
-      invitation: invitationOf(plan, await likelyNextHops(plan.config), plan.config.seeds),
+      invitation: buildInvitation(plan, await likelyNextHops(plan.config), plan.config.seeds),
       agentCommand,
       code: exitCode.fine,
     }
   // Wait before connecting the runtimes, because the host's subnet may still change until it has reached its cluster.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await readUnlimited(ownTablesOf(options.features))
+  const unlimited = await readUnrestrictedFamilies(ownTablesOf(options.features))
   if (unlimited.length > 0)
-    steps.print('firewall', `${unlimitedText(unlimited)} -> ${unlimitedFix}`)
+    steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} -> ${unlimitedForwardingFix}`)
   const { nextHops, natAddress } = status
-  const seeds = await livingSeeds(plan.config.seeds, await nodesOf(plan.config.socket))
+  const seeds = await replaceDeadSeeds(plan.config.seeds, await fetchNodes(plan.config.socket))
   const runtimes = await findRuntimes(plan.config, options.features)
   const connected = runtimes.filter((each) => 'command' in each)
   return {
     // Behind NAT, list the seeds first: this host's private address is meaningless at other sites.
-    invitation: invitationOf(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
+    invitation: buildInvitation(plan, [...(natAddress ? seeds : []), ...nextHops], seeds, status),
     agentCommand,
     dockerDns: connected.flatMap(({ runtime }) => runtime.advice?.(status) ?? []),
     code: await connectAll(runtimes, plan, steps),
   }
 }
 
-async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
-  const { config, files, path = variablesFile } = plan
+async function writeSettings(plan: UpPlan, steps: StepReporter): Promise<void> {
+  const { config, files, path = serviceEnvironmentFile } = plan
   if (files.size === 0) steps.print('settings', `kept ${path}`)
   else
-    await steps.take('settings', ['write', [...files.keys()].join(' and ')], async () => {
+    await steps.perform('settings', ['write', [...files.keys()].join(' and ')], async () => {
       for (const [file, text] of files)
         await writing(file, async () => {
           await mkdir(dirname(file), { recursive: true, mode: 0o700 })
@@ -176,7 +188,7 @@ async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
       : config.clusterKey
         ? 'hosts need the key'
         : 'there is no key, so anyone may join'
-  steps.print('cluster', `pool ${config.pools.map(poolText).join(' and ')}; ${admission}`)
+  steps.print('cluster', `pool ${config.pools.map(formatPool).join(' and ')}; ${admission}`)
   const state = (isOn: boolean | undefined) => (isOn ? 'on' : 'off')
   steps.print(
     'firewall',
@@ -187,24 +199,24 @@ async function writeSettings(plan: Plan, steps: Steps): Promise<void> {
 const writing = (path: string, write: () => Promise<void>): Promise<void> =>
   write().catch((thrown) => {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
-    throw new CommandError('unwritable', `cannot write ${path} (${codeOf(thrown)}): ${fix}`)
+    throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)
   })
 
 async function awaitPath(
-  plan: Plan,
+  plan: UpPlan,
   { timeoutMs, features, hasService }: Options & { readonly hasService: boolean },
-  steps: Steps,
+  steps: StepReporter,
 ): Promise<StatusResponse> {
-  const status = await statusOnceUp(plan.config.socket, timeoutMs, features)
-  printNetwork(status, steps)
+  const status = await waitUntilUp(plan.config.socket, timeoutMs, features)
+  printNetworkStatus(status, steps)
   if (hasOtherKey(plan, status))
     steps.print(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
     )
-  if (isUp(status)) return status
+  if (isNetworkUp(status)) return status
   const fix = 'fix what starling status names, and run starling up again'
-  if (isRefusedByAll(status)) {
+  if (isEncryptionRefusedByAll(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
     const set = commandToSet(plan, 'encrypt', 'required')
     const steps = hasService
@@ -215,7 +227,11 @@ async function awaitPath(
   throw new CommandError('not-up', `the network does not work after ${timeoutMs / 1_000} s: ${fix}`)
 }
 
-function connectAll(runtimes: readonly Found[], plan: Plan, steps: Steps): Promise<number> {
+function connectAll(
+  runtimes: readonly DetectedRuntime[],
+  plan: UpPlan,
+  steps: StepReporter,
+): Promise<number> {
   if (runtimes.length === 0)
     steps.print('runtimes', 'none found; run starling up again after you install one')
   return connectRuntimes(runtimes, plan, steps)

@@ -1,41 +1,37 @@
 /** Decides from which subnets addresses are allocated, and runs the components that manage leases. */
 
-import type { Identity } from '../gossip/identity.ts'
+import type { IdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordIn } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
-import { KeptAddresses, type KeptAddressesWorld } from './kept.ts'
-import { Leaks } from './leaks.ts'
+import { KeptAddresses, type KeptAddressesDeps } from './kept.ts'
+import { LeaseLeakDetector } from './leaks.ts'
 import type { StoredLeases } from './lease.ts'
-import { Unleased } from './unleased.ts'
+import { UnleasedAddressScanner } from './unleased.ts'
 
-interface AddressWorld extends Omit<KeptAddressesWorld, 'ipam'> {
-  readonly identity: Identity
-  readonly store: OwnStore
+interface ContainerAddressesDeps extends Omit<KeptAddressesDeps, 'ipam'> {
+  readonly identity: IdentityGuard
+  readonly store: OwnStateStore
 }
 
-export class Addresses {
+export class ContainerAddresses {
   readonly ipam: Ipam
-  readonly leaks: Leaks
-  readonly unleased: Unleased
+  readonly leaks: LeaseLeakDetector
+  readonly unleased: UnleasedAddressScanner
   readonly keeping: KeptAddresses
   readonly #context: Context
-  readonly #world: AddressWorld
+  readonly #deps: ContainerAddressesDeps
 
-  constructor(context: Context, world: AddressWorld, stored: StoredLeases | string) {
+  constructor(context: Context, deps: ContainerAddressesDeps, stored: StoredLeases | string) {
     const ipam = new Ipam(context, stored)
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.ipam = ipam
-    this.leaks = new Leaks(context, ipam)
-    this.unleased = new Unleased(context, ipam)
-    this.keeping = new KeptAddresses(
-      context,
-      { ...world, ipam },
-      recordIn(world.store.stored.entry),
-    )
+    this.leaks = new LeaseLeakDetector(context, ipam)
+    this.unleased = new UnleasedAddressScanner(context, ipam)
+    this.keeping = new KeptAddresses(context, { ...deps, ipam }, recordIn(deps.store.stored.entry))
   }
 
   /**
@@ -43,16 +39,16 @@ export class Addresses {
    * gateway address and are used for allocation.
    */
   serve(): void {
-    const claimed = this.#world.identity.isYielding ? [] : this.#world.claimant.confirmed
+    const claimed = this.#deps.identity.isYielding ? [] : this.#deps.claimant.confirmed
     const subnets = claimed.map(({ prefix }) => prefix).filter((prefix) => this.#mayServe(prefix))
     const searched = this.#context.phase === 'left' ? [] : this.unleased.subnets
-    this.#world.kernel.resources.serve({ subnets, searched })
-    this.ipam.allocator.serve(this.#world.kernel.resources.withholdsAddresses ? [] : subnets)
+    this.#deps.kernel.resources.serve({ subnets, searched })
+    this.ipam.allocator.serve(this.#deps.kernel.resources.withholdsAddresses ? [] : subnets)
     this.#context.wake('leases')
   }
 
   flush(): void {
-    for (const prefix of this.ipam.used) this.#world.claimant.use(prefix)
+    for (const prefix of this.ipam.used) this.#deps.claimant.use(prefix)
     this.unleased.flush()
     this.leaks.flush()
     this.ipam.flush()
@@ -66,14 +62,14 @@ export class Addresses {
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config
     const records = [
-      this.#world.cluster.records.record(self),
-      recordIn(this.#world.store.stored.entry),
+      this.#deps.cluster.records.record(self),
+      recordIn(this.#deps.store.stored.entry),
     ]
     const isThis = (claim: Claim) => claim.prefix.text === prefix.text
     const isConfirmed = records.every((record) =>
       record?.claims.some((claim) => isThis(claim) && claim.state === 'confirmed'),
     )
-    const holder = this.#world.cluster.holder(prefix)
+    const holder = this.#deps.cluster.holder(prefix)
     return isConfirmed && (holder === undefined || holder.origin === self)
   }
 }

@@ -1,30 +1,30 @@
 /** Chooses the addresses that a request gets, from the subnets that this node serves. */
 
-import { type Refused, refuse } from '../effect.ts'
+import { type RefusedCommand, refusalResult } from '../effect.ts'
 import type { Address, Family } from '../ip/address.ts'
-import { holds, type Prefix } from '../ip/prefix.ts'
+import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
-import { isFound, type Lease, type LeaseRequest, type RestingAddress } from './lease.ts'
-import type { LeaseBook } from './lease-book.ts'
-import { addressesOf, type LeaseWrites } from './lease-writes.ts'
+import { isPlaceholderLease, type Lease, type LeaseRequest, type ReleasedAddress } from './lease.ts'
+import type { LeaseIndex } from './lease-book.ts'
+import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-writes.ts'
 
-export class Allocator {
+export class AddressAllocator {
   /** This node's confirmed subnets. */
   serving: readonly Prefix[] = []
   readonly #context: Context
-  readonly #book: LeaseBook
-  readonly #writes: LeaseWrites
+  readonly #book: LeaseIndex
+  readonly #writes: LeaseWriteQueue
   readonly #subnets = new Map<Family, FreeAddresses>()
   /** Released addresses whose subnet is not served yet. */
-  #restored: readonly RestingAddress[]
+  #restored: readonly ReleasedAddress[]
   #withheld: readonly Address[] = []
 
   constructor(
     context: Context,
-    book: LeaseBook,
-    writes: LeaseWrites,
-    resting: readonly RestingAddress[],
+    book: LeaseIndex,
+    writes: LeaseWriteQueue,
+    resting: readonly ReleasedAddress[],
   ) {
     this.#context = context
     this.#book = book
@@ -36,7 +36,7 @@ export class Allocator {
     return this.serving.flatMap(({ family }) => this.#subnets.get(family) ?? [])
   }
 
-  get resting(): RestingAddress[] {
+  get resting(): ReleasedAddress[] {
     return [...this.#subnets.values()].flatMap(({ resting }) => [...resting.values()])
   }
 
@@ -54,16 +54,20 @@ export class Allocator {
     const isLess = addresses.length < this.#withheld.length
     if (isLess) for (const family of [4, 6] as const) this.#context.report(exhausted(family))
     this.#withheld = addresses
-    for (const free of this.#subnets.values()) free.withhold(within(free.subnet, addresses))
+    for (const free of this.#subnets.values())
+      free.withhold(addressesWithin(free.subnet, addresses))
   }
 
   /** Takes the addresses that a request needs in addition to `held`. If the request is refused, nothing is taken. */
-  plan(request: LeaseRequest, held: readonly Lease[]): readonly TakenAddress[] | Refused {
+  plan(request: LeaseRequest, held: readonly Lease[]): readonly TakenAddress[] | RefusedCommand {
     const missing = request.addresses.filter(
-      (asked) => !held.some(({ address }) => address.text === asked.text),
+      (requested) => !held.some(({ address }) => address.text === requested.text),
     )
     if (missing.length > 0 && held.length > 0) {
-      return refuse('other-address', `it holds ${addressesOf(held)} already: release that first`)
+      return refusalResult(
+        'other-address',
+        `it holds ${formatLeaseAddresses(held)} already: release that first`,
+      )
     }
     const served = this.serving.map(({ family }) => family)
     const had = [...request.addresses, ...held.map(({ address }) => address)]
@@ -71,7 +75,7 @@ export class Allocator {
       (family) => !had.some((address) => address.family === family),
     )
     const absent = open.find((family) => !served.includes(family))
-    if (absent || served.length === 0) return noSubnet(absent)
+    if (absent || served.length === 0) return noSubnetRefusal(absent)
     const takes: TakenAddress[] = []
     for (const wanted of [...missing, ...open]) {
       const taken = typeof wanted === 'number' ? this.#take(wanted, request) : this.#claim(wanted)
@@ -96,32 +100,35 @@ export class Allocator {
     this.free(address)?.giveBack({ address, rest: undefined })
   }
 
-  refusal(asked: Address): Refused | undefined {
-    const free = this.free(asked)
+  refusal(requested: Address): RefusedCommand | undefined {
+    const free = this.free(requested)
     if (!(free && this.serving.some(({ text }) => text === free.subnet.text))) {
       const subnets = textOf(this.serving)
-      return refuse('address-outside', `${asked.text} is not in this node's subnet ${subnets}`)
+      return refusalResult(
+        'address-outside',
+        `${requested.text} is not in this node's subnet ${subnets}`,
+      )
     }
-    if (free.isWithheld(asked)) {
-      const message = `${asked.text} belongs to a container on a node that held this subnet earlier: ask for another one`
-      return refuse('address-taken', message)
+    if (free.isWithheld(requested)) {
+      const message = `${requested.text} belongs to a container on a node that held this subnet earlier: ask for another one`
+      return refusalResult('address-taken', message)
     }
-    if (!free.isUsable(asked)) {
-      const message = `${asked.text} is the network, gateway or broadcast address of ${free.subnet.text}`
-      return refuse('address-unusable', message)
+    if (!free.isUsable(requested)) {
+      const message = `${requested.text} is the network, gateway or broadcast address of ${free.subnet.text}`
+      return refusalResult('address-unusable', message)
     }
-    const holder = this.#book.holder(asked.text)
-    if (!holder || isFound(holder)) return undefined
+    const holder = this.#book.holder(requested.text)
+    if (!holder || isPlaceholderLease(holder)) return undefined
     const { door, id } = holder.attachment
-    const message = `${asked.text} is held by ${id} (${door}): ask for another one, or release it`
-    return refuse('address-taken', message)
+    const message = `${requested.text} is held by ${id} (${door}): ask for another one, or release it`
+    return refusalResult('address-taken', message)
   }
 
   giveBack(takes: readonly TakenAddress[]): void {
     for (const taken of takes.toReversed()) this.free(taken.address)?.giveBack(taken)
   }
 
-  rest(rest: RestingAddress): void {
+  rest(rest: ReleasedAddress): void {
     const { address } = rest.lease
     // The address was released during startup, before its subnet was available for allocation.
     if (!this.#subnets.has(address.family)) {
@@ -139,20 +146,20 @@ export class Allocator {
     return free?.holds(address) ? free : undefined
   }
 
-  #claim(asked: Address): TakenAddress | Refused {
-    const refused = this.refusal(asked)
-    if (!refused) this.vacate(asked)
-    return refused ?? this.free(asked)?.claim(asked) ?? noSubnet(asked.family)
+  #claim(requested: Address): TakenAddress | RefusedCommand {
+    const refused = this.refusal(requested)
+    if (!refused) this.vacate(requested)
+    return refused ?? this.free(requested)?.claim(requested) ?? noSubnetRefusal(requested.family)
   }
 
-  #take(family: Family, { name, within }: LeaseRequest): TakenAddress | Refused {
+  #take(family: Family, { name, within }: LeaseRequest): TakenAddress | RefusedCommand {
     const free = this.#subnets.get(family)
-    if (!free) return noSubnet(family)
+    if (!free) return noSubnetRefusal(family)
     const isHeld = (text: string) => this.#book.holder(text) !== undefined
     const last = this.#book.lastOf(name, family)
     const isFree =
       last &&
-      holds(within ?? free.subnet, last) &&
+      containsAddress(within ?? free.subnet, last) &&
       free.isUsable(last) &&
       !free.isReserved(last) &&
       !free.isWithheld(last) &&
@@ -162,14 +169,14 @@ export class Allocator {
     return taken ?? this.#exhaust(free.subnet, within)
   }
 
-  #exhaust({ family, text: prefix }: Prefix, within: Prefix | undefined): Refused {
+  #exhaust({ family, text: prefix }: Prefix, within: Prefix | undefined): RefusedCommand {
     if (within) {
       const message = `every address of ${within.text} is held: ask for another part of the subnet`
-      return refuse('exhausted', message)
+      return refusalResult('exhausted', message)
     }
     this.#context.report(exhausted(family), { code: 'subnet-exhausted', prefix })
     const message = `every address of ${prefix} is held: release what is not needed (starling ip list), or lower prefixLength`
-    return refuse('exhausted', message)
+    return refusalResult('exhausted', message)
   }
 
   /** Starts to serve a subnet, with the leases and released addresses that are already known. */
@@ -180,9 +187,9 @@ export class Allocator {
     const free = new FreeAddresses(subnet, config.reserve, rng)
     this.#subnets.set(family, free)
     this.#context.report(exhausted(family))
-    free.withhold(within(subnet, this.#withheld))
+    free.withhold(addressesWithin(subnet, this.#withheld))
     for (const { address } of this.#book.taken()) if (free.holds(address)) free.claim(address)
-    const isOfFamily = ({ lease }: RestingAddress) => lease.address.family === family
+    const isOfFamily = ({ lease }: ReleasedAddress) => lease.address.family === family
     const rests = [...this.#restored.filter(isOfFamily), ...(former?.resting.values() ?? [])]
     this.#restored = this.#restored.filter((rest) => !isOfFamily(rest))
     for (const rest of rests) {
@@ -204,11 +211,11 @@ const exhausted = (family: Family): string => `exhausted/${family}`
 
 const textOf = (subnets: readonly Prefix[]): string => subnets.map(({ text }) => text).join(', ')
 
-export function noSubnet(family: Family | undefined): Refused {
+export function noSubnetRefusal(family: Family | undefined): RefusedCommand {
   const what = family ? `IPv${family} subnet` : 'subnet'
   const message = `this node has no confirmed ${what} to grant addresses from: starling status says why`
-  return refuse('no-subnet', message)
+  return refusalResult('no-subnet', message)
 }
 
-export const within = (subnet: Prefix, addresses: readonly Address[]): Address[] =>
-  addresses.filter((address) => holds(subnet, address))
+export const addressesWithin = (subnet: Prefix, addresses: readonly Address[]): Address[] =>
+  addresses.filter((address) => containsAddress(subnet, address))

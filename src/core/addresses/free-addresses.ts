@@ -4,12 +4,12 @@
  */
 
 import { type Address, address } from '../ip/address.ts'
-import { gatewayOf, usableAddresses } from '../ip/pool.ts'
-import { holds, type Prefix } from '../ip/prefix.ts'
+import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
+import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Rng } from '../step/rng.ts'
 import type { SubnetView } from '../view.ts'
-import type { RestingAddress } from './lease.ts'
-import { type Reserve, reservedUntil } from './reserve.ts'
+import type { ReleasedAddress } from './lease.ts'
+import { endOfReservedRange, type ReservedRange } from './reserve.ts'
 
 /** Limit on remembered released addresses. In an IPv6 subnet the list could otherwise grow without bound. */
 const restsMax = 65_536
@@ -17,7 +17,7 @@ const restsMax = 65_536
 /** An address taken for a lease, with its previous lease. */
 export interface TakenAddress {
   readonly address: Address
-  readonly rest: RestingAddress | undefined
+  readonly rest: ReleasedAddress | undefined
 }
 
 export class FreeAddresses {
@@ -25,7 +25,7 @@ export class FreeAddresses {
   #used = 0
   /** How many of the used addresses are in reserved ranges. */
   #usedReserved = 0
-  readonly #reserve: readonly Reserve[]
+  readonly #reserve: readonly ReservedRange[]
   /** The number of usable addresses after the gateway. */
   readonly #size: bigint
   /**
@@ -37,18 +37,18 @@ export class FreeAddresses {
   #seen = 0n
   /** Addresses that were taken, but returned before their lease was stored. */
   #returned: Address[] = []
-  #resting = new Map<string, RestingAddress>()
+  #resting = new Map<string, ReleasedAddress>()
   /** Addresses in use by containers on other nodes. */
   readonly #withheld = new Map<string, Address>()
 
-  constructor(subnet: Prefix, reserve: readonly Reserve[], rng: Rng) {
+  constructor(subnet: Prefix, reserve: readonly ReservedRange[], rng: Rng) {
     this.subnet = subnet
     this.#reserve = reserve
-    this.#size = usableAddresses(subnet) - 1n
+    this.#size = countUsableAddresses(subnet) - 1n
     this.#start = BigInt(Math.floor(rng() * Number(this.#size)))
   }
 
-  get resting(): ReadonlyMap<string, RestingAddress> {
+  get resting(): ReadonlyMap<string, ReleasedAddress> {
     return this.#resting
   }
 
@@ -59,11 +59,11 @@ export class FreeAddresses {
   }
 
   isReserved({ value }: Address): boolean {
-    return reservedUntil(this.#reserve, this.subnet, value) !== undefined
+    return endOfReservedRange(this.#reserve, this.subnet, value) !== undefined
   }
 
   holds(address: Address): boolean {
-    return holds(this.subnet, address)
+    return containsAddress(this.subnet, address)
   }
 
   /** Excludes addresses from allocation because containers on other nodes use them. */
@@ -115,13 +115,13 @@ export class FreeAddresses {
   }
 
   /** Takes a specific address, for a request or a stored lease. */
-  claim(asked: Address): TakenAddress {
-    const rest = this.#resting.get(asked.text)
-    this.#resting.delete(asked.text)
-    this.#returned = this.#returned.filter(({ text }) => text !== asked.text)
+  claim(requested: Address): TakenAddress {
+    const rest = this.#resting.get(requested.text)
+    this.#resting.delete(requested.text)
+    this.#returned = this.#returned.filter(({ text }) => text !== requested.text)
     this.#used += 1
-    if (this.isReserved(asked)) this.#usedReserved += 1
-    return { address: asked, rest }
+    if (this.isReserved(requested)) this.#usedReserved += 1
+    return { address: requested, rest }
   }
 
   /** Undoes `take` and `claim`. */
@@ -135,13 +135,13 @@ export class FreeAddresses {
    * Appends a released address to the reuse queue. May return an address whose stored history should be deleted: this
    * address if it is reserved or withheld, or the oldest address if the queue is full.
    */
-  release(rest: RestingAddress): Address | undefined {
+  release(rest: ReleasedAddress): Address | undefined {
     this.#end(rest.lease.address)
     return this.rest(rest)
   }
 
   /** Like `release`, for an address that is not in use. */
-  rest(rest: RestingAddress): Address | undefined {
+  rest(rest: ReleasedAddress): Address | undefined {
     const { address: rested } = rest.lease
     if (this.isReserved(rested) || this.isWithheld(rested)) return rested
     this.#resting.set(rested.text, rest)
@@ -164,7 +164,7 @@ export class FreeAddresses {
     while (this.#seen < this.#size) {
       const offset = (this.#start + this.#seen) % this.#size
       const value = this.subnet.first + 2n + offset
-      const until = reservedUntil(this.#reserve, this.subnet, value)
+      const until = endOfReservedRange(this.#reserve, this.subnet, value)
       if (until !== undefined) {
         const end = this.subnet.first + 2n + this.#size - 1n
         this.#seen += (until < end ? until : end) - value + 1n

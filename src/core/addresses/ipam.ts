@@ -1,44 +1,44 @@
 /** Grants and releases leases. Each is reserved in memory and stored before the caller gets it. */
 
-import { refuse } from '../effect.ts'
+import { refusalResult } from '../effect.ts'
 import type { Address } from '../ip/address.ts'
 import { type AddressList, packAddresses } from '../ip/address-list.ts'
-import { holds, type Prefix } from '../ip/prefix.ts'
+import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { IpamView } from '../view.ts'
-import { Allocator, noSubnet, within } from './allocator.ts'
+import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
 import type { TakenAddress } from './free-addresses.ts'
 import {
   type Attachment,
   attachmentKey,
   type ContainerLeases,
   type FormerHolder,
-  foundAt,
   type HeldAddress,
   type Lease,
   type LeaseDetails,
   type LeaseRequest,
-  type RestingAddress,
+  placeholderAttachment,
+  type ReleasedAddress,
   type StoredLeases,
 } from './lease.ts'
-import { byAddress, LeaseBook } from './lease-book.ts'
+import { compareLeasesByAddress, LeaseIndex } from './lease-book.ts'
 import {
-  addressesOf,
-  adopted,
-  granted,
-  LeaseWrites,
+  adoptedResult,
+  formatLeaseAddresses,
+  grantedResult,
+  LeaseWriteQueue,
   type PendingReply,
-  released,
-  slow,
+  releasedResult,
+  slowDiskRefusal,
 } from './lease-writes.ts'
 
 /**
  * Reusing an address within this time of its release counts as early reuse, because other hosts may still send packets
  * to the previous container.
  */
-const restMs = 60_000
+const earlyReuseMs = 60_000
 /**
  * Interval between retries after a failed write. Runtimes send no requests to an agent that is not ready, so the agent
  * must find out by itself that its disk has recovered.
@@ -47,16 +47,16 @@ const retryMs = 10_000
 
 type FindFormerHolder = (
   address: Address,
-  rest: RestingAddress | undefined,
+  rest: ReleasedAddress | undefined,
 ) => FormerHolder | undefined
 
 export class Ipam {
-  readonly allocator: Allocator
+  readonly allocator: AddressAllocator
   readonly #context: Context
   /** Why the stored leases cannot be read. Undefined if they can. */
   #unreadable: string | undefined
-  readonly #book = new LeaseBook()
-  readonly #writes: LeaseWrites
+  readonly #book = new LeaseIndex()
+  readonly #writes: LeaseWriteQueue
   readonly #retryTimer: Timer
   #granted: Lease[] = []
   #findFormerHolder: FindFormerHolder | undefined
@@ -66,11 +66,11 @@ export class Ipam {
 
   constructor(context: Context, stored: StoredLeases | string) {
     this.#context = context
-    this.#writes = new LeaseWrites(context)
+    this.#writes = new LeaseWriteQueue(context)
     this.#retryTimer = context.timer('leases-retry', () => this.#writes.add([]))
     this.#unreadable = typeof stored === 'string' ? stored : undefined
     const { leases, resting } = typeof stored === 'string' ? nothing : stored
-    this.allocator = new Allocator(context, this.#book, this.#writes, resting)
+    this.allocator = new AddressAllocator(context, this.#book, this.#writes, resting)
     this.#hasStored = leases.length > 0
     for (const { lease } of resting) this.#book.remember(lease)
     for (const lease of leases) this.#book.hold(lease)
@@ -79,7 +79,7 @@ export class Ipam {
   start(): void {
     const reason = this.#unreadable
     if (reason) this.#context.report('unreadable', { code: 'leases-unreadable', reason })
-    this.#voidFormer()
+    this.#releaseLeasesOfEarlierBoots()
   }
 
   get revision(): number {
@@ -108,9 +108,9 @@ export class Ipam {
   taken(subnet: Prefix, bytesMax: number): AddressList {
     const addresses = this.#book
       .taken()
-      .sort(byAddress)
+      .sort(compareLeasesByAddress)
       .map(({ address }) => address)
-    return packAddresses(subnet, within(subnet, addresses), bytesMax)
+    return packAddresses(subnet, addressesWithin(subnet, addresses), bytesMax)
   }
 
   /**
@@ -128,18 +128,18 @@ export class Ipam {
    */
   allocate(id: number, request: LeaseRequest): void {
     if (this.#unreadable)
-      return this.#writes.answer(id, refuse('leases-unreadable', this.#unreadable))
+      return this.#writes.answer(id, refusalResult('leases-unreadable', this.#unreadable))
     const earlier = this.#writes.last(attachmentKey(request.attachment))
     const held = earlier?.holds ?? this.#book.of(request.attachment)
     const takes = this.allocator.plan(request, held)
     if ('code' in takes) return this.#writes.answer(id, takes)
     if (takes.length === 0) {
-      const waiting = { id, result: granted(held) }
+      const waiting = { id, result: grantedResult(held) }
       if (earlier?.holds) this.#writes.join(earlier, waiting)
       else this.#writes.answer(id, waiting.result)
     } else if (this.#writes.isSlow) {
       this.allocator.giveBack(takes)
-      this.#writes.answer(id, slow)
+      this.#writes.answer(id, slowDiskRefusal)
     } else this.#grant(id, { request, held, takes })
   }
 
@@ -149,16 +149,17 @@ export class Ipam {
    */
   release(id: number, attachment: Attachment, only: Address | undefined): void {
     const writes = this.#writes
-    if (this.#unreadable) return writes.answer(id, refuse('leases-unreadable', this.#unreadable))
+    if (this.#unreadable)
+      return writes.answer(id, refusalResult('leases-unreadable', this.#unreadable))
     const all = writes.last(attachmentKey(attachment))?.holds ?? this.#book.of(attachment)
     const held = only ? all.filter(({ address }) => address.text === only.text) : all
     if (held.length === 0 && all.length > 0) {
-      const message = `it holds ${addressesOf(all)}, not ${only?.text}`
-      return writes.answer(id, refuse('other-address', message))
+      const message = `it holds ${formatLeaseAddresses(all)}, not ${only?.text}`
+      return writes.answer(id, refusalResult('other-address', message))
     }
     if (held.length === 0) return this.#releaseAgain(id, attachment, only)
-    if (writes.isSlow) return writes.answer(id, slow)
-    this.#release(held, [{ id, result: released(held) }])
+    if (writes.isSlow) return writes.answer(id, slowDiskRefusal)
+    this.#release(held, [{ id, result: releasedResult(held) }])
   }
 
   /**
@@ -166,8 +167,9 @@ export class Ipam {
    * Addresses that cannot be granted are skipped.
    */
   adopt(id: number, held: readonly HeldAddress[]): void {
-    if (this.allocator.serving.length === 0) return this.#writes.answer(id, noSubnet(undefined))
-    if (this.#writes.isSlow) return this.#writes.answer(id, slow)
+    if (this.allocator.serving.length === 0)
+      return this.#writes.answer(id, noSubnetRefusal(undefined))
+    if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskRefusal)
     const takes: TakenAddress[] = []
     const leases: Lease[] = []
     for (const found of held) {
@@ -181,7 +183,7 @@ export class Ipam {
       leases.push(lease)
       this.#book.beginGrant(lease)
     }
-    const result = adopted(leases)
+    const result = adoptedResult(leases)
     if (leases.length === 0 && this.#unreadable === undefined)
       return this.#writes.answer(id, result)
     const done = () => {
@@ -199,10 +201,10 @@ export class Ipam {
     const witness = { bootId: '', path: '', inode: '' }
     const facts = { name: '', sinceMs: this.#wallMs, witness, seenBy: '', mac: '' }
     const leases = addresses.flatMap((address): Lease[] => {
-      const subnet = subnets.find((each) => holds(each, address))
+      const subnet = subnets.find((each) => containsAddress(each, address))
       if (!subnet || this.isTaken(address)) return []
       this.allocator.free(address)?.claim(address)
-      return [{ attachment: foundAt(address), address, subnet, ...facts }]
+      return [{ attachment: placeholderAttachment(address), address, subnet, ...facts }]
     })
     for (const lease of leases) this.#book.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
@@ -267,7 +269,7 @@ export class Ipam {
   }
 
   held(subnet: Prefix): number {
-    return this.#book.taken().filter(({ address }) => holds(subnet, address)).length
+    return this.#book.taken().filter(({ address }) => containsAddress(subnet, address)).length
   }
 
   /** Releases all leases, because this node's subnets pass to other nodes. */
@@ -335,11 +337,11 @@ export class Ipam {
       ]
     })
     for (const lease of leases) this.#book.beginGrant(lease)
-    const holds = [...held, ...leases].sort(byAddress)
+    const holds = [...held, ...leases].sort(compareLeasesByAddress)
     const key = attachmentKey(attachment)
     const isEarly = ({ rest }: TakenAddress) =>
       rest !== undefined &&
-      sinceMs - rest.releasedAtMs < restMs &&
+      sinceMs - rest.releasedAtMs < earlyReuseMs &&
       attachmentKey(rest.lease.attachment) !== key &&
       (name === '' || rest.lease.name !== name)
     const done = () => {
@@ -348,7 +350,7 @@ export class Ipam {
     }
     const undo = () => this.#cancelGrant(takes)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    const waiting = [{ id, result: granted(holds) }]
+    const waiting = [{ id, result: grantedResult(holds) }]
     this.#writes.add(changes, { waiting, attachments: [key], holds, done, undo })
   }
 
@@ -377,7 +379,7 @@ export class Ipam {
     const leaving = this.#book
       .leaving(attachment)
       .filter(({ address }) => !only || address.text === only.text)
-    const waiting = { id, result: released(leaving) }
+    const waiting = { id, result: releasedResult(leaving) }
     if (release && leaving.length > 0) this.#writes.join(release, waiting)
     else this.#writes.answer(id, waiting.result)
   }
@@ -407,7 +409,7 @@ export class Ipam {
    * Releases the CNI leases of an earlier boot, because no CNI container survives a reboot. Docker's leases remain:
    * Docker restarts its containers with the same addresses.
    */
-  #voidFormer(): void {
+  #releaseLeasesOfEarlierBoots(): void {
     const { bootId } = this.#context.config
     const isVoid = ({ attachment, witness }: Lease) =>
       attachment.door === 'cni' && witness.bootId !== '' && witness.bootId !== bootId

@@ -9,22 +9,27 @@
  * All of this state disappears with the last such container.
  */
 
-import type { Claimant } from '../claims/claimant.ts'
-import type { Cluster } from '../claims/cluster.ts'
-import { sameAwards } from '../claims/keepers.ts'
-import type { Publisher } from '../gossip/publisher.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
+import type { ClusterState } from '../claims/cluster.ts'
+import { areAddressAwardsEqual } from '../claims/keepers.ts'
+import type { RecordPublisher } from '../gossip/publisher.ts'
 import type { HostKernel } from '../host/kernel.ts'
 import { type Address, compareAddresses } from '../ip/address.ts'
-import { type AddressList, addressesIn, packAddresses, sameLists } from '../ip/address-list.ts'
-import { holds, hostPrefix, overlaps, type Prefix } from '../ip/prefix.ts'
-import { type BridgeAnswers, noAnswers } from '../kernel/route.ts'
-import { type Award, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
+import {
+  type AddressList,
+  addressesIn,
+  areAddressListsEqual,
+  packAddresses,
+} from '../ip/address-list.ts'
+import { containsAddress, hostPrefix, overlaps, type Prefix } from '../ip/prefix.ts'
+import { type NeighbourProxyConfig, noNeighbourProxy } from '../kernel/route.ts'
+import { type AddressAward, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Ipam } from './ipam.ts'
 import type { Lease } from './lease.ts'
 
 /** Delay before publishing changes to `awarded` that other hosts need only for neighbour discovery. */
-const calmMs = 5_000
+const deferredPublishMs = 5_000
 
 export interface KeptLease {
   readonly lease: Lease
@@ -44,17 +49,17 @@ interface Owned {
   readonly owner: NodeId
 }
 
-export interface KeptAddressesWorld {
-  readonly cluster: Cluster
+export interface KeptAddressesDeps {
+  readonly cluster: ClusterState
   readonly ipam: Ipam
-  readonly claimant: Claimant
+  readonly claimant: SubnetClaimant
   readonly kernel: HostKernel
-  readonly publisher: Pick<Publisher, 'publishCalmlyIn'>
+  readonly publisher: Pick<RecordPublisher, 'publishCalmlyIn'>
 }
 
 export class KeptAddresses {
   readonly #context: Context
-  readonly #world: KeptAddressesWorld
+  readonly #deps: KeptAddressesDeps
   /**
    * The kept addresses in this node's record before the restart. They are published again while the leases are
    * unreadable.
@@ -62,7 +67,7 @@ export class KeptAddresses {
   readonly #before: readonly AddressList[]
   #kept: Kept = { leases: [], lists: [] }
   /** The owners of addresses in this node's subnets, as published. */
-  #awarded: readonly Award[]
+  #awarded: readonly AddressAward[]
   #leftTo: ReadonlySet<NodeId> = new Set()
   /** True if other nodes may have changed the `kept` or `awarded` addresses in their records. */
   #isDue = true
@@ -71,11 +76,11 @@ export class KeptAddresses {
 
   constructor(
     context: Context,
-    world: KeptAddressesWorld,
+    deps: KeptAddressesDeps,
     former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#before = former?.kept ?? []
     this.#awarded = former?.awarded ?? []
   }
@@ -100,7 +105,7 @@ export class KeptAddresses {
 
   /** Updates kept and awarded addresses if anything may have changed. */
   flush(): void {
-    const { ipam, kernel } = this.#world
+    const { ipam, kernel } = this.#deps
     const isDue = this.#isDue
     if (!isDue && this.#revision === ipam.revision) return
     const kept = this.#kept
@@ -119,7 +124,7 @@ export class KeptAddresses {
    * records may have changed, and not just local leases.
    */
   #keep(isDue: boolean): void {
-    const { ipam } = this.#world
+    const { ipam } = this.#deps
     const before = this.#kept
     // The containers' addresses are unknown, so the published lists stay.
     if (ipam.isUnreadable) {
@@ -133,7 +138,7 @@ export class KeptAddresses {
     const lists = listsOf(strays)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))
     const leases = strays.map((lease) => ({ lease, lostTo: this.#lostTo(lease, listed) }))
-    this.#kept = { leases, lists: sameLists(lists, before.lists) ? before.lists : lists }
+    this.#kept = { leases, lists: areAddressListsEqual(lists, before.lists) ? before.lists : lists }
     if (this.#kept.lists !== before.lists) this.#context.wake('record')
     this.#reportChanges(before)
   }
@@ -143,7 +148,7 @@ export class KeptAddresses {
    * subnet's holder decides. `contents` is the set of kept addresses that this node has published.
    */
   #lostTo({ address }: Lease, contents: ReadonlySet<string>): NodeId | undefined {
-    const { cluster } = this.#world
+    const { cluster } = this.#deps
     const { self } = this.#context.config
     const holder = cluster.holder(hostPrefix(address))?.origin
     const keeper =
@@ -168,7 +173,7 @@ export class KeptAddresses {
     context.report('addresses-lost', lost > 0 && { code: 'addresses-lost', addresses: lost })
     const [first] = leases
     if (!first || before.leases.length > 0) return
-    const holder = this.#world.cluster.holder(hostPrefix(first.lease.address))?.origin
+    const holder = this.#deps.cluster.holder(hostPrefix(first.lease.address))?.origin
     if (holder === context.config.self) return
     const prefix = first.lease.subnet.text
     const name = holder ? this.#nameOf(holder) : ''
@@ -180,13 +185,13 @@ export class KeptAddresses {
    * nodes are excluded from local allocation.
    */
   #award(): void {
-    const { cluster, ipam } = this.#world
+    const { cluster, ipam } = this.#deps
     const { isInSync, config } = this.#context
     if (cluster.keepers.isEmpty && this.#awarded.length === 0) return
     const before = ownersIn(this.#awarded)
     // Keep the previous assignments until this node is in sync with the cluster and can read its leases.
     if (!isInSync || ipam.isUnreadable) return ipam.allocator.withhold(this.#leftBefore())
-    const awards: Award[] = []
+    const awards: AddressAward[] = []
     const contested: Owned[] = []
     for (const prefix of this.#claimed) {
       const owned = this.#ownedIn(prefix, before)
@@ -196,14 +201,14 @@ export class KeptAddresses {
     const left = contested.filter(({ owner }) => owner !== config.self)
     ipam.allocator.withhold(left.map(({ address }) => address))
     const contents = awards.slice(0, recordLimits.awarded)
-    if (sameAwards(contents, this.#awarded)) return
+    if (areAddressAwardsEqual(contents, this.#awarded)) return
     this.#reportLeft(left)
     const isUrgent = contested.some(({ address, owner }) => before.get(address.text) !== owner)
     this.#awarded = contents
     // Publish a change of owner immediately, because a container may lose its address. Changes that only affect
     // neighbour discovery can wait.
     if (isUrgent) this.#context.wake('record')
-    else this.#world.publisher.publishCalmlyIn(calmMs)
+    else this.#deps.publisher.publishCalmlyIn(deferredPublishMs)
   }
 
   #leftBefore(): Address[] {
@@ -217,7 +222,7 @@ export class KeptAddresses {
    * then the previous owner, then the lowest node id.
    */
   #ownedIn(prefix: Prefix, before: ReadonlyMap<string, NodeId>): Owned[] {
-    const { cluster, ipam, kernel } = this.#world
+    const { cluster, ipam, kernel } = this.#deps
     const { host } = kernel.router
     const { records, keepers } = cluster
     const { self } = this.#context.config
@@ -231,7 +236,7 @@ export class KeptAddresses {
     }
     for (const { address, node } of keepers.keptIn(prefix)) {
       if (node === self || !records.record(node)) continue
-      if (!isContainers(address, prefix) || host.has(address)) continue
+      if (!isContainerAddress(address, prefix) || host.has(address)) continue
       const known = keeping.get(address.text)
       if (known) known.nodes.push(node)
       else keeping.set(address.text, { address, nodes: [node] })
@@ -244,14 +249,18 @@ export class KeptAddresses {
     })
   }
 
-  #awardsIn(prefix: Prefix, owned: readonly Owned[], before: ReadonlyMap<string, NodeId>): Award[] {
+  #awardsIn(
+    prefix: Prefix,
+    owned: readonly Owned[],
+    before: ReadonlyMap<string, NodeId>,
+  ): AddressAward[] {
     if (owned.length === 0) return []
     const { self } = this.#context.config
     const sorted = [...owned].sort((a, b) => compareAddresses(a.address, b.address))
     const others = new Set(sorted.map(({ owner }) => owner))
     others.delete(self)
     let room = Math.floor(recordLimits.awardedBytes / this.#claimed.length)
-    const awards: Award[] = []
+    const awards: AddressAward[] = []
     // Space in the record is limited. Nodes that already have addresses come first, and each new node gets only a share
     // of the remainder.
     const known = new Set(before.values())
@@ -265,7 +274,7 @@ export class KeptAddresses {
       // know all addresses that we use.
       const isAll = node === self && prefix.family === 6
       const list = isAll
-        ? this.#world.ipam.taken(prefix, room / 2)
+        ? this.#deps.ipam.taken(prefix, room / 2)
         : packAddresses(prefix, addresses, most)
       room -= list.packed.length
       if (list.packed.length > 0) awards.push({ node, ...list })
@@ -289,12 +298,12 @@ export class KeptAddresses {
    * Returns the addresses for which the bridge must proxy ARP and NDP, because containers expect their whole subnet to
    * be on-link. Proxy ARP follows the routes, but IPv6 needs each address listed.
    */
-  #answers(): BridgeAnswers {
-    const { cluster } = this.#world
+  #answers(): NeighbourProxyConfig {
+    const { cluster } = this.#deps
     const { self } = this.#context.config
     const subnets = subnetsOf(this.#kept)
     const given = this.#awarded.filter(({ node }) => node !== self)
-    if (subnets.length + this.#awarded.length === 0) return noAnswers
+    if (subnets.length + this.#awarded.length === 0) return noNeighbourProxy
     const addresses = given
       .filter(({ prefix }) => prefix.family === 6)
       .flatMap((award) => [...addressesIn(award)])
@@ -312,11 +321,11 @@ export class KeptAddresses {
   }
 
   get #claimed(): Prefix[] {
-    return this.#world.claimant.claims.map(({ prefix }) => prefix)
+    return this.#deps.claimant.claims.map(({ prefix }) => prefix)
   }
 
   #nameOf(node: NodeId): string {
-    return this.#world.cluster.records.nameOf(node)
+    return this.#deps.cluster.records.nameOf(node)
   }
 }
 
@@ -330,7 +339,9 @@ function listsOf(leases: readonly Lease[]): AddressList[] {
   const lists: AddressList[] = []
   let room: number = recordLimits.keptBytes
   for (const subnet of [...subnets.values()].slice(0, recordLimits.kept)) {
-    const inside = leases.map(({ address }) => address).filter((each) => holds(subnet, each))
+    const inside = leases
+      .map(({ address }) => address)
+      .filter((each) => containsAddress(subnet, each))
     const list = packAddresses(subnet, inside, room)
     room -= list.packed.length
     lists.push(list)
@@ -344,10 +355,10 @@ function subnetsOf({ leases, lists }: Kept): Prefix[] {
 }
 
 /** Excludes network, gateway and broadcast addresses. */
-const isContainers = ({ value }: Address, { first, last, family }: Prefix): boolean =>
+const isContainerAddress = ({ value }: Address, { first, last, family }: Prefix): boolean =>
   value > first + 1n && (family === 6 || value < last)
 
-function ownersIn(awards: readonly Award[]): Map<string, NodeId> {
+function ownersIn(awards: readonly AddressAward[]): Map<string, NodeId> {
   const owners = new Map<string, NodeId>()
   for (const award of awards) {
     for (const { text } of addressesIn(award)) owners.set(text, award.node)

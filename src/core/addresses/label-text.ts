@@ -13,7 +13,7 @@ export interface PortRange {
  * Splits a label value into entries. Strips the quotes and brackets that end up in the value when the label is written
  * as a list or a list item.
  */
-export const entriesIn = (value: string): string[] =>
+export const splitLabelValue = (value: string): string[] =>
   value
     .replace(/^\s*\[\s*(?=["'])|(?<=["'])\s*\]\s*$|["'“”‘’]/g, '')
     .replace(/\s+/g, ' ')
@@ -47,7 +47,8 @@ export function parsePort(text: string): PortRange | string {
   return { kind: 'range', protocol: protocol as Protocol, first, last }
 }
 
-export const rangeText = ({ first, last }: Pick<PortRange, 'first' | 'last'>): string =>
+export const formatPortRange = ({ first, last }: Pick<PortRange, 'first' | 'last'>): string =>
   first === last ? `${first}` : `${first}-${last}`
 
-export const portText = (port: PortRange): string => `${rangeText(port)}/${port.protocol}`
+export const formatPortWithProtocol = (port: PortRange): string =>
+  `${formatPortRange(port)}/${port.protocol}`

@@ -9,7 +9,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
-import { type ContainerAnswer, isFound, type Lease } from './lease.ts'
+import { type ContainerLivenessResult, isPlaceholderLease, type Lease } from './lease.ts'
 
 /** Up to this many leaked leases are always freed automatically, even if they are a large share of all leases. */
 const fewLeases = 8
@@ -17,21 +17,21 @@ const fewLeases = 8
 type Check =
   /** Looks for the containers of new leases, so that their disappearance can be detected later. */
   | { readonly type: 'meet' }
-  | { readonly type: 'judge' }
+  | { readonly type: 'evaluate' }
   /** The final check of containers that did not answer ARP or NDP. */
   | { readonly type: 'confirm'; readonly candidates: readonly Lease[] }
 
-export class Leaks {
+export class LeaseLeakDetector {
   readonly #context: Context
   readonly #ipam: Ipam
   /** How long a container must be missing before its lease is freed. Also the interval between checks. */
   readonly #leakMs: Millis
-  readonly #wireCheck: WireCheck
+  readonly #wireCheck: NeighbourProbeCheck
   readonly #timer: Timer
   #check: Check | undefined
   #unseen: readonly Lease[] = []
   /** True while an ARP or NDP probe is in progress. */
-  #isAsking = false
+  #isProbing = false
   /** The suspected leaks that the running probe covers. */
   #probing: readonly Lease[] = []
   /** The leases whose addresses did not answer the probe. */
@@ -47,7 +47,7 @@ export class Leaks {
     this.#context = context
     this.#ipam = ipam
     this.#leakMs = leakMs
-    this.#wireCheck = new WireCheck(leakMs, context.now)
+    this.#wireCheck = new NeighbourProbeCheck(leakMs, context.now)
     // The agent first has to observe the host for a while.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
@@ -56,13 +56,13 @@ export class Leaks {
   flush(): void {
     const granted = this.#ipam.takeGranted()
     for (const { address } of granted) this.#missedSince.delete(address.text)
-    this.#unseen = [...this.#unseen, ...granted.filter(isWitnessed)]
+    this.#unseen = [...this.#unseen, ...granted.filter(hasKnownNamespace)]
     if (!this.#check) this.#checkWhereDue()
-    const isBusy = this.#check !== undefined || this.#isJudging
+    const isBusy = this.#check !== undefined || this.#isEvaluating
     this.#timer.dueAt(isBusy ? Number.POSITIVE_INFINITY : this.#checkAt)
   }
 
-  inspected(answers: readonly ContainerAnswer[]): void {
+  inspected(answers: readonly ContainerLivenessResult[]): void {
     const check = this.#check
     if (!check) return
     this.#check = undefined
@@ -72,16 +72,16 @@ export class Leaks {
     }
     if (check.type === 'meet') return
     const missed = this.#missedOf(answers)
-    if (check.type === 'judge') this.#judge(missed)
+    if (check.type === 'evaluate') this.#evaluateMissing(missed)
     else this.#free(check.candidates, missed)
   }
 
   /** Handles the result of an ARP or NDP probe. A container that answers is alive, whatever the other checks found. */
   probed(silent: readonly Address[]): void {
-    this.#isAsking = false
+    this.#isProbing = false
     this.#context.wake('leases')
     const isThere = (lease: Lease) => this.#ipam.lease(lease.address) === lease
-    const unanswered = this.#wireCheck.judge(silent)?.filter(isThere)
+    const unanswered = this.#wireCheck.evaluate(silent)?.filter(isThere)
     if (unanswered) for (const lease of this.#unlessMany('silent', unanswered)) this.#freeOne(lease)
     const isSilent = ({ address }: Lease) => silent.some(({ text }) => text === address.text)
     for (const lease of this.#probing) {
@@ -102,8 +102,8 @@ export class Leaks {
     return all.filter((lease) => this.#ipam.lease(lease.address) === lease).length
   }
 
-  get #isJudging(): boolean {
-    return this.#isAsking || this.#silent.length > 0
+  get #isEvaluating(): boolean {
+    return this.#isProbing || this.#silent.length > 0
   }
 
   #checkWhereDue(): void {
@@ -111,20 +111,20 @@ export class Leaks {
     if (this.#silent.length > 0) {
       this.#checkAll({ type: 'confirm', candidates: this.#silent })
       this.#silent = []
-    } else if (this.#checkAt <= now && !this.#isJudging) {
+    } else if (this.#checkAt <= now && !this.#isEvaluating) {
       this.#checkAt = now + this.#leakMs
-      this.#checkAll({ type: 'judge' })
+      this.#checkAll({ type: 'evaluate' })
       // Check new leases immediately, because their containers may be short-lived.
     } else this.#checkOn(this.#unseen, { type: 'meet' })
   }
 
   #checkAll(check: Check): void {
-    this.#checkOn(this.#ipam.view().leases().filter(isWitnessed), check)
+    this.#checkOn(this.#ipam.view().leases().filter(hasKnownNamespace), check)
   }
 
   #checkOn(leases: readonly Lease[], check: Check): void {
     this.#unseen = []
-    if (leases.length === 0) return check.type === 'judge' ? this.#ask([]) : undefined
+    if (leases.length === 0) return check.type === 'evaluate' ? this.#probe([]) : undefined
     this.#check = check
     const questions = leases.map(({ address, witness }) => {
       const { path, inode } = witness
@@ -133,13 +133,13 @@ export class Leaks {
     this.#context.emit({ type: 'inspect-containers', questions })
   }
 
-  #missedOf(answers: readonly ContainerAnswer[]): readonly Address[] {
+  #missedOf(answers: readonly ContainerLivenessResult[]): readonly Address[] {
     const lives = new Set<string>()
     for (const { address, life } of answers) {
       const lease = this.#ipam.lease(address)
       if (lease && life === 'alive') lives.add(interfaceOf(lease))
     }
-    const isMissed = ({ address, life, by }: ContainerAnswer): boolean => {
+    const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
       // Interface names are unique within a namespace. If a live container has the same inode and interface name, the
@@ -150,13 +150,13 @@ export class Leaks {
     return answers.filter(isMissed).map(({ address }) => address)
   }
 
-  #judge(missed: readonly Address[]): void {
+  #evaluateMissing(missed: readonly Address[]): void {
     const { now } = this.#context
     const before = this.#missedSince
     this.#missedSince = new Map(missed.map(({ text }) => [text, before.get(text) ?? now]))
     const isLong = ({ text }: Address) => now - (before.get(text) ?? now) >= this.#leakMs
     const candidates = missed.filter(isLong).flatMap((address) => this.#ipam.lease(address) ?? [])
-    this.#ask(this.#unlessMany('missed', candidates))
+    this.#probe(this.#unlessMany('missed', candidates))
   }
 
   /** Returns the candidates, or an empty list if there are so many that a fault other than a leak is likely. */
@@ -171,11 +171,11 @@ export class Leaks {
   }
 
   /** Probes the candidates by ARP or NDP, together with the leases that no other check covers. */
-  #ask(candidates: readonly Lease[]): void {
+  #probe(candidates: readonly Lease[]): void {
     const held = this.#ipam.view().leases()
     const all = [...candidates, ...this.#wireCheck.take(held, this.#context.now)]
     if (all.length === 0) return
-    this.#isAsking = true
+    this.#isProbing = true
     this.#probing = candidates
     const questions = all.map(({ address, subnet }) => ({ address, from: gatewayOf(subnet) }))
     this.#context.emit({ type: 'probe-addresses', questions })
@@ -197,7 +197,7 @@ export class Leaks {
   }
 }
 
-const isWitnessed = ({ attachment, witness }: Lease): boolean =>
+const hasKnownNamespace = ({ attachment, witness }: Lease): boolean =>
   attachment.door === 'cni' && witness.path !== '' && witness.inode !== ''
 
 const interfaceOf = ({ attachment, witness }: Lease): string =>
@@ -209,10 +209,10 @@ const interfaceOf = ({ attachment, witness }: Lease): string =>
  */
 const everyChecks = 10
 
-export class WireCheck {
+export class NeighbourProbeCheck {
   readonly #everyMs: Millis
   #dueAt: Millis
-  #asked: readonly Lease[] = []
+  #probed: readonly Lease[] = []
   #silent: readonly Lease[] = []
 
   constructor(pollMs: Millis, now: Millis) {
@@ -225,24 +225,25 @@ export class WireCheck {
     if (now < this.#dueAt) return []
     this.#dueAt = now + this.#everyMs
     // A Docker lease without a MAC address is not on a starling network.
-    this.#asked = held.filter(
-      (lease) => isFound(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),
+    this.#probed = held.filter(
+      (lease) =>
+        isPlaceholderLease(lease) || (lease.attachment.door === 'docker' && lease.mac !== ''),
     )
-    return this.#asked
+    return this.#probed
   }
 
   /**
    * Returns the leases that missed two probes in a row, or undefined if nothing was probed. A paused container still
    * answers, and a restarting container is back by the second probe.
    */
-  judge(silent: readonly Address[]): readonly Lease[] | undefined {
-    if (this.#asked.length === 0) return undefined
-    const now = this.#asked.filter(({ address }) =>
+  evaluate(silent: readonly Address[]): readonly Lease[] | undefined {
+    if (this.#probed.length === 0) return undefined
+    const now = this.#probed.filter(({ address }) =>
       silent.some(({ text }) => text === address.text),
     )
     const gone = now.filter((lease) => this.#silent.includes(lease))
     this.#silent = now
-    this.#asked = []
+    this.#probed = []
     return gone
   }
 }

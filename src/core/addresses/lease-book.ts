@@ -10,7 +10,7 @@ import {
   type Lease,
 } from './lease.ts'
 
-export class LeaseBook {
+export class LeaseIndex {
   readonly #leases = new Map<string, Lease>()
   readonly #granting = new Map<string, Lease>()
   readonly #leaving = new Map<string, Lease>()
@@ -86,7 +86,7 @@ export class LeaseBook {
     for (const text of lost) {
       if (strays.every(({ subnet }) => subnet.text !== text)) this.#subnets.delete(text)
     }
-    return strays.sort(byAddress)
+    return strays.sort(compareLeasesByAddress)
   }
 
   get revision(): number {
@@ -103,10 +103,10 @@ export class LeaseBook {
       0,
       lease,
     )
-    this.#regroup(lease, (leases) => [...leases, lease].sort(byAddress))
+    this.#regroup(lease, (leases) => [...leases, lease].sort(compareLeasesByAddress))
     const key = attachmentKey(lease.attachment)
     const others = this.#byAttachment.get(key) ?? []
-    this.#byAttachment.set(key, [...others, lease].sort(byAddress))
+    this.#byAttachment.set(key, [...others, lease].sort(compareLeasesByAddress))
     this.remember(lease)
   }
 
@@ -208,12 +208,13 @@ function placeOf<Item>(
   let high = items.length
   while (low < high) {
     const middle = (low + high) >> 1
-    if (byAddress(leaseOf(items[middle] as Item), lease) < 0) low = middle + 1
+    if (compareLeasesByAddress(leaseOf(items[middle] as Item), lease) < 0) low = middle + 1
     else high = middle
   }
   return low
 }
 
-export const byAddress = (a: Lease, b: Lease): number => compareAddresses(a.address, b.address)
+export const compareLeasesByAddress = (a: Lease, b: Lease): number =>
+  compareAddresses(a.address, b.address)
 
 const nameKey = (family: Family, name: string): string => `${family}/${name}`

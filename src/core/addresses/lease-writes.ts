@@ -3,14 +3,14 @@
  * before it.
  */
 
-import { type CommandResult, refuse } from '../effect.ts'
+import { type CommandResult, refusalResult } from '../effect.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Lease, LeaseChange } from './lease.ts'
 
 /** How long a caller waits for the disk. */
-const patienceMs = 2_000
+const writeTimeoutMs = 2_000
 
 export interface PendingReply {
   readonly id: number
@@ -26,19 +26,19 @@ interface Work {
   undo?(): void
 }
 
-export interface Write extends Work {
+export interface QueuedLeaseWrite extends Work {
   readonly changes: readonly LeaseChange[]
   readonly waiting: PendingReply[]
   readonly dueAt: Millis
 }
 
-export class LeaseWrites {
+export class LeaseWriteQueue {
   readonly #context: Context
   readonly #timer: Timer
-  #next: Write[] = []
-  #pending: readonly Write[] = []
+  #next: QueuedLeaseWrite[] = []
+  #pending: readonly QueuedLeaseWrite[] = []
   /** The newest pending write of each attachment, by its key. */
-  readonly #last = new Map<string, Write>()
+  readonly #last = new Map<string, QueuedLeaseWrite>()
   /** True if a caller has timed out and the store has not responded since. */
   isSlow = false
 
@@ -52,21 +52,21 @@ export class LeaseWrites {
   }
 
   add(changes: readonly LeaseChange[], work: Work = {}): void {
-    const dueAt = this.#context.now + patienceMs
+    const dueAt = this.#context.now + writeTimeoutMs
     const write = { ...work, changes, waiting: [...(work.waiting ?? [])], dueAt }
     this.#next.push(write)
     for (const key of work.attachments ?? []) this.#last.set(key, write)
-    if (work.waiting) this.#timer.dueIn(patienceMs)
+    if (work.waiting) this.#timer.dueIn(writeTimeoutMs)
     this.#context.wake('leases')
   }
 
-  last(attachment: string): Write | undefined {
+  last(attachment: string): QueuedLeaseWrite | undefined {
     return this.#last.get(attachment)
   }
 
   /** Lets a repeated request wait for the same write. */
-  join(write: Write, waiting: PendingReply): void {
-    if (this.isSlow) return this.answer(waiting.id, slow)
+  join(write: QueuedLeaseWrite, waiting: PendingReply): void {
+    if (this.isSlow) return this.answer(waiting.id, slowDiskRefusal)
     write.waiting.push(waiting)
     this.#timer.dueIn(write.dueAt - this.#context.now)
   }
@@ -79,7 +79,7 @@ export class LeaseWrites {
    * Handles the result of a write. Returns the writes that succeeded only after all their callers had received an
    * error. No caller will use or release those leases.
    */
-  written(error: string | undefined): readonly Write[] {
+  written(error: string | undefined): readonly QueuedLeaseWrite[] {
     const context = this.#context
     const writes = this.#pending
     this.#pending = []
@@ -99,7 +99,7 @@ export class LeaseWrites {
     this.isSlow = true
     context.report('slow', { code: 'leases-slow' })
     const all = [...this.#pending, ...this.#next]
-    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slow)
+    for (const write of all) if (write.dueAt <= context.now) this.#reply(write, slowDiskRefusal)
     this.#timer.dueAt(firstDue(all))
   }
 
@@ -115,7 +115,7 @@ export class LeaseWrites {
     this.#context.emit({ type: 'persist-leases', changes, anew })
   }
 
-  #forget(writes: readonly Write[]): void {
+  #forget(writes: readonly QueuedLeaseWrite[]): void {
     for (const write of writes) {
       for (const key of write.attachments ?? []) {
         if (this.#last.get(key) === write) this.#last.delete(key)
@@ -123,7 +123,7 @@ export class LeaseWrites {
     }
   }
 
-  #finish(writes: readonly Write[]): readonly Write[] {
+  #finish(writes: readonly QueuedLeaseWrite[]): readonly QueuedLeaseWrite[] {
     const unwanted = writes.filter(({ waiting }) => waiting.length === 0)
     for (const write of writes) {
       write.done?.()
@@ -133,48 +133,48 @@ export class LeaseWrites {
   }
 
   /** Later writes may depend on the failed ones, so all of them are undone. */
-  #fail(writes: readonly Write[], error: string): readonly Write[] {
+  #fail(writes: readonly QueuedLeaseWrite[], error: string): readonly QueuedLeaseWrite[] {
     const all = [...writes, ...this.#next.splice(0)]
     this.#last.clear()
     for (const write of all.toReversed()) write.undo?.()
-    const result = refuse('leases-unwritable', `the leases cannot be written: ${error}`)
+    const result = refusalResult('leases-unwritable', `the leases cannot be written: ${error}`)
     for (const write of all) this.#reply(write, result)
     return []
   }
 
-  #reply({ waiting }: Write, instead?: CommandResult): void {
+  #reply({ waiting }: QueuedLeaseWrite, instead?: CommandResult): void {
     for (const { id, result } of waiting.splice(0)) this.answer(id, instead ?? result)
   }
 }
 
-const firstDue = (writes: readonly Write[]): Millis =>
+const firstDue = (writes: readonly QueuedLeaseWrite[]): Millis =>
   writes.find(({ waiting }) => waiting.length > 0)?.dueAt ?? Number.POSITIVE_INFINITY
 
-export const granted = (leases: readonly Lease[]): CommandResult => ({
+export const grantedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
-  message: `granted ${addressesOf(leases)}`,
+  message: `granted ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const released = (leases: readonly Lease[]): CommandResult => ({
+export const releasedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
-  message: leases.length === 0 ? 'nothing to release' : `released ${addressesOf(leases)}`,
+  message: leases.length === 0 ? 'nothing to release' : `released ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const adopted = (leases: readonly Lease[]): CommandResult => ({
+export const adoptedResult = (leases: readonly Lease[]): CommandResult => ({
   ok: true,
   message:
     leases.length === 0
       ? 'none of them is free in a subnet of this node: nothing is adopted'
-      : `adopted ${addressesOf(leases)}`,
+      : `adopted ${formatLeaseAddresses(leases)}`,
   leases,
 })
 
-export const addressesOf = (leases: readonly Lease[]): string =>
+export const formatLeaseAddresses = (leases: readonly Lease[]): string =>
   leases.map(({ address }) => address.text).join(', ')
 
-export const slow = refuse(
+export const slowDiskRefusal = refusalResult(
   'leases-slow',
   'the disk of the state directory does not answer: try again, and check the disk if this persists',
 )

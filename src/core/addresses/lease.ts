@@ -3,14 +3,14 @@
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { memoized } from '../step/memoized.ts'
-import type { Naming } from './naming.ts'
+import type { DnsNaming } from './naming.ts'
 import type { Workload } from './workload.ts'
 
-export type Grantor = 'cni' | 'docker' | 'grpc' | 'manual'
+export type LeaseSource = 'cni' | 'docker' | 'grpc' | 'manual'
 
 /** One interface of one container, as its runtime identifies it. */
 export interface Attachment {
-  readonly door: Grantor
+  readonly door: LeaseSource
   /** The name of the CNI network or the id of the Docker pool, if there is one. */
   readonly network: string
   readonly id: string
@@ -22,7 +22,7 @@ export interface Attachment {
  * Identifies the container's network namespace at the time of the grant. Used later to check whether the container is
  * alive.
  */
-export interface Witness {
+export interface NamespaceIdentity {
   /** The host's boot id. No container process survives a reboot. */
   readonly bootId: string
   /** Path of the namespace in the host's mount namespace. Empty if unknown. */
@@ -39,7 +39,7 @@ export interface Lease {
   readonly name: string
   /** Wall clock in ms. */
   readonly sinceMs: number
-  readonly witness: Witness
+  readonly witness: NamespaceIdentity
   /**
    * Identifies the directory or process tree in which the container's namespace was seen. Empty if it has not been
    * seen.
@@ -48,7 +48,7 @@ export interface Lease {
   /** MAC address of the container's interface. Empty if unknown. */
   readonly mac: string
   /** The container's DNS names. */
-  readonly naming?: Naming | undefined
+  readonly naming?: DnsNaming | undefined
   /** Absent until the runtime has described the container. */
   readonly workload?: Workload
   /** The bridge port on which the network policy feature found the container. */
@@ -88,9 +88,9 @@ export interface LeaseRequest {
   readonly families: readonly Family[] | 'served'
   /** Restricts automatically chosen addresses to this prefix. If undefined, the whole subnet is used. */
   readonly within?: Prefix
-  readonly witness: Witness
+  readonly witness: NamespaceIdentity
   readonly mac: string
-  readonly naming?: Naming | undefined
+  readonly naming?: DnsNaming | undefined
   readonly workload?: Workload
 }
 
@@ -98,7 +98,7 @@ export interface LeaseRequest {
 export type HeldAddress = Pick<Lease, 'attachment' | 'address' | 'name' | 'witness' | 'mac'>
 
 /** A released address. Its last lease is remembered until it is granted again. */
-export interface RestingAddress {
+export interface ReleasedAddress {
   readonly lease: Lease
   readonly releasedAtMs: number
 }
@@ -116,7 +116,7 @@ export type LeaseChange =
 export interface StoredLeases {
   readonly leases: readonly Lease[]
   /** Released addresses, oldest first. */
-  readonly resting: readonly RestingAddress[]
+  readonly resting: readonly ReleasedAddress[]
 }
 
 export type LeaseRefusal =
@@ -142,11 +142,12 @@ export type LeaseRefusal =
  * True for a placeholder lease, created for an address that was found in use on the bridge. The first request for that
  * address takes it over. Otherwise the lease is freed when the address stops answering.
  */
-export const isFound = ({ attachment: { door, id } }: Pick<Lease, 'attachment'>): boolean =>
-  door === 'manual' && id.startsWith(foundPrefix)
+export const isPlaceholderLease = ({
+  attachment: { door, id },
+}: Pick<Lease, 'attachment'>): boolean => door === 'manual' && id.startsWith(foundPrefix)
 
 /** Returns an attachment for a container of which only the address is known. */
-export const foundAt = ({ text }: Address): Attachment => ({
+export const placeholderAttachment = ({ text }: Address): Attachment => ({
   door: 'manual',
   network: '',
   id: `${foundPrefix}${text}`,
@@ -156,7 +157,7 @@ export const foundAt = ({ text }: Address): Attachment => ({
 const foundPrefix = 'found-'
 
 /** Returns a readable form: `cni pods/4f2a.../eth0`. */
-export const attachmentText = ({ door, network, id, ifname }: Attachment): string =>
+export const formatAttachment = ({ door, network, id, ifname }: Attachment): string =>
   `${door} ${[network, id, ifname].filter((part) => part !== '').join('/')}`
 
 export const attachmentKey = ({ door, network, id, ifname }: Attachment): string =>
@@ -168,18 +169,18 @@ export const attachmentKey = ({ door, network, id, ifname }: Attachment): string
  */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 
-export const oldestFirst = memoized(
+export const containersOldestFirst = memoized(
   (containers: readonly ContainerLeases[]): readonly ContainerLeases[] =>
     containers.toSorted((a, b) => a[0].sinceMs - b[0].sinceMs),
 )
 
-export interface ContainerQuestion {
+export interface ContainerLivenessQuery {
   readonly address: Address
   readonly path: string
   readonly inode: string
 }
 
-export interface ContainerAnswer {
+export interface ContainerLivenessResult {
   readonly address: Address
   /**
    * `alive`: the namespace is at its path. `elsewhere`: a namespace with the same inode exists at another path. That

@@ -3,7 +3,7 @@
 import { type Address, address, type Family } from '../ip/address.ts'
 import type { Workload } from './workload.ts'
 
-export const domain = 'starling.internal'
+export const clusterDomain = 'starling.internal'
 
 /**
  * The name server's addresses, 169.254.83.53 and fd53:83::53. They are the same on every host, so that one Compose file
@@ -14,22 +14,22 @@ export const nameserver: Readonly<Record<Family, Address>> = {
   6: address(6, 0xfd53_0083_0000_0000_0000_0000_0000_0053n),
 }
 
-/** A container's DNS names, relative to `domain`. */
-export interface Naming {
+/** A container's DNS names, relative to `clusterDomain`. */
+export interface DnsNaming {
   /** Never empty. Reverse lookups return the first name. */
   readonly names: readonly string[]
   /** The domain that is searched first for the container's queries. Empty if the container belongs to no project. */
   readonly project: string
 }
 
-export const namesMax = 16
+export const dnsNamesMax = 16
 const labelLengthMax = 63
 /** Leaves room for the domain. */
 export const nameLengthMax = 200
 
 /** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */
-export function namingOf(texts: readonly string[], project = ''): Naming | undefined {
-  const names = [...new Set(texts.map(dnsName))].filter(isName).slice(0, namesMax)
+export function toDnsNaming(texts: readonly string[], project = ''): DnsNaming | undefined {
+  const names = [...new Set(texts.map(dnsName))].filter(isDnsName).slice(0, dnsNamesMax)
   return names.length === 0 ? undefined : { names, project: dnsName(project) }
 }
 
@@ -38,9 +38,9 @@ export function containerNaming({
   name = '',
   aliases = [],
   project = '',
-}: Workload): Naming | undefined {
+}: Workload): DnsNaming | undefined {
   const usable = aliases.filter((alias) => dnsName(alias) !== '')
-  return namingOf([name, ...usable.map((alias) => `${alias}.${project}`)], project)
+  return toDnsNaming([name, ...usable.map((alias) => `${alias}.${project}`)], project)
 }
 
 /**
@@ -51,12 +51,12 @@ export function jobNaming({
   name = '',
   namespace = '',
   service = '',
-}: Workload): Naming | undefined {
+}: Workload): DnsNaming | undefined {
   const job = `${name}.${namespace}`
-  return namingOf([`${service}.${job}`, job], job)
+  return toDnsNaming([`${service}.${job}`, job], job)
 }
 
-export const isName = (text: string): boolean =>
+export const isDnsName = (text: string): boolean =>
   text.length <= nameLengthMax && /^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$/.test(text)
 
 /**

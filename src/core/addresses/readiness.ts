@@ -3,7 +3,7 @@
 import type { ProblemCode } from '../note.ts'
 import type { AgentView } from '../view.ts'
 
-export interface ServiceProblem {
+export interface ReadinessProblem {
   readonly reason: string
   /** True if the problem may resolve itself soon. */
   readonly isTemporary: boolean
@@ -14,9 +14,9 @@ export interface ServiceProblem {
  * as not ready and evicts its pods, and Nomad stops calling DEL. STATUS therefore fails only for lasting problems that
  * affect all containers. A full subnet is reported by ADD.
  */
-export function serviceProblem(view: AgentView): ServiceProblem | undefined {
+export function findReadinessProblem(view: AgentView): ReadinessProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }
-  if (isBlind(view))
+  if (areLeasesUnreadable(view))
     return { reason: 'the stored leases cannot be read (leases-unreadable)', isTemporary: false }
   if (view.ipam.subnets.length === 0) {
     return {
@@ -30,16 +30,16 @@ export function serviceProblem(view: AgentView): ServiceProblem | undefined {
 }
 
 /** True if containers get an address from each pool and can reach others. */
-export const servesAll = (view: AgentView): boolean =>
+export const isFullyReady = (view: AgentView): boolean =>
   view.phase === 'in-sync' &&
-  serviceProblem(view) === undefined &&
+  findReadinessProblem(view) === undefined &&
   problem(view, ['forwarding-off']) === undefined &&
   view.own.pools.every(({ prefix }) =>
     view.ipam.subnets.some((subnet) => subnet.prefix.family === prefix.family),
   )
 
 /** True if the stored leases are unreadable, so an attachment may hold leases that the agent does not know. */
-export const isBlind = (view: AgentView): boolean =>
+export const areLeasesUnreadable = (view: AgentView): boolean =>
   problem(view, ['leases-unreadable']) !== undefined
 
 const problem = ({ problems }: AgentView, codes: readonly ProblemCode[]): string | undefined =>

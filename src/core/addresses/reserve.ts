@@ -4,7 +4,7 @@ import { type Address, type Family, parseAddressRange } from '../ip/address.ts'
 import { type Prefix, parsePrefix } from '../ip/prefix.ts'
 
 /** An inclusive range of reserved addresses. */
-export type Reserve =
+export type ReservedRange =
   | {
       readonly type: 'addresses'
       readonly family: Family
@@ -15,7 +15,7 @@ export type Reserve =
   | { readonly type: 'offsets'; readonly first: bigint; readonly last: bigint }
 
 /** Parses an address, a prefix, `first-last`, or offsets from the start of the subnet: `+10`, `+10-+20`. */
-export function parseReserve(text: string): Reserve | undefined {
+export function parseReservedRange(text: string): ReservedRange | undefined {
   const offsets = /^\+([0-9]{1,9})(?:-\+([0-9]{1,9}))?$/.exec(text)
   if (offsets) {
     const first = BigInt(offsets[1] ?? '')
@@ -28,8 +28,8 @@ export function parseReserve(text: string): Reserve | undefined {
   return range && addresses(range.first, range.last)
 }
 
-export function reservedUntil(
-  reserves: readonly Reserve[],
+export function endOfReservedRange(
+  reserves: readonly ReservedRange[],
   subnet: Prefix,
   value: bigint,
 ): bigint | undefined {
@@ -44,7 +44,7 @@ export function reservedUntil(
   return until
 }
 
-const addresses = (first: Address, last: Address): Reserve => ({
+const addresses = (first: Address, last: Address): ReservedRange => ({
   type: 'addresses',
   family: first.family,
   first: first.value,

@@ -3,11 +3,11 @@
  * such container gets a placeholder lease, which protects its address until the container exits.
  */
 
-import { type Refused, refuse } from '../effect.ts'
+import { type RefusedCommand, refusalResult } from '../effect.ts'
 import { type Address, address } from '../ip/address.ts'
-import { gatewayOf, usableAddresses } from '../ip/pool.ts'
+import { countUsableAddresses, gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { BridgeScan, NeighbourQuestion } from '../kernel/route.ts'
+import type { BridgeScan, NeighbourQuery } from '../kernel/route.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -15,7 +15,7 @@ import type { Timer } from '../step/timer.ts'
 import type { Ipam } from './ipam.ts'
 
 /** Addresses probed per scan. The kernel's neighbour table holds 1,024 entries and is shared with other links. */
-const askedMax = 400
+const probesPerScanMax = 400
 /**
  * The largest subnet that is searched. A larger subnet would take minutes, and address collisions are rare there
  * anyway.
@@ -24,10 +24,10 @@ const sizeMax = 4_096n
 /**
  * How long after startup lease requests wait for the search. Searching the largest subnet takes a third of this time.
  */
-const patienceMs = 25_000
+const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
 
-export class Unleased {
+export class UnleasedAddressScanner {
   /** The subnets that are being searched. */
   subnets: readonly Prefix[] = []
   readonly #context: Context
@@ -38,14 +38,14 @@ export class Unleased {
    * lease.
    */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
-  #open: NeighbourQuestion[] = []
+  #open: NeighbourQuery[] = []
   /** The ports behind which no leased address has answered so far. */
-  #strangers: readonly number[] | undefined
+  #unmatchedPorts: readonly number[] | undefined
   #found: Address[] = []
   /** When the next scan may start. Infinity while one runs. */
   #scanAt: Millis = 0
   #failures = 0
-  readonly #waiting: ((refusal?: Refused) => void)[] = []
+  readonly #waiting: ((refusal?: RefusedCommand) => void)[] = []
 
   constructor(context: Context, ipam: Ipam) {
     this.#context = context
@@ -57,7 +57,7 @@ export class Unleased {
    * Calls `request` once all addresses in use are known, or with a refusal after a timeout. Requests run in order of
    * arrival.
    */
-  whenKnown(request: (refusal?: Refused) => void): void {
+  whenKnown(request: (refusal?: RefusedCommand) => void): void {
     if (this.#stage === 'done') return request()
     this.#waiting.push(request)
     this.#context.wake('leases')
@@ -65,7 +65,7 @@ export class Unleased {
 
   /** Starts the check. `served` lists the subnets that containers on the bridge may be using. */
   start(served: readonly Prefix[]): void {
-    this.subnets = served.filter((subnet) => usableAddresses(subnet) <= sizeMax)
+    this.subnets = served.filter((subnet) => countUsableAddresses(subnet) <= sizeMax)
     if (this.subnets.length === 0 || this.#ipam.isUnreadable) return this.#finish()
     this.#stage = 'comparing'
     this.#open = this.#ipam
@@ -78,13 +78,13 @@ export class Unleased {
   flush(): void {
     if (this.#stage === 'done') return
     const { now, startedAt } = this.#context
-    if (now < startedAt + patienceMs) this.#timer.dueBy(startedAt + patienceMs)
+    if (now < startedAt + requestTimeoutMs) this.#timer.dueBy(startedAt + requestTimeoutMs)
     else for (const request of this.#waiting.splice(0)) request(stillSearching)
     // Wait for pending writes: leases from before a reboot must be released before their addresses can get new leases.
     if (this.#stage === 'unread' || this.#ipam.isWriting) return
     if (now < this.#scanAt) return this.#timer.dueBy(this.#scanAt)
     this.#scanAt = Number.POSITIVE_INFINITY
-    this.#context.emit({ type: 'scan-bridge', questions: this.#open.slice(0, askedMax) })
+    this.#context.emit({ type: 'scan-bridge', questions: this.#open.slice(0, probesPerScanMax) })
   }
 
   /** Handles the result of a bridge scan. `scan` is undefined if the scan failed, in which case it is retried. */
@@ -94,11 +94,13 @@ export class Unleased {
     this.#context.wake('leases')
     if (!scan) return this.#report()
     const { answering, silentPorts } = scan
-    this.#open.splice(0, askedMax)
+    this.#open.splice(0, probesPerScanMax)
     if (this.#stage === 'searching') this.#found.push(...answering)
-    this.#strangers = silentPorts.filter((port) => this.#strangers?.includes(port) ?? true)
+    this.#unmatchedPorts = silentPorts.filter(
+      (port) => this.#unmatchedPorts?.includes(port) ?? true,
+    )
     // Stop as soon as every port is accounted for, because each probe is a broadcast to all containers.
-    if (this.#stage === 'comparing' && this.#strangers.length === 0) return this.#finish()
+    if (this.#stage === 'comparing' && this.#unmatchedPorts.length === 0) return this.#finish()
     if (this.#open.length > 0) return
     if (this.#stage === 'searching') return this.#finish()
     this.#stage = 'searching'
@@ -125,9 +127,9 @@ export class Unleased {
     this.#context.report('unleased', prefixes.length > 0 && { code: 'leases-sought', prefixes })
   }
 
-  #unknownIn(subnet: Prefix): NeighbourQuestion[] {
+  #unknownIn(subnet: Prefix): NeighbourQuery[] {
     const from = gatewayOf(subnet)
-    const behind = Array.from({ length: Number(usableAddresses(subnet)) - 1 }, (_, at) =>
+    const behind = Array.from({ length: Number(countUsableAddresses(subnet)) - 1 }, (_, at) =>
       address(subnet.family, from.value + BigInt(at) + 1n),
     )
     const unknown = behind.filter((each) => !this.#ipam.isTaken(each))
@@ -135,7 +137,7 @@ export class Unleased {
   }
 }
 
-const stillSearching = refuse(
+const stillSearching = refusalResult(
   'no-subnet',
   'the agent does not know yet which addresses are in use on the bridge: try again; starling status says why',
 )

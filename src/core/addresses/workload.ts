@@ -70,7 +70,7 @@ export function nomadWorkload(given: Record<'namespace' | 'job' | 'group', strin
  * adds the service as an alias; `podman-compose run` puts `tmp` before the number. The project is lower-cased, because
  * old versions of podman-compose do not enforce that.
  */
-export function projectInName(
+export function parseComposeName(
   name: string,
   aliases: readonly string[],
 ): Pick<Workload, 'project' | 'service'> {
@@ -85,7 +85,7 @@ export function projectInName(
  * Returns the aliases without the short id and the generated container name, which runtimes add. A name that Compose
  * did not generate is kept, because it may also be the service name.
  */
-export function chosenAliases(
+export function explicitAliases(
   aliases: readonly string[],
   { id, name, project = '' }: Record<'id' | 'name', string> & Pick<Workload, 'project'>,
 ): string[] {
@@ -99,7 +99,7 @@ export function chosenAliases(
  * Returns the hostname if the runtime added it and the operator set no aliases. podman and older Docker versions append
  * the short id and then the hostname to the aliases.
  */
-export const addedHostname = (aliases: readonly string[], id: string): string | undefined =>
+export const runtimeAddedHostname = (aliases: readonly string[], id: string): string | undefined =>
   aliases.length === 2 && aliases[0] === id.slice(0, 12) && aliases[1] !== aliases[0]
     ? aliases[1]
     : undefined

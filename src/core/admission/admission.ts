@@ -1,14 +1,14 @@
 /** Applies the operator's credentials: installs them, passes them on, and enforces them on all known nodes. */
 
-import { agree, type CommandResult, refuse } from '../effect.ts'
+import { type CommandResult, refusalResult, successResult } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { type Family, isPrivate } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
-import type { Body, NodeId, NodeRecord } from '../records/record.ts'
+import type { EntryBody, NodeId, NodeRecord } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -19,11 +19,11 @@ import {
   type Certificate,
   type Credential,
   credentialLimits,
-  faultText,
+  describeTrustFault,
   type Revocation,
   type TrustFault,
 } from './credential.ts'
-import type { Trust } from './trust.ts'
+import type { TrustStore } from './trust.ts'
 
 const sweepMs = 60_000
 /** Limit on remembered addresses of refused peers, because an attacker may use any number of addresses. */
@@ -31,21 +31,21 @@ const refusedMax = 16
 const refusedMs = 600_000
 const expiresSoonMs = 7 * 24 * 3_600_000
 
-export interface AdmissionWorld {
+export interface AdmissionDeps {
   readonly records: RecordMap
   readonly cache: RecordCache
   readonly peers: Peers
   readonly own: OwnRecord
-  readonly store: OwnStore
+  readonly store: OwnStateStore
   /** Called with the prefixes whose claims must be re-evaluated. */
-  judge(prefixes: Iterable<Prefix>): void
+  reevaluate(prefixes: Iterable<Prefix>): void
   expelled(): void
 }
 
 export class Admission {
-  readonly trust: Trust
+  readonly trust: TrustStore
   readonly #context: Context
-  readonly #world: AdmissionWorld
+  readonly #deps: AdmissionDeps
   readonly #sweepTimer: Timer
   /** For each address, the last peer that was refused and when. */
   readonly #refusedAt = new Map<string, { readonly peer: NodeId; readonly at: Millis }>()
@@ -54,22 +54,22 @@ export class Admission {
   /** The certificate that each connected peer showed in its handshake. */
   readonly #shown = new Map<NodeId, Uint8Array>()
 
-  constructor(context: Context, trust: Trust, world: AdmissionWorld) {
+  constructor(context: Context, trust: TrustStore, deps: AdmissionDeps) {
     this.#context = context
     this.trust = trust
-    this.#world = world
+    this.#deps = deps
     this.#sweepTimer = context.timer('trust', () => this.#sweep())
   }
 
   start(): void {
-    this.#judgeSelf()
-    this.judgeOpenness()
+    this.#checkOwnCertificate()
+    this.checkOpenAdmission()
     if (this.#context.config.admission) this.#sweepTimer.dueIn(sweepMs)
   }
 
   #sweep(): void {
-    this.#judgeSelf()
-    this.#expelUnfit()
+    this.#checkOwnCertificate()
+    this.#expelUnauthorized()
     for (const [address, { at }] of this.#refusedAt) {
       if (this.#context.now - at < refusedMs) continue
       this.#refusedAt.delete(address)
@@ -82,7 +82,7 @@ export class Admission {
    * Returns why another node's entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which
    * only proves that its prefixes were freed.
    */
-  refuses(body: Body, remainMs: Millis): TrustFault | undefined {
+  refuses(body: EntryBody, remainMs: Millis): TrustFault | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
   }
 
@@ -90,15 +90,15 @@ export class Admission {
   install(credentials: readonly Uint8Array[]): CommandResult {
     const results = credentials.map((bytes) => this.#installOne(bytes))
     if (results.some(({ ok }) => ok)) {
-      this.#world.store.changed()
-      this.#judgeSelf()
-      this.#expelUnfit()
+      this.#deps.store.changed()
+      this.#checkOwnCertificate()
+      this.#expelUnauthorized()
     }
     const failed = results.find(({ ok }) => !ok)
     if (failed) return failed
     return results.length > 0
-      ? agree(results.map(({ message }) => message).join('; '))
-      : refuse('no-paper', 'it holds neither a certificate nor a revocation')
+      ? successResult(results.map(({ message }) => message).join('; '))
+      : refusalResult('no-paper', 'it holds neither a certificate nor a revocation')
   }
 
   /**
@@ -141,10 +141,10 @@ export class Admission {
       return learned.news
     })
     if (news.length === 0) return
-    this.#world.store.changed()
+    this.#deps.store.changed()
     this.#broadcast(news, from)
-    this.#judgeSelf()
-    this.#expelUnfit()
+    this.#checkOwnCertificate()
+    this.#expelUnauthorized()
   }
 
   peerRefused({ peer, address, certificate }: Extract<Event, { type: 'peer-refused' }>): void {
@@ -167,7 +167,7 @@ export class Admission {
   peerAdmitted(peer: NodeId, address: string, certificate: Uint8Array | undefined): void {
     if (certificate) this.#shown.set(peer, certificate)
     // A revocation may have arrived during the handshake.
-    this.#disconnectIfUnfit(peer)
+    this.#disconnectIfUnauthorized(peer)
     for (const [host, refused] of this.#refusedAt) {
       if (refused.peer !== peer && host !== hostOf(address)) continue
       this.#refusedAt.delete(host)
@@ -184,7 +184,7 @@ export class Admission {
     if (this.trust.mode !== 'signed') return undefined
     const shown = certificate.length === 0 ? undefined : certificate
     const fault = this.trust.standing(peer, shown, this.#context.wallMs)
-    return fault ? faultText(fault) : undefined
+    return fault ? describeTrustFault(fault) : undefined
   }
 
   problems(): Problem[] {
@@ -197,7 +197,7 @@ export class Admission {
     if (endsMs !== undefined && endsMs - wallMs < expiresSoonMs) {
       problems.push({ code: 'certificate-expires', node, name, inMs: endsMs - wallMs })
     }
-    const prefixes = this.#world.own.forbidden.map(({ text }) => text)
+    const prefixes = this.#deps.own.forbidden.map(({ text }) => text)
     if (prefixes.length > 0) problems.push({ code: 'announce-not-allowed', prefixes })
     return problems
   }
@@ -206,14 +206,14 @@ export class Admission {
    * Reports a problem if this agent admits anybody and listens on a public address. Open admission is fine in a lab,
    * but not on the internet.
    */
-  judgeOpenness(): void {
+  checkOpenAdmission(): void {
     const { admission } = this.#context.config
     const listen = admission?.listen ?? []
     // An agent that listens on :: does not accept IPv4 there.
     const isEverywhere = (family: Family) =>
       listen.some((at) => at.family === family && at.value === 0n)
     const reachable = [
-      ...this.#world.own.uplink.nextHops.filter((hop) => isEverywhere(hop.family)),
+      ...this.#deps.own.uplink.nextHops.filter((hop) => isEverywhere(hop.family)),
       ...listen.filter(({ value }) => value !== 0n),
     ]
     const open = reachable.filter((address) => !isPrivate(address)).map(({ text }) => text)
@@ -227,46 +227,49 @@ export class Admission {
     const { config, wallMs } = this.#context
     const credential = config.admission?.read(bytes) ?? 'foreign-operator'
     if (typeof credential === 'string')
-      return refuse(credential, `it is refused: ${faultText(credential)}`)
+      return refusalResult(credential, `it is refused: ${describeTrustFault(credential)}`)
     if (credential.kind === 'revocation') return this.#installRevocation(credential)
     const fault = trust.standing(config.self, bytes, wallMs)
-    if (fault) return refuse(fault, `it is refused: ${faultText(fault)}`)
+    if (fault) return refusalResult(fault, `it is refused: ${describeTrustFault(fault)}`)
     if (credential.name !== config.name) {
-      return refuse(
+      return refusalResult(
         'wrong-name',
         `it is for the name ${credential.name}, and this node is ${config.name}: start the agent with --name ${credential.name}, or sign another certificate`,
       )
     }
     const isCertified = trust.mode === 'signed' && this.#context.isMet('admission')
     if (isCertified && (trust.own?.serial ?? -1) > credential.serial) {
-      return refuse('older-certificate', 'this node has a certificate that was signed later')
+      return refusalResult('older-certificate', 'this node has a certificate that was signed later')
     }
     trust.carry(bytes)
-    return agree(`installed the certificate of ${credential.name}`)
+    return successResult(`installed the certificate of ${credential.name}`)
   }
 
   #installRevocation({ bytes, cluster, subject }: Credential<Revocation>): CommandResult {
     const { trust } = this
     if (trust.mode !== 'signed') {
-      return refuse('not-signed', 'this agent has no operatorKey, and ignores revocations')
+      return refusalResult('not-signed', 'this agent has no operatorKey, and ignores revocations')
     }
     if (cluster !== this.#context.config.cluster) {
-      return refuse('foreign-cluster', `it is refused: ${faultText('foreign-cluster')}`)
+      return refusalResult(
+        'foreign-cluster',
+        `it is refused: ${describeTrustFault('foreign-cluster')}`,
+      )
     }
     if (trust.revocations >= credentialLimits.kept) {
-      return refuse(
+      return refusalResult(
         'too-many-revocations',
         `${credentialLimits.kept} revocations are kept: make a new operator key and certify the nodes anew`,
       )
     }
-    if (!trust.learn(bytes).news) return agree(`${subject} was revoked before`)
+    if (!trust.learn(bytes).news) return successResult(`${subject} was revoked before`)
     this.#revoked(subject)
     this.#broadcast([bytes], undefined)
-    return agree(`revoked ${subject}; the cluster is told`)
+    return successResult(`revoked ${subject}; the cluster is told`)
   }
 
   #broadcast(credentials: readonly Uint8Array[], except: NodeId | undefined): void {
-    for (const peer of this.#world.peers.ids()) {
+    for (const peer of this.#deps.peers.ids()) {
       if (peer !== except) this.#sendCredentials(peer, credentials)
     }
   }
@@ -310,22 +313,22 @@ export class Admission {
       this.#reusedTokens.delete(token)
       this.#context.report(`token/${token}`)
     }
-    this.#world.judge(this.trust.pins)
+    this.#deps.reevaluate(this.trust.pins)
   }
 
   /** Forgets all nodes that are no longer admitted, which removes their routes and frees their subnets. */
-  #expelUnfit(): void {
+  #expelUnauthorized(): void {
     if (this.trust.mode !== 'signed') return
-    const { records } = this.#world
+    const { records } = this.#deps
     const { config, now } = this.#context
-    for (const peer of this.#shown.keys()) this.#disconnectIfUnfit(peer)
+    for (const peer of this.#shown.keys()) this.#disconnectIfUnauthorized(peer)
     for (const { entry, remainMs } of records.allCarried(now)) {
       const { body } = entry
       const why = remainMs > 0 && body.origin !== config.self && this.refuses(body, remainMs)
       if (!why || !records.forget(body.origin)) continue
       this.#context.emit({ type: 'disconnect', peer: body.origin })
-      this.#world.cache.storeSoon(0)
-      this.#world.expelled()
+      this.#deps.cache.storeSoon(0)
+      this.#deps.expelled()
       if (body.kind !== 'record') continue
       this.#context.note({ code: 'node-expelled', node: body.origin, name: body.name, why })
     }
@@ -335,13 +338,13 @@ export class Admission {
    * Disconnects a peer whose handshake certificate has become invalid. Skips peers that have a record, because the
    * record may carry a newer certificate and is validated separately.
    */
-  #disconnectIfUnfit(peer: NodeId): void {
+  #disconnectIfUnauthorized(peer: NodeId): void {
     const certificate = this.#shown.get(peer)
-    if (!certificate || this.#world.records.record(peer)) return
+    if (!certificate || this.#deps.records.record(peer)) return
     if (this.refusalOf(peer, certificate)) this.#context.emit({ type: 'disconnect', peer })
   }
 
-  #judgeSelf(): void {
+  #checkOwnCertificate(): void {
     const { self: node, name } = this.#context.config
     const why = this.trust.ownFault(this.#context.wallMs)
     if (!why) {

@@ -67,7 +67,7 @@ export type TrustFault =
   | 'wrong-prefix'
   | 'wrong-announce'
 
-export function faultText(fault: TrustFault): string {
+export function describeTrustFault(fault: TrustFault): string {
   switch (fault) {
     case 'no-certificate':
       return 'it has no certificate of the operator'

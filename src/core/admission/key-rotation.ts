@@ -10,15 +10,21 @@
 
 import type { Problem } from '../note.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
-import { type Body, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
+import { type EntryBody, type NodeId, type NodeRecord, recordLimits } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type AwaitedNode, type ClusterKey, type Keyring, type Rotation, tagOf } from './keyring.ts'
+import {
+  type AwaitedNode,
+  type ClusterKey,
+  type Keyring,
+  type Rotation,
+  rosterTag,
+} from './keyring.ts'
 
 /** The roster stays in force for this long after the last host has switched, because records may still be in transit. */
 const lingerMs = 60_000
@@ -28,7 +34,7 @@ export interface KeyRotationDeps {
   readonly cache: RecordCache
   readonly peers: Peers
   readonly own: OwnRecord
-  readonly store: OwnStore
+  readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
   /** Called when nodes were removed. */
@@ -76,7 +82,7 @@ export class KeyRotation {
   }
 
   /** The part of this node's state that must survive a restart. */
-  get stored(): Pick<OwnStore['stored'], 'rotation'> {
+  get stored(): Pick<OwnStateStore['stored'], 'rotation'> {
     if (!this.#keyring?.rotations.length) return {}
     const keyId = this.#keyring.key.id
     return {
@@ -121,7 +127,7 @@ export class KeyRotation {
    * True if another node's entry must not be merged. `remainMs` is 0 for an expired tombstone, which only proves that
    * its prefixes were freed.
    */
-  refuses(body: Body, remainMs: Millis): boolean {
+  refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
     // A tombstone is harmful only if it evicts a current member. Accept all others, whoever wrote them, because all
@@ -167,7 +173,7 @@ export class KeyRotation {
    * still return later.
    */
   stopAwaiting(node: NodeId): void {
-    if (this.#keyring) this.#strike(tagOf(this.#keyring.key, node))
+    if (this.#keyring) this.#strike(rosterTag(this.#keyring.key, node))
   }
 
   /**
@@ -212,7 +218,7 @@ export class KeyRotation {
   get #absent(): AwaitedNode[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
-    const present = new Set([...this.#unswitched].map((node) => tagOf(key, node)))
+    const present = new Set([...this.#unswitched].map((node) => rosterTag(key, node)))
     return [...this.#awaited.values()].filter(({ tag }) => !present.has(tag))
   }
 
@@ -233,7 +239,7 @@ export class KeyRotation {
     // A rotation that began on another host may list a node that an earlier rotation has locked out here.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
-      this.#awaited.delete(tagOf(key, node))
+      this.#awaited.delete(rosterTag(key, node))
     this.#showProofs()
   }
 
@@ -271,13 +277,13 @@ export class KeyRotation {
   }
 
   /** Notes which keys a node has, according to its latest entry. */
-  #classify(node: NodeId, body: Body | undefined): void {
+  #classify(node: NodeId, body: EntryBody | undefined): void {
     if (!this.#keyring || node === this.#context.config.self) return
     for (const nodes of [this.#unswitched, this.#ahead, this.#finished]) nodes.delete(node)
     if (body?.kind === 'record' && this.#isAhead(body)) this.#ahead.add(node)
     if (!body || this.#unfinished.length === 0) return
     const { key } = this.#keyring
-    const tag = tagOf(key, node)
+    const tag = rosterTag(key, node)
     if (body.kind === 'tombstone') {
       const ended = body.ended.body
       const isReinstalled = this.#deps.records.successorOf(ended)?.record.name === ended.name
@@ -320,4 +326,4 @@ const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
 const isOnRoster = ({ key, roster }: Rotation, node: NodeId): boolean =>
-  roster.has(tagOf(key, node))
+  roster.has(rosterTag(key, node))

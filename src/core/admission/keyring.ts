@@ -48,8 +48,8 @@ export interface AwaitedNode {
  * The length of a node's tag in characters, which gives 48 bits. That is enough, because an attacker without the new
  * key can test an identity against a roster only by connecting.
  */
-export const tagLength = 8
+export const rosterTagLength = 8
 
 /** A short form of the node's id, so that the roster of a thousand nodes fits into a command line. */
-export const tagOf = (key: ClusterKey, node: NodeId): string =>
-  key.proofFor(node).slice(0, tagLength)
+export const rosterTag = (key: ClusterKey, node: NodeId): string =>
+  key.proofFor(node).slice(0, rosterTagLength)

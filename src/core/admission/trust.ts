@@ -1,11 +1,11 @@
 /** Decides which nodes belong to the cluster: checks certificates, and keeps revocations and uses of join tokens. */
 
 import type { CoreConfig } from '../config.ts'
-import type { OwnState } from '../effect.ts'
+import type { OwnNodeState } from '../effect.ts'
 import type { Family } from '../ip/address.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
 import { Digest, textHash } from '../records/digest.ts'
-import type { Body, NodeId, NodeRecord } from '../records/record.ts'
+import type { EntryBody, NodeId, NodeRecord } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type AdmissionMode,
@@ -17,7 +17,7 @@ import {
   type TrustFault,
 } from './credential.ts'
 
-export interface Learned {
+export interface CredentialUpdate {
   readonly news: boolean
   /** The node that had used the token before and is no longer admitted. */
   readonly rival?: Credential<Certificate> | undefined
@@ -29,7 +29,7 @@ const graceMs = 24 * 3_600_000
 /** The start of 2020. A clock that shows an earlier time was never set, and cannot be used to check expiry. */
 const setSinceMs = 1_577_836_800_000
 
-export class Trust {
+export class TrustStore {
   readonly #config: CoreConfig
   readonly #revocations = new Map<NodeId, Credential<Revocation>>()
   /** For each used join token, the certificate of the node that it admits. */
@@ -41,7 +41,7 @@ export class Trust {
   readonly #pins = new Map<string, Map<NodeId, Credential<Certificate>>>()
   #certificate: Uint8Array | undefined
 
-  constructor(config: CoreConfig, { certificate, credentials = [] }: OwnState) {
+  constructor(config: CoreConfig, { certificate, credentials = [] }: OwnNodeState) {
     this.#config = config
     this.#certificate = this.#newer(certificate, config.admission?.certificate)
     for (const bytes of credentials) this.learn(bytes)
@@ -82,7 +82,7 @@ export class Trust {
   /**
    * Indexes the subnets pinned by the certificate in a node's record. Returns the subnets whose owner may have changed.
    */
-  shows(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
+  updatePins(node: NodeId, bytes: Uint8Array | undefined): readonly Prefix[] {
     if (this.mode !== 'signed') return []
     const before = this.#pinning.get(node)
     const credential = this.certificateOf(node, bytes)
@@ -172,19 +172,21 @@ export class Trust {
    * Returns why an entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which only proves
    * that its prefixes were freed.
    */
-  refuses(body: Body, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
+  refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
     if (this.mode !== 'signed') return undefined
     if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
-    if (wasMember && !wasIn(wasMember)) return wasMember
+    if (wasMember && !wasOnceAdmitted(wasMember)) return wasMember
     const fault = this.standing(body.author, body.certificate, wallMs)
     // An expelled node may still publish its own tombstone. Its expired tombstones stay valid too, or the nodes' record
     // maps would differ forever.
-    return fault && wasIn(fault) && (body.reason === 'left' || remainMs <= 0) ? undefined : fault
+    return fault && wasOnceAdmitted(fault) && (body.reason === 'left' || remainMs <= 0)
+      ? undefined
+      : fault
   }
 
   /** Stores a revocation, or a certificate that proves the use of a join token. */
-  learn(bytes: Uint8Array): Learned {
+  learn(bytes: Uint8Array): CredentialUpdate {
     const credential = this.#read(bytes)
     if (typeof credential === 'string' || credential.cluster !== this.#config.cluster)
       return nothing
@@ -255,10 +257,10 @@ export class Trust {
 }
 
 /** True if the fault implies that the node was once a valid member. */
-const wasIn = (fault: TrustFault): boolean =>
+const wasOnceAdmitted = (fault: TrustFault): boolean =>
   fault === 'revoked' || fault === 'expired' || fault === 'token-used'
 
-const nothing: Learned = { news: false }
+const nothing: CredentialUpdate = { news: false }
 
 const isAllowed = (prefix: Prefix, { announce, pinned }: Certificate): boolean =>
   [...announce, ...pinned].some((allowed) => contains(allowed, prefix))

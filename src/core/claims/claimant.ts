@@ -10,15 +10,15 @@
 
 import type { Family } from '../ip/address.ts'
 import { widerPool } from '../ip/clear-pool.ts'
-import { isSubnet, type Pool, poolText } from '../ip/pool.ts'
+import { formatPool, isSubnet, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ChoiceWorld, SubnetChoice } from './subnet-choice.ts'
-import { excludedShare, exclusionsOf, rankAmong } from './subnets.ts'
+import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
+import { computeExclusions, excludedShare, rankAmongLosers } from './subnets.ts'
 
 interface OwnClaim {
   readonly claim: Claim
@@ -30,8 +30,8 @@ interface OwnClaim {
   readonly isAgreed?: true
 }
 
-export interface ClaimantWorld extends ChoiceWorld {
-  readonly store: OwnStore
+export interface SubnetClaimantDeps extends SubnetChooserDeps {
+  readonly store: OwnStateStore
 }
 
 /**
@@ -47,12 +47,12 @@ const settleTimesMax = 5
  * How long to wait for more reports on who held a contested subnet before giving it up. The first reports may come from
  * a minority.
  */
-const spreadMs = 1_000
+const reportWaitMs = 1_000
 
-export class Claimant {
+export class SubnetClaimant {
   readonly #context: Context
-  readonly #world: ClaimantWorld
-  readonly #choice: SubnetChoice
+  readonly #deps: SubnetClaimantDeps
+  readonly #choice: SubnetChooser
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
   /** When this node began to wait for higher-ranking nodes to choose among the remaining free subnets. */
@@ -68,10 +68,10 @@ export class Claimant {
   #exclusions: readonly Prefix[] = []
   #rechooseAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, world: ClaimantWorld, restored: readonly Claim[]) {
+  constructor(context: Context, deps: SubnetClaimantDeps, restored: readonly Claim[]) {
     this.#context = context
-    this.#world = world
-    this.#choice = new SubnetChoice(context, world)
+    this.#deps = deps
+    this.#choice = new SubnetChooser(context, deps)
     for (const claim of restored) {
       const isOurs = context.config.pools.some((pool) => isSubnet(pool, claim.prefix))
       if (isOurs) this.#set(claim)
@@ -107,7 +107,7 @@ export class Claimant {
     // A claim that is about to be replaced is not confirmed, even if its time has come.
     if (Number.isFinite(this.#rechooseAt)) return this.#rechooseAt
     let next = Number.POSITIVE_INFINITY
-    if (!this.#world.store.isStored) return next
+    if (!this.#deps.store.isStored) return next
     for (const { claim, settlesAt } of this.#claims.values()) {
       if (claim.state === 'tentative') next = Math.min(next, settlesAt)
     }
@@ -124,7 +124,7 @@ export class Claimant {
     const exclusions: Prefix[] = []
     for (const pool of context.config.pools) {
       const held = this.confirmed.map(({ prefix }) => prefix)
-      const found = exclusionsOf(pool, [...this.#world.locals(pool.prefix), ...reserved], held)
+      const found = computeExclusions(pool, [...this.#deps.locals(pool.prefix), ...reserved], held)
       exclusions.push(...found)
     }
     context.wake('claims')
@@ -170,7 +170,7 @@ export class Claimant {
    */
   agreed(): void {
     const { now, config } = this.#context
-    const { records, ownership } = this.#world.cluster
+    const { records, ownership } = this.#deps.cluster
     for (const { prefix } of records.record(config.self)?.claims ?? []) {
       const own = this.#claims.get(prefix.family)
       if (own?.claim.prefix.text !== prefix.text || ownership.standings(prefix).length > 1) continue
@@ -214,14 +214,14 @@ export class Claimant {
   #reviewPool(pool: Pool, isDue: boolean): boolean {
     const { family } = pool.prefix
     const own = this.#claims.get(family)
-    if (!own && (this.#resigned.has(family) || this.#world.inventory.isAwaited)) return false
+    if (!own && (this.#resigned.has(family) || this.#deps.inventory.isAwaited)) return false
     if (!own) {
       // Searching a full pool is slow, so search only once per burst of updates.
       if (this.#full.has(family) && !isDue) return this.#rechooseSoon()
       return this.#choose(pool)
     }
     const { claim } = own
-    const { cluster, trust, store } = this.#world
+    const { cluster, trust, store } = this.#deps
     const pinned = trust.pinned(family)
     // Other nodes accept only the pinned subnet from this node.
     if (pinned && pinned.text !== claim.prefix.text) {
@@ -232,7 +232,7 @@ export class Claimant {
     const winner = cluster.holder(claim.prefix)?.origin
     const isLost = winner !== undefined && winner !== this.#context.config.self
     if (isLost && claim.state === 'confirmed') {
-      if (this.#mayTurn(claim.prefix)) return false
+      if (this.#mayStillWin(claim.prefix)) return false
       const name = cluster.records.nameOf(winner)
       this.#context.note({ code: 'claim-lost', prefix: claim.prefix.text, winner, name })
       this.#choose(pool)
@@ -247,20 +247,20 @@ export class Claimant {
       return this.#rechooseSoon()
     }
     if (this.#context.now < own.settlesAt || !store.isStored) return false
-    return !own.isAgreed && this.#putOff(pool, own) ? false : this.#confirm(own)
+    return !own.isAgreed && this.#postponeConfirmation(pool, own) ? false : this.#confirm(own)
   }
 
   /**
    * True if a lost claim may still win, because it loses only on other nodes' reports of the previous holder and more
    * reports may arrive.
    */
-  #mayTurn(prefix: Prefix): boolean {
+  #mayStillWin(prefix: Prefix): boolean {
     const { now, config } = this.#context
-    const standings = this.#world.cluster.ownership.standings(prefix)
+    const standings = this.#deps.cluster.ownership.standings(prefix)
     const own = standings.find(({ origin }) => origin === config.self)
     if (own?.lostBy !== 'witnesses') return false
-    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + spreadMs
-    this.#outvotedAt.set(prefix.family, untilMs - spreadMs)
+    const untilMs = (this.#outvotedAt.get(prefix.family) ?? now) + reportWaitMs
+    this.#outvotedAt.set(prefix.family, untilMs - reportWaitMs)
     if (untilMs > now) this.#rechooseAt = Math.min(this.#rechooseAt, untilMs)
     return untilMs > now
   }
@@ -281,7 +281,7 @@ export class Claimant {
     }
     this.#full.delete(family)
     this.#waitingFrom.delete(family)
-    const fence = this.#world.cluster.records.fenceOf(prefix)
+    const fence = this.#deps.cluster.records.fenceOf(prefix)
     this.#set({ prefix, fence, state: 'tentative', used: false, confirmedAtMs: 0 })
     this.#context.note({ code: 'claim-tentative', prefix: prefix.text, fence })
     return true
@@ -295,7 +295,7 @@ export class Claimant {
     const { now, config } = this.#context
     const waitedMs = now - (this.#waitingFrom.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return rankAmong(this.#world.cluster.ownership.losers(pool.prefix), config.self)
+    return rankAmongLosers(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
 
   /** Called when no subnet is free, or when higher-ranking nodes will take all the free subnets. */
@@ -322,10 +322,10 @@ export class Claimant {
    * Postpones confirmation during a race or CPU starvation, and returns true if it did. A node that confirms before it
    * learns of a rival may have to give up the subnet.
    */
-  #putOff(pool: Pool, own: OwnClaim): boolean {
+  #postponeConfirmation(pool: Pool, own: OwnClaim): boolean {
     const { now, config } = this.#context
     const isStarved = now - own.settlesAt > latenessMsMax
-    const isRacing = this.#world.cluster.ownership.losers(pool.prefix).length > 0
+    const isRacing = this.#deps.cluster.ownership.losers(pool.prefix).length > 0
     if (!(isStarved || isRacing) || now >= own.settlesAtMost) return false
     const settlesAt = Math.min(now + config.timing.settleMs / 2, own.settlesAtMost)
     this.#claims.set(pool.prefix.family, { ...own, settlesAt })
@@ -349,7 +349,7 @@ export class Claimant {
    * happens when this node refutes its eviction before anyone takes the prefix.
    */
   #isFencedAlone({ fence, prefix }: Claim): boolean {
-    const { records, ownership } = this.#world.cluster
+    const { records, ownership } = this.#deps.cluster
     if (fence >= records.fenceOf(prefix)) return false
     const { self } = this.#context.config
     const holder = ownership.holder(prefix)?.origin ?? self
@@ -361,7 +361,7 @@ export class Claimant {
    * the prefix in the meantime wins.
    */
   #raiseFence(own: OwnClaim): true {
-    const fence = this.#world.cluster.records.fenceOf(own.claim.prefix)
+    const fence = this.#deps.cluster.records.fenceOf(own.claim.prefix)
     const confirmedAtMs = own.claim.state === 'confirmed' ? this.#wallMs : 0
     const claim = { ...own.claim, fence, confirmedAtMs }
     this.#claims.set(claim.prefix.family, { ...own, claim })
@@ -377,11 +377,11 @@ export class Claimant {
     const other = this.#context.config.pools.find(({ prefix }) => prefix.family !== family)
     this.#context.report(
       `claim/${family}`,
-      isCovered && { code: 'exclusions-too-broad', pool: poolText(pool) },
+      isCovered && { code: 'exclusions-too-broad', pool: formatPool(pool) },
       !isCovered &&
         this.#full.has(family) && {
           code: 'pool-full',
-          pool: poolText(pool),
+          pool: formatPool(pool),
           wider: widerPool(pool.prefix)?.text ?? '',
           prefixLength: pool.subnetLength,
           ...(other && { other: { pool: other.prefix.text, prefixLength: other.subnetLength } }),

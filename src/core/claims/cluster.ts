@@ -3,16 +3,16 @@
  * addresses of a lost subnet.
  */
 
-import type { Trust } from '../admission/trust.ts'
+import type { TrustStore } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
 import { addressesIn } from '../ip/address-list.ts'
 import { isSubnet } from '../ip/pool.ts'
-import { holds, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
+import { containsAddress, hostPrefix, type Prefix, prefix as prefixOf } from '../ip/prefix.ts'
 import type { Peers } from '../records/peers.ts'
 import {
   type Claim,
   type Entry,
-  isSamePlace,
+  hasSameUnderlay,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -20,40 +20,40 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type Announced, Announcers, type ExtraWorld } from './extras.ts'
-import { Keepers } from './keepers.ts'
-import { type OwnedClaim, Ownership, type Standing } from './ownership.ts'
-import { type Contest, Tenure, Witnesses } from './tenure.ts'
+import { type AnnouncedPrefix, AnnouncerIndex, type ExtraPrefixDeps } from './extras.ts'
+import { KeptAddressIndex } from './keepers.ts'
+import { type ClaimStanding, type OwnedClaim, PrefixOwnership } from './ownership.ts'
+import { type ContestedClaim, HolderTenure, WitnessReportIndex } from './tenure.ts'
 
 /** Minimum interval between time-triggered re-evaluations of contested prefixes. */
 const pollMs = 1_000
 
 /** Everything that other nodes publish about one prefix. */
-export interface Announcements {
+export interface PrefixAnnouncements {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
-  readonly winner: Standing | undefined
+  readonly winner: ClaimStanding | undefined
   /** Nodes that announce the prefix as an extra prefix. */
   readonly announcers: Iterable<NodeId>
   /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
   keeper(policy: { readonly self: NodeId; isGone(node: NodeId): boolean }): NodeId | undefined
-  readonly world: ExtraWorld
+  readonly world: ExtraPrefixDeps
   record(origin: NodeId): NodeRecord | undefined
 }
 
-export class Cluster implements ExtraWorld {
+export class ClusterState implements ExtraPrefixDeps {
   readonly records: RecordMap
-  readonly ownership: Ownership
-  readonly tenure: Tenure
-  readonly keepers: Keepers
-  readonly #announcers = new Announcers()
-  readonly #witnesses = new Witnesses()
+  readonly ownership: PrefixOwnership
+  readonly tenure: HolderTenure
+  readonly keepers: KeptAddressIndex
+  readonly #announcers = new AnnouncerIndex()
+  readonly #witnesses = new WitnessReportIndex()
   readonly #context: Context
-  readonly #trust: Trust
+  readonly #trust: TrustStore
   readonly #peers: Peers
   readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
-  readonly #judged = new Map<string, Prefix>()
+  readonly #reevaluated = new Map<string, Prefix>()
   /** Prefixes for which the announcing node, or the node that keeps the address, may have changed since `flush`. */
   readonly #touched = new Map<string, Prefix>()
   /** When `timePassed` last re-evaluated the contested prefixes. */
@@ -62,7 +62,7 @@ export class Cluster implements ExtraWorld {
   constructor(
     context: Context,
     records: RecordMap,
-    trust: Trust,
+    trust: TrustStore,
     peers: Peers,
     isEnding: (node: NodeId) => boolean,
   ) {
@@ -77,42 +77,42 @@ export class Cluster implements ExtraWorld {
       isPinned: ({ origin, claim }: OwnedClaim) =>
         context.isSigned && trust.pinnedTo(claim.prefix) === origin,
     }
-    this.keepers = new Keepers(rules.isOurs)
-    this.ownership = new Ownership({
+    this.keepers = new KeptAddressIndex(rules.isOurs)
+    this.ownership = new PrefixOwnership({
       ...rules,
       isHeld: (owned) => this.tenure.isHeld(owned, context.now),
       support: ({ origin, claim }) => this.#witnesses.count(claim.prefix, origin),
     })
-    this.tenure = new Tenure(config.self, config.timing.tenureMs, {
+    this.tenure = new HolderTenure(config.self, config.timing.tenureMs, {
       ownership: this.ownership,
       witnesses: this.#witnesses,
       rules,
       isEnded: ({ origin, claim }) => records.isEnded(origin, claim),
       isEnding,
     })
-    this.#contestTimer = context.timer('contest', () => this.judge(this.tenure.contested))
+    this.#contestTimer = context.timer('contest', () => this.reevaluate(this.tenure.contested))
   }
 
   /** Must be called for every change of the records, and for nothing else. */
   changed({ node, before, after, fences }: RecordChange): void {
-    this.judge(fences)
+    this.reevaluate(fences)
     if (before === after) return
     const was = recordIn(before)
     const is = recordIn(after)
     const { config, now } = this.#context
-    if (this.#context.isSigned) this.judge(this.#trust.shows(node, certificateIn(after)))
+    if (this.#context.isSigned) this.reevaluate(this.#trust.updatePins(node, certificateIn(after)))
     if (!is) this.tenure.forget(node)
     else if (!was && node !== config.self) this.tenure.met(node, now)
     const published = { before: was?.witnessed ?? [], after: is?.witnessed ?? [] }
     if (published.before.length + published.after.length > 0) {
       const witnessed = this.#witnesses.update(node, published)
-      this.judge(witnessed.filter((each) => this.ownership.isClaimed(each)))
+      this.reevaluate(witnessed.filter((each) => this.ownership.isClaimed(each)))
     }
     // Unchanged claims and extra prefixes need re-evaluation only if the node's name or location has changed.
-    const isMoved = !was || !is || was.name !== is.name || !isSamePlace(was, is)
+    const isMoved = !was || !is || was.name !== is.name || !hasSameUnderlay(was, is)
     if (isMoved || !areSameClaims(was.claims, is.claims)) {
       const claims = { before: was?.claims ?? [], after: is?.claims ?? [] }
-      this.#judgeLater(this.ownership.update(node, claims))
+      this.#queueForReview(this.ownership.update(node, claims))
     }
     if (isMoved || !areSame(was.extras, is.extras)) {
       const extras = { before: was?.extras ?? [], after: is?.extras ?? [] }
@@ -128,8 +128,8 @@ export class Cluster implements ExtraWorld {
    * Re-evaluates who holds the prefixes. The holder can change without a record change, through elapsed time or an
    * operator's credential.
    */
-  judge(prefixes: Iterable<Prefix>): void {
-    this.#judgeLater(this.ownership.judge(prefixes))
+  reevaluate(prefixes: Iterable<Prefix>): void {
+    this.#queueForReview(this.ownership.reevaluate(prefixes))
   }
 
   /**
@@ -141,16 +141,16 @@ export class Cluster implements ExtraWorld {
     const { contested } = this.tenure
     if (contested.length === 0 || now < this.#checkedAt + pollMs) return
     this.#checkedAt = now
-    this.judge(contested)
+    this.reevaluate(contested)
   }
 
-  holder(prefix: Prefix): Standing | undefined {
+  holder(prefix: Prefix): ClaimStanding | undefined {
     return this.ownership.holder(prefix)
   }
 
   /** Returns the pool subnet that contains the address, or undefined if the address is outside the pools. */
   subnetOf(address: Address): Prefix | undefined {
-    const pool = this.#context.config.pools.find((each) => holds(each.prefix, address))
+    const pool = this.#context.config.pools.find((each) => containsAddress(each.prefix, address))
     return pool && prefixOf(address.family, address.value, pool.subnetLength)
   }
 
@@ -169,7 +169,7 @@ export class Cluster implements ExtraWorld {
   }
 
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
-  broader(prefix: Prefix): Announced[] {
+  broader(prefix: Prefix): AnnouncedPrefix[] {
     return this.#announcers.broader(prefix)
   }
 
@@ -179,7 +179,7 @@ export class Cluster implements ExtraWorld {
     if (this.#touched.size > 0) this.#context.wake('cluster')
   }
 
-  announced(prefix: Prefix): Announcements {
+  announced(prefix: Prefix): PrefixAnnouncements {
     return {
       world: this,
       prefix,
@@ -200,21 +200,21 @@ export class Cluster implements ExtraWorld {
    */
   flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
     const { now } = this.#context
-    const judged = [...this.#judged.values()]
-    const touched = [...judged, ...this.#touched.values()]
-    this.#judged.clear()
+    const evaluated = [...this.#reevaluated.values()]
+    const touched = [...evaluated, ...this.#touched.values()]
+    this.#reevaluated.clear()
     this.#touched.clear()
-    if (judged.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
-    const { changed, begun, over } = this.tenure.review(judged, now)
+    if (evaluated.length === 0) return { prefixes: this.#withInner(touched), isContested: false }
+    const { changed, begun, over } = this.tenure.review(evaluated, now)
     for (const contest of begun) this.#reportContested(contest)
     for (const { text } of over) this.#context.report(`contested/${text}`)
     this.#contestTimer.dueAt(this.tenure.nextDeadline(now))
     return { prefixes: this.#withInner(touched), isContested: changed }
   }
 
-  #judgeLater(prefixes: ReadonlyMap<string, Prefix>): void {
-    for (const [text, prefix] of prefixes) this.#judged.set(text, prefix)
-    if (this.#judged.size > 0) this.#context.wake('cluster')
+  #queueForReview(prefixes: ReadonlyMap<string, Prefix>): void {
+    for (const [text, prefix] of prefixes) this.#reevaluated.set(text, prefix)
+    if (this.#reevaluated.size > 0) this.#context.wake('cluster')
   }
 
   /**
@@ -233,7 +233,7 @@ export class Cluster implements ExtraWorld {
     return [...all.values()]
   }
 
-  #reportContested({ prefix, holder, rival }: Contest): void {
+  #reportContested({ prefix, holder, rival }: ContestedClaim): void {
     const { from } = this.#context
     this.#context.report(`contested/${prefix.text}`, {
       code: 'claim-contested',

@@ -4,16 +4,16 @@ import type { Pool } from '../ip/pool.ts'
 import { contains, overlaps, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
-import type { Standing } from './ownership.ts'
+import type { ClaimStanding } from './ownership.ts'
 
 /** The lookups needed to validate an announcement. Their results depend only on the shared records. */
-export interface ExtraWorld {
-  holder(prefix: Prefix): Standing | undefined
+export interface ExtraPrefixDeps {
+  holder(prefix: Prefix): ClaimStanding | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
-export type ExtraFault =
+export type ExtraPrefixFault =
   /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
   /** The prefix is inside a pool, but not in the announcer's own subnet. */
@@ -25,13 +25,13 @@ export type ExtraFault =
  * Returns why an announcement is invalid, or undefined if it is valid. A prefix inside another node's announced prefix
  * is invalid if that node has the lower id.
  */
-export function extraFault(
+export function findExtraPrefixFault(
   extra: Prefix,
   announcer: NodeId,
   { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
-  world: ExtraWorld,
-): ExtraFault | undefined {
-  const holder = world.holder(extra)
+  deps: ExtraPrefixDeps,
+): ExtraPrefixFault | undefined {
+  const holder = deps.holder(extra)
   const claim = holder?.claim
   if (holder && claim && contains(claim.prefix, extra)) {
     if (holder.origin === announcer && claim.state === 'confirmed') return undefined
@@ -39,9 +39,9 @@ export function extraFault(
   }
   const pool = pools.find(({ prefix }) => overlaps(prefix, extra) && contains(prefix, extra))
   if (pool) return { why: 'inside-pool', of: pool.prefix, node: undefined }
-  for (const { prefix, nodes } of world.broader(extra)) {
+  for (const { prefix, nodes } of deps.broader(extra)) {
     // An announcement that this node does not accept cannot block other announcements.
-    if (!isAccepted(prefix, accept)) continue
+    if (!isPrefixAccepted(prefix, accept)) continue
     const [first] = [...nodes].sort()
     if (first !== undefined && first < announcer) {
       return { why: 'inside-extra', of: prefix, node: first }
@@ -50,19 +50,19 @@ export function extraFault(
   return undefined
 }
 
-export interface Announced {
+export interface AnnouncedPrefix {
   readonly prefix: Prefix
   readonly nodes: Set<NodeId>
 }
 
-export class Announcers {
-  readonly #announced = new PrefixTrie<Announced>()
+export class AnnouncerIndex {
+  readonly #announced = new PrefixTrie<AnnouncedPrefix>()
 
   of(prefix: Prefix): ReadonlySet<NodeId> {
     return this.#announced.get(prefix)?.nodes ?? nobody
   }
 
-  broader(prefix: Prefix): Announced[] {
+  broader(prefix: Prefix): AnnouncedPrefix[] {
     return [...this.#announced.covering(prefix)].filter((each) => each.prefix.text !== prefix.text)
   }
 
@@ -91,14 +91,14 @@ export class Announcers {
 const nobody: ReadonlySet<NodeId> = new Set()
 
 /** True if the prefix is inside the accept list and not broader than /8 (IPv6: /16). */
-export function isAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
+export function isPrefixAccepted(prefix: Prefix, accept: readonly Prefix[]): boolean {
   if (prefix.length < (prefix.family === 4 ? 8 : 16)) return false
   return accept.some((allowed) => contains(allowed, prefix))
 }
 
 /** Formats the conflicting prefix and its owner, such as `172.16.8.0/22 of h3`. */
-export function ownerText(
-  { of, node }: ExtraFault,
+export function formatPrefixOwner(
+  { of, node }: ExtraPrefixFault,
   nameOf: (node: NodeId) => string | undefined,
 ): string {
   return node === undefined ? of.text : `${of.text} of ${nameOf(node) ?? node}`

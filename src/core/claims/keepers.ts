@@ -4,9 +4,9 @@
  */
 
 import { type Address, address } from '../ip/address.ts'
-import { type AddressList, addressesIn, sameLists } from '../ip/address-list.ts'
+import { type AddressList, addressesIn, areAddressListsEqual } from '../ip/address-list.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Award, Body, NodeId } from '../records/record.ts'
+import type { AddressAward, EntryBody, NodeId } from '../records/record.ts'
 
 /**
  * The valid `kept` and `awarded` lists of one record: kept addresses must be in our pools, and awarded addresses in a
@@ -14,7 +14,7 @@ import type { Award, Body, NodeId } from '../records/record.ts'
  */
 interface Assignments {
   readonly kept: readonly AddressList[]
-  readonly awarded: readonly Award[]
+  readonly awarded: readonly AddressAward[]
 }
 
 /**
@@ -25,7 +25,7 @@ const keepersMax = 256
 
 const nothing: Assignments = { kept: [], awarded: [] }
 
-export class Keepers {
+export class KeptAddressIndex {
   readonly #isOurs: (prefix: Prefix) => boolean
   /** The valid lists of each node that keeps or awards addresses. */
   readonly #assignments = new Map<NodeId, Assignments>()
@@ -54,14 +54,14 @@ export class Keepers {
    * Replaces the addresses that `origin` keeps and awards, or removes them if `body` is undefined. Returns the
    * addresses whose owner may have changed.
    */
-  update(origin: NodeId, body: Body | undefined): Address[] {
+  update(origin: NodeId, body: EntryBody | undefined): Address[] {
     const before = this.#assignments.get(origin) ?? nothing
-    const assigned = body ? this.#heededOf(body) : nothing
+    const assigned = body ? this.#validAssignmentsOf(body) : nothing
     const wasEnded = this.#ended.has(origin)
     const isEnded = body?.kind === 'tombstone' && assigned.awarded.length > 0
     if (isEnded) this.#ended.add(origin)
     else this.#ended.delete(origin)
-    if (sameWitnessed(before, assigned)) {
+    if (sameAssignments(before, assigned)) {
       return wasEnded === isEnded
         ? []
         : assigned.awarded.flatMap((award) => [...addressesIn(award)])
@@ -70,7 +70,7 @@ export class Keepers {
     if (assigned.kept.length + assigned.awarded.length === 0) this.#assignments.delete(origin)
     else this.#assignments.set(origin, assigned)
     this.#award(origin, before.awarded, assigned.awarded, touched)
-    this.#heed(origin, before, touched)
+    this.#updateKeptIndex(origin, before, touched)
     return [...touched.values()]
   }
 
@@ -130,7 +130,7 @@ export class Keepers {
    * Returns the valid lists of an entry. Drops kept addresses outside our pools, and awards outside the subnets that
    * the node claims.
    */
-  #heededOf(body: Body): Assignments {
+  #validAssignmentsOf(body: EntryBody): Assignments {
     const record = body.kind === 'record' ? body : body.ended.body
     const claimed = new Set(record.claims.map(({ prefix }) => prefix.text))
     return {
@@ -141,11 +141,11 @@ export class Keepers {
 
   #award(
     origin: NodeId,
-    before: readonly Award[],
-    after: readonly Award[],
+    before: readonly AddressAward[],
+    after: readonly AddressAward[],
     touched: Map<string, Address>,
   ): void {
-    if (sameAwards(before, after)) return
+    if (areAddressAwardsEqual(before, after)) return
     for (const each of before.flatMap((award) => [...addressesIn(award)])) {
       touched.set(each.text, each)
       const authors = this.#awarded.get(each.text)
@@ -165,7 +165,7 @@ export class Keepers {
    * Updates the index of kept addresses, limited to `keepersMax` nodes. The selection must not depend on the order in
    * which records arrived.
    */
-  #heed(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
+  #updateKeptIndex(origin: NodeId, before: Assignments, touched: Map<string, Address>): void {
     const keeping = [...this.#assignments].filter(([, { kept }]) => kept.length > 0)
     const nodes = keeping.map(([node]) => node).sort()
     const counted = new Set(nodes.slice(0, keepersMax))
@@ -200,8 +200,10 @@ export class Keepers {
   }
 }
 
-const sameWitnessed = (a: Assignments, b: Assignments): boolean =>
-  sameLists(a.kept, b.kept) && sameAwards(a.awarded, b.awarded)
+const sameAssignments = (a: Assignments, b: Assignments): boolean =>
+  areAddressListsEqual(a.kept, b.kept) && areAddressAwardsEqual(a.awarded, b.awarded)
 
-export const sameAwards = (a: readonly Award[], b: readonly Award[]): boolean =>
-  sameLists(a, b) && a.every(({ node }, at) => node === b[at]?.node)
+export const areAddressAwardsEqual = (
+  a: readonly AddressAward[],
+  b: readonly AddressAward[],
+): boolean => areAddressListsEqual(a, b) && a.every(({ node }, at) => node === b[at]?.node)

@@ -1,14 +1,14 @@
 /** Reports events of other nodes to the operator: joins, claims, departures and oddities. */
 
 import type { Address } from '../ip/address.ts'
-import { type Pool, poolText } from '../ip/pool.ts'
+import { formatPool, type Pool } from '../ip/pool.ts'
 import type { Peers } from '../records/peers.ts'
 import { type NodeId, type NodeRecord, recordIn, type Tombstone } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { clockSetMs } from './ownership.ts'
+import { earliestValidClockMs } from './ownership.ts'
 import { excludedShare } from './subnets.ts'
 
 /**
@@ -17,7 +17,7 @@ import { excludedShare } from './subnets.ts'
  */
 const twiceMs = 60_000
 
-export class MemberReport {
+export class MembershipReporter {
   readonly #context: Context
   readonly #records: RecordMap
   readonly #peers: Peers
@@ -87,14 +87,14 @@ export class MemberReport {
       `node/${node}`,
       hops && { code: 'node-twice', node, name, at: listText(hops.map(({ text }) => text)) },
       theirs !== ours && { code: 'pool-mismatch', node, name, theirs, ours },
-      denied && { code: 'exclusions-ignored', node, name, pool: poolText(denied), via },
-      record.bootedAtMs < clockSetMs && { code: 'clock-unset', node, name },
+      denied && { code: 'exclusions-ignored', node, name, pool: formatPool(denied), via },
+      record.bootedAtMs < earliestValidClockMs && { code: 'clock-unset', node, name },
     )
   }
 }
 
 const listText = (texts: readonly string[]): string => [...new Set(texts)].sort().join(' and ')
-const poolsText = (pools: readonly Pool[]): string => listText(pools.map(poolText))
+const poolsText = (pools: readonly Pool[]): string => listText(pools.map(formatPool))
 
 const hadConfirmed = (record: NodeRecord | undefined, text: string): boolean =>
   record?.claims.some(({ prefix, state }) => state === 'confirmed' && prefix.text === text) ?? false

@@ -1,7 +1,7 @@
 /**
  * Resolves conflicts between overlapping claims, to find the holder of each prefix.
  *
- * Claims are sorted by the rules listed in `Step`, where the first difference decides. A claim wins unless it overlaps
+ * Claims are sorted by the rules listed in `PrecedenceRule`, where the first difference decides. A claim wins unless it overlaps
  * a higher-ranking winner, so winners never overlap and a claim without a rival always wins. All rules except the
  * temporary `held` depend only on the shared records, the pools and the operator's certificates, so nodes converge on
  * the same holders. After a change, only the claims that it can affect are re-evaluated.
@@ -16,15 +16,15 @@ interface Slot {
   readonly claims: Map<NodeId, Claim>
 }
 
-export class Ownership {
+export class PrefixOwnership {
   /** Claims to subnets of our pools. Any two such subnets are either equal or disjoint. */
   readonly #ours = new PrefixTrie<Slot>()
   readonly #others = new PrefixTrie<Slot>()
-  readonly #standings = new Map<string, readonly Standing[]>()
+  readonly #standings = new Map<string, readonly ClaimStanding[]>()
   readonly #yielding = new Map<NodeId, Map<string, Claim>>()
-  readonly #rules: Rules
+  readonly #rules: ClaimRankingRules
 
-  constructor(rules: Rules) {
+  constructor(rules: ClaimRankingRules) {
     this.#rules = rules
   }
 
@@ -35,7 +35,7 @@ export class Ownership {
   ): Map<string, Prefix> {
     for (const { prefix } of change.before) this.#drop(origin, prefix)
     for (const claim of change.after) this.#put(origin, claim)
-    return this.judge([...change.before, ...change.after].map(({ prefix }) => prefix))
+    return this.reevaluate([...change.before, ...change.after].map(({ prefix }) => prefix))
   }
 
   isClaimed(prefix: Prefix): boolean {
@@ -43,22 +43,22 @@ export class Ownership {
   }
 
   /** Re-evaluates all claims that overlap `prefixes`. Returns all prefixes whose winners or losers may have changed. */
-  judge(prefixes: Iterable<Prefix>): Map<string, Prefix> {
-    const judged = new Map<string, Prefix>()
+  reevaluate(prefixes: Iterable<Prefix>): Map<string, Prefix> {
+    const evaluated = new Map<string, Prefix>()
     for (const prefix of prefixes) {
-      if (judged.has(prefix.text)) continue
-      judged.set(prefix.text, prefix)
-      this.#judgeComponent(prefix, judged)
+      if (evaluated.has(prefix.text)) continue
+      evaluated.set(prefix.text, prefix)
+      this.#evaluateOverlapping(prefix, evaluated)
       if (!this.isClaimed(prefix)) this.#setStandings(prefix, [])
     }
-    return judged
+    return evaluated
   }
 
-  winner(prefix: Prefix): Standing | undefined {
+  winner(prefix: Prefix): ClaimStanding | undefined {
     return this.standings(prefix).find(({ standing }) => standing === 'winner')
   }
 
-  standings(prefix: Prefix): readonly Standing[] {
+  standings(prefix: Prefix): readonly ClaimStanding[] {
     return this.#standings.get(prefix.text) ?? []
   }
 
@@ -66,7 +66,7 @@ export class Ownership {
     return (this.#standings.get(text) ?? []).map(({ origin }) => origin)
   }
 
-  holder(prefix: Prefix): Standing | undefined {
+  holder(prefix: Prefix): ClaimStanding | undefined {
     for (const slots of [this.#ours, this.#others]) {
       for (const slot of slots.overlapping(prefix)) {
         const winner = this.winner(slot.prefix)
@@ -89,7 +89,7 @@ export class Ownership {
     return losers.sort()
   }
 
-  *all(): Generator<Standing> {
+  *all(): Generator<ClaimStanding> {
     for (const slots of [this.#ours, this.#others]) {
       for (const slot of slots.values()) yield* this.standings(slot.prefix)
     }
@@ -116,15 +116,15 @@ export class Ownership {
     if (slot.claims.size === 0) slots.delete(prefix)
   }
 
-  #judgeComponent(prefix: Prefix, judged: Map<string, Prefix>): void {
-    if (!this.#rules.isOurs(prefix)) return this.#judgeOthers(prefix, judged)
+  #evaluateOverlapping(prefix: Prefix, evaluated: Map<string, Prefix>): void {
+    if (!this.#rules.isOurs(prefix)) return this.#evaluateForeign(prefix, evaluated)
     const was = this.#standings.has(prefix.text)
     const slot = this.#ours.get(prefix)
-    this.#judgeSlots(slot ? [slot] : [], judged)
+    this.#evaluateSlots(slot ? [slot] : [], evaluated)
     // Claims outside our pools are affected only if a subnet of ours was added or removed.
     if (was === (slot !== undefined)) return
     for (const other of [...this.#others.overlapping(prefix)]) {
-      if (!judged.has(other.prefix.text)) this.#judgeOthers(other.prefix, judged)
+      if (!evaluated.has(other.prefix.text)) this.#evaluateForeign(other.prefix, evaluated)
     }
   }
 
@@ -132,28 +132,28 @@ export class Ownership {
    * Re-evaluates claims that are not subnets of our pools. Prefixes are either nested or disjoint, so only claims
    * inside the broadest claim that covers `prefix` can be affected.
    */
-  #judgeOthers(prefix: Prefix, judged: Map<string, Prefix>): void {
+  #evaluateForeign(prefix: Prefix, evaluated: Map<string, Prefix>): void {
     const [broadest] = this.#others.covering(prefix)
-    this.#judgeSlots([...this.#others.covered(broadest?.prefix ?? prefix)], judged)
+    this.#evaluateSlots([...this.#others.covered(broadest?.prefix ?? prefix)], evaluated)
   }
 
-  #judgeSlots(slots: readonly Slot[], judged: Map<string, Prefix>): void {
-    const standings = new Map<string, Standing[]>(slots.map((slot) => [slot.prefix.text, []]))
+  #evaluateSlots(slots: readonly Slot[], evaluated: Map<string, Prefix>): void {
+    const standings = new Map<string, ClaimStanding[]>(slots.map((slot) => [slot.prefix.text, []]))
     const claims = slots.flatMap((slot) =>
       [...slot.claims].map(([origin, claim]) => ({ origin, claim })),
     )
     const isTaken = (claimed: Prefix): boolean =>
       !this.#rules.isOurs(claimed) && !this.#ours.overlapping(claimed).next().done
-    for (const standing of resolve(claims, this.#rules, isTaken)) {
+    for (const standing of resolveClaims(claims, this.#rules, isTaken)) {
       standings.get(standing.claim.prefix.text)?.push(standing)
     }
     for (const slot of slots) {
-      judged.set(slot.prefix.text, slot.prefix)
+      evaluated.set(slot.prefix.text, slot.prefix)
       this.#setStandings(slot.prefix, standings.get(slot.prefix.text) ?? [])
     }
   }
 
-  #setStandings(prefix: Prefix, standings: readonly Standing[]): void {
+  #setStandings(prefix: Prefix, standings: readonly ClaimStanding[]): void {
     if (standings.length === 0) this.#standings.delete(prefix.text)
     else this.#standings.set(prefix.text, standings)
     for (const { origin, claim, standing } of standings) {
@@ -171,15 +171,15 @@ export interface OwnedClaim {
   readonly claim: Claim
 }
 
-export interface Standing extends OwnedClaim {
+export interface ClaimStanding extends OwnedClaim {
   /** `yielding`: the claim lost. `fenced`: the claim lost, and was made before the prefix was last freed. */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
-  readonly lostBy?: Step
+  readonly lostBy?: PrecedenceRule
 }
 
 /** The rules of precedence, in the order in which they are applied. */
-export type Step =
+export type PrecedenceRule =
   | 'pool'
   | 'pinned'
   | 'held'
@@ -191,7 +191,7 @@ export type Step =
   | 'node-id'
   | 'prefix'
 
-export interface Rules {
+export interface ClaimRankingRules {
   fenceOf(prefix: Prefix): number
   /**
    * True for a subnet of this node's pools. Claims to other prefixes rank lower, so that no node can take subnets by
@@ -215,15 +215,15 @@ export interface Rules {
  *
  * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
  */
-export function resolve(
+export function resolveClaims(
   claims: Iterable<OwnedClaim>,
-  rules: Rules,
+  rules: ClaimRankingRules,
   isTaken: (prefix: Prefix) => boolean = () => false,
-): Standing[] {
+): ClaimStanding[] {
   const winners = new PrefixTrie<Ranked>()
   const ranked = [...claims].map((owned) => rank(owned, rules))
   ranked.sort((a, b) => firstDifference(a, b)?.order ?? 0)
-  return ranked.map((each): Standing => {
+  return ranked.map((each): ClaimStanding => {
     const { owned, isFenced } = each
     const { prefix } = owned.claim
     const [before] = winners.overlapping(prefix)
@@ -247,7 +247,7 @@ interface Ranked {
   readonly isFenced: boolean
 }
 
-function rank(owned: OwnedClaim, rules: Rules): Ranked {
+function rank(owned: OwnedClaim, rules: ClaimRankingRules): Ranked {
   const { prefix, fence } = owned.claim
   return {
     owned,
@@ -260,7 +260,7 @@ function rank(owned: OwnedClaim, rules: Rules): Ranked {
 }
 
 interface Difference {
-  readonly step: Step
+  readonly step: PrecedenceRule
   /** Negative if the first claim wins. */
   readonly order: number
 }
@@ -276,10 +276,10 @@ function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
 }
 
 /** Start of 2020. An earlier time comes from a clock that was never set. */
-export const clockSetMs = 1_577_836_800_000
+export const earliestValidClockMs = 1_577_836_800_000
 
 /** A total order: confirmed, used, earlier confirmation, lower node id, prefix. */
-export const precedence = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
+export const compareClaims = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
 
 /** Compares only what the claims state about themselves. */
 function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
@@ -299,4 +299,6 @@ function byClaim(a: OwnedClaim, b: OwnedClaim): Difference | undefined {
  * claim look old.
  */
 const sinceOf = ({ state, confirmedAtMs }: Claim): number =>
-  state === 'confirmed' && confirmedAtMs < clockSetMs ? Number.MAX_SAFE_INTEGER : confirmedAtMs
+  state === 'confirmed' && confirmedAtMs < earliestValidClockMs
+    ? Number.MAX_SAFE_INTEGER
+    : confirmedAtMs

@@ -1,19 +1,19 @@
 /** Chooses a free subnet of a pool, for this node or for a newcomer. */
 
-import type { Trust } from '../admission/trust.ts'
+import type { TrustStore } from '../admission/trust.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
 import type { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Inventory } from '../liveness/inventory.ts'
+import type { HostInventory } from '../liveness/inventory.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
-import type { Cluster } from './cluster.ts'
-import { exclusionsOf, exclusionTrie, freeSubnet, respectedExclusions } from './subnets.ts'
+import type { ClusterState } from './cluster.ts'
+import { computeExclusions, exclusionTrie, findFreeSubnet, respectedExclusions } from './subnets.ts'
 
-export interface ChoiceWorld {
-  readonly cluster: Cluster
-  readonly trust: Trust
-  readonly inventory: Inventory
+export interface SubnetChooserDeps {
+  readonly cluster: ClusterState
+  readonly trust: TrustStore
+  readonly inventory: HostInventory
   locals(pool: Prefix): readonly Prefix[]
 }
 
@@ -24,15 +24,15 @@ export interface ChoiceWorld {
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
-export class SubnetChoice {
+export class SubnetChooser {
   readonly #context: Context
-  readonly #world: ChoiceWorld
+  readonly #deps: SubnetChooserDeps
   /** The subnets offered by the first peer through which this node joined. */
   #offered: readonly Prefix[] = []
 
-  constructor(context: Context, world: ChoiceWorld) {
+  constructor(context: Context, deps: SubnetChooserDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
   }
 
   /**
@@ -67,8 +67,8 @@ export class SubnetChoice {
     return this.#context.config.pools.flatMap((pool) => {
       const avoided = this.#avoided(pool, 1, taken)
       const holder = (subnet: Prefix) =>
-        avoided.overlapping(subnet).next().value ?? this.#world.cluster.holder(subnet)?.claim.prefix
-      return freeSubnet(pool, 0, { holder }) ?? []
+        avoided.overlapping(subnet).next().value ?? this.#deps.cluster.holder(subnet)?.claim.prefix
+      return findFreeSubnet(pool, 0, { holder }) ?? []
     })
   }
 
@@ -93,7 +93,7 @@ export class SubnetChoice {
 
   #freeAmong(pool: Pool, rank: number, shareMax: number): Prefix | undefined {
     const avoided = this.#avoided(pool, shareMax, [])
-    const { cluster, trust, inventory } = this.#world
+    const { cluster, trust, inventory } = this.#deps
     const { self } = this.#context.config
     const assigned = inventory.assigned(pool)
     const holder = (subnet: Prefix): Prefix | undefined => {
@@ -109,7 +109,7 @@ export class SubnetChoice {
     const pinned = trust.pinned(pool.prefix.family)
     const preferred = [assigned ?? [], this.#offered.filter((each) => isSubnet(pool, each))].flat()
     if (!pinned)
-      return preferred.find((each) => !holder(each)) ?? freeSubnet(pool, rank, { holder })
+      return preferred.find((each) => !holder(each)) ?? findFreeSubnet(pool, rank, { holder })
     if (avoided.overlaps(pinned)) return undefined
     // A pinned subnet is claimed even if another node holds it.
     return trust.pinnedTo(pinned) === self || !holder(pinned) ? pinned : undefined
@@ -121,7 +121,7 @@ export class SubnetChoice {
   }
 
   #ownExclusions(pool: Pool): Prefix[] {
-    return exclusionsOf(pool, this.#world.locals(pool.prefix), [])
+    return computeExclusions(pool, this.#deps.locals(pool.prefix), [])
   }
 
   #exclusionsOfOthers(pool: Pool, shareMax: number): Prefix[] {
@@ -134,6 +134,6 @@ export class SubnetChoice {
 
   get #excludingOthers(): NodeRecord[] {
     const { self } = this.#context.config
-    return this.#world.cluster.records.excluding().filter(({ origin }) => origin !== self)
+    return this.#deps.cluster.records.excluding().filter(({ origin }) => origin !== self)
   }
 }

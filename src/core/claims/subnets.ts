@@ -1,17 +1,21 @@
 /** Finds subnets of a pool that are free, taken, or excluded by some host. */
 
-import { bitsOf } from '../ip/address.ts'
+import { addressBits } from '../ip/address.ts'
 import { isSubnet, type Pool, subnetAt, subnetCount, subnetIndex } from '../ip/pool.ts'
-import { contains, outermost, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
+import { contains, outermostPrefixes, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
 
-export interface Occupancy {
+export interface SubnetOccupancy {
   holder(subnet: Prefix): Prefix | undefined
 }
 
 /** Returns the `rank`-th free subnet of the pool, counting from 0, or undefined if there are fewer. */
-export function freeSubnet(pool: Pool, rank: number, occupancy: Occupancy): Prefix | undefined {
+export function findFreeSubnet(
+  pool: Pool,
+  rank: number,
+  occupancy: SubnetOccupancy,
+): Prefix | undefined {
   const count = subnetCount(pool)
   let skip = rank
   let index = 0n
@@ -35,7 +39,7 @@ export function freeSubnet(pool: Pool, rank: number, occupancy: Occupancy): Pref
  * subnet at its own position, so they do not collide again. A node that has not claimed anything yet comes after all of
  * them.
  */
-export function rankAmong(losers: readonly NodeId[], self: NodeId): number {
+export function rankAmongLosers(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)
   return place < 0 ? losers.length : place
 }
@@ -60,7 +64,7 @@ export function respectedExclusions(
 }
 
 /** Applies `respectedExclusions` to several pools. */
-export const exclusionsIn = (
+export const respectedExclusionsInPools = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],
 ): readonly Prefix[] => [...new Set(pools.flatMap((pool) => respectedExclusions(exclusions, pool)))]
@@ -78,7 +82,7 @@ export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
  * prefixes made of whole subnets. Ignores local prefixes that cover the whole pool, because our routes are more
  * specific. Also ignores those inside `held`, this node's confirmed subnets.
  */
-export function exclusionsOf(
+export function computeExclusions(
   pool: Pool,
   locals: Iterable<Prefix>,
   held: readonly Prefix[],
@@ -90,7 +94,7 @@ export function exclusionsOf(
     if (held.some((own) => contains(own, widened))) continue
     subnets.push(widened)
   }
-  return joinSiblings(outermost(subnets))
+  return joinSiblings(outermostPrefixes(subnets))
 }
 
 function joinSiblings(sorted: readonly Prefix[]): Prefix[] {
@@ -108,7 +112,7 @@ function joinLastTwo(joined: Prefix[]): boolean {
   const left = joined.at(-2)
   const right = joined.at(-1)
   if (!left || !right || left.length !== right.length || left.length === 0) return false
-  const size = 1n << BigInt(bitsOf(left.family) - left.length)
+  const size = 1n << BigInt(addressBits(left.family) - left.length)
   if (left.first + size !== right.first || (left.first & size) !== 0n) return false
   joined.splice(-2, 2, prefix(left.family, left.first, left.length - 1))
   return true
@@ -128,7 +132,7 @@ export function poolUsage(
   exclusions: readonly (readonly Prefix[])[],
 ): PoolUsage {
   const all = exclusions.flatMap((each) => respectedExclusions(each, pool))
-  const disjoint = exclusionsOf(pool, all, [])
+  const disjoint = computeExclusions(pool, all, [])
   const trie = exclusionTrie(disjoint)
   let excluded = 0n
   for (const { length } of disjoint) excluded += 1n << BigInt(pool.subnetLength - length)

@@ -8,61 +8,66 @@
  */
 
 import type { Prefix } from '../ip/prefix.ts'
-import { type NodeId, recordLimits, type Witnessed } from '../records/record.ts'
+import { type NodeId, recordLimits, type WitnessReport } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
-import { type OwnedClaim, type Ownership, type Rules, resolve } from './ownership.ts'
+import {
+  type ClaimRankingRules,
+  type OwnedClaim,
+  type PrefixOwnership,
+  resolveClaims,
+} from './ownership.ts'
 
 /** The holder of a prefix, as this node sees it. */
-interface Seat {
+interface Holding {
   readonly holder: NodeId
   readonly since: Millis
   /** True if the holder was restored from stored state, and so may have left or been evicted in the meantime. */
   readonly isRestored: boolean
 }
 
-interface Testimony extends Witnessed {
+interface Testimony extends WitnessReport {
   /** When the report was published, or undefined if it is still pending. */
   readonly publishedAt: Millis | undefined
 }
 
 /** A holder that would lose its prefix to a rival because of the rival's timestamp alone. */
-export interface Contest extends Witnessed {
+export interface ContestedClaim extends WitnessReport {
   readonly rival: NodeId
 }
 
-export interface Reviewed {
+export interface TenureReview {
   /** True if this node's reports on contested prefixes have changed and need publishing. */
   readonly changed: boolean
-  readonly begun: readonly Contest[]
+  readonly begun: readonly ContestedClaim[]
   /** Prefixes that are no longer contested. */
   readonly over: readonly Prefix[]
 }
 
-export interface TenureWorld {
-  readonly ownership: Ownership
-  readonly witnesses: Witnesses
-  readonly rules: Pick<Rules, 'fenceOf' | 'isOurs' | 'isPinned'>
+export interface HolderTenureDeps {
+  readonly ownership: PrefixOwnership
+  readonly witnesses: WitnessReportIndex
+  readonly rules: Pick<ClaimRankingRules, 'fenceOf' | 'isOurs' | 'isPinned'>
   /** True if the claimant has left or been evicted since it made the claim. */
   isEnded(owned: OwnedClaim): boolean
   /** True if the node's eviction is pending. */
   isEnding(node: NodeId): boolean
 }
 
-export class Tenure {
+export class HolderTenure {
   readonly #self: NodeId
   readonly #tenureMs: Millis
-  readonly #world: TenureWorld
-  readonly #seats = new Map<string, Seat>()
+  readonly #deps: HolderTenureDeps
+  readonly #holdings = new Map<string, Holding>()
   readonly #testimonies = new Map<string, Testimony>()
   readonly #metAt = new Map<NodeId, Millis>()
 
-  constructor(self: NodeId, tenureMs: Millis, world: TenureWorld) {
+  constructor(self: NodeId, tenureMs: Millis, deps: HolderTenureDeps) {
     this.#self = self
     this.#tenureMs = tenureMs
-    this.#world = world
+    this.#deps = deps
   }
 
-  get witnessed(): Witnessed[] {
+  get witnessed(): WitnessReport[] {
     return [...this.#testimonies.values()]
       .map(({ prefix, holder }) => ({ prefix, holder }))
       .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
@@ -77,17 +82,17 @@ export class Tenure {
   }
 
   /** Restores the witness reports of the previous run. Restored nodes and undisputed holders count as long known. */
-  restored(published: readonly Witnessed[], now: Millis): void {
+  restored(published: readonly WitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
     for (const each of published) {
       this.#testimonies.set(each.prefix.text, { ...each, publishedAt: now })
-      this.#seats.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
+      this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
-    for (const [text, { holder }] of this.#seats) {
+    for (const [text, { holder }] of this.#holdings) {
       // If others claim the prefix too, the holder is known only from a report.
       if (this.#testimonies.has(text) || !this.#isAlone(text, holder)) continue
-      this.#seats.set(text, { holder, since, isRestored: true })
+      this.#holdings.set(text, { holder, since, isRestored: true })
     }
   }
 
@@ -95,20 +100,20 @@ export class Tenure {
   isHeld(owned: OwnedClaim, now: Millis): boolean {
     const { origin, claim } = owned
     const { prefix } = claim
-    const seat = this.#seats.get(prefix.text)
-    if (seat?.holder !== origin || now - seat.since < this.#tenureMs) return false
-    if (seat.isRestored && this.#world.isEnded(owned)) return false
+    const holding = this.#holdings.get(prefix.text)
+    if (holding?.holder !== origin || now - holding.since < this.#tenureMs) return false
+    if (holding.isRestored && this.#deps.isEnded(owned)) return false
     const { publishedAt = now } = this.#testimonies.get(prefix.text) ?? {}
     const isOpen = now - publishedAt < this.#tenureMs || this.#areEnding(prefix, origin)
     return isOpen && !this.#isOverruled(prefix, origin, now)
   }
 
   /** Updates holders and witness reports. Must be called with every prefix whose claims were re-evaluated. */
-  review(prefixes: Iterable<Prefix>, now: Millis): Reviewed {
-    const begun: Contest[] = []
+  review(prefixes: Iterable<Prefix>, now: Millis): TenureReview {
+    const begun: ContestedClaim[] = []
     const over: Prefix[] = []
     for (const prefix of prefixes) {
-      this.#seat(prefix, now)
+      this.#updateHolding(prefix, now)
       const testimony = this.#testimonies.get(prefix.text)
       if (testimony && !this.#isContested(testimony)) {
         this.#testimonies.delete(prefix.text)
@@ -147,31 +152,31 @@ export class Tenure {
     return [...this.#testimonies.values()].map(({ prefix }) => prefix)
   }
 
-  #seat(prefix: Prefix, now: Millis): void {
-    const winner = this.#world.ownership.winner(prefix)
-    if (winner?.claim.state !== 'confirmed') this.#seats.delete(prefix.text)
-    else if (this.#seats.get(prefix.text)?.holder !== winner.origin) {
-      this.#seats.set(prefix.text, { holder: winner.origin, since: now, isRestored: false })
+  #updateHolding(prefix: Prefix, now: Millis): void {
+    const winner = this.#deps.ownership.winner(prefix)
+    if (winner?.claim.state !== 'confirmed') this.#holdings.delete(prefix.text)
+    else if (this.#holdings.get(prefix.text)?.holder !== winner.origin) {
+      this.#holdings.set(prefix.text, { holder: winner.origin, since: now, isRestored: false })
     }
   }
 
   /** Returns the contest in which a long-standing holder would lose its prefix without this node's report. */
-  #contest(prefix: Prefix, now: Millis): Contest | undefined {
-    const standings = this.#world.ownership.standings(prefix)
+  #contest(prefix: Prefix, now: Millis): ContestedClaim | undefined {
+    const standings = this.#deps.ownership.standings(prefix)
     if (standings.length < 2) return undefined
-    const seat = this.#seats.get(prefix.text)
+    const holding = this.#holdings.get(prefix.text)
     const held =
       standings.find((owned) => this.isHeld(owned, now)) ??
-      (standings.some((owned) => this.#world.isEnded(owned))
-        ? standings.find(({ origin }) => origin === seat?.holder)
+      (standings.some((owned) => this.#deps.isEnded(owned))
+        ? standings.find(({ origin }) => origin === holding?.holder)
         : undefined)
     if (!held || this.#testimonies.size >= recordLimits.witnessed) return undefined
-    const [first] = resolve(standings, {
-      ...this.#world.rules,
+    const [first] = resolveClaims(standings, {
+      ...this.#deps.rules,
       isHeld: () => false,
       support: ({ origin }) => {
-        const published = this.#world.witnesses.count(prefix, origin)
-        return published - Number(this.#world.witnesses.names(this.#self, prefix, origin))
+        const published = this.#deps.witnesses.count(prefix, origin)
+        return published - Number(this.#deps.witnesses.names(this.#self, prefix, origin))
       },
     })
     const { origin: holder } = held
@@ -183,16 +188,16 @@ export class Tenure {
    * applied the eviction withdraw their reports.
    */
   #areEnding({ text }: Prefix, holder: NodeId): boolean {
-    const rivals = this.#world.ownership.claimants(text).filter((origin) => origin !== holder)
-    return rivals.length > 0 && rivals.every((origin) => this.#world.isEnding(origin))
+    const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)
+    return rivals.length > 0 && rivals.every((origin) => this.#deps.isEnding(origin))
   }
 
   #isAlone(text: string, holder: NodeId): boolean {
-    return this.#world.ownership.claimants(text).every((origin) => origin === holder)
+    return this.#deps.ownership.claimants(text).every((origin) => origin === holder)
   }
 
-  #isContested({ prefix, holder }: Witnessed): boolean {
-    const claimants = this.#world.ownership.standings(prefix)
+  #isContested({ prefix, holder }: WitnessReport): boolean {
+    const claimants = this.#deps.ownership.standings(prefix)
     return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
   }
 
@@ -200,7 +205,7 @@ export class Tenure {
    * True if a majority of long-known nodes report a different holder, so that waiting for more reports is pointless.
    */
   #isOverruled(prefix: Prefix, holder: NodeId, now: Millis): boolean {
-    for (const [other, published] of this.#world.witnesses.holders(prefix)) {
+    for (const [other, published] of this.#deps.witnesses.holders(prefix)) {
       if (other === holder) continue
       const others = [...published].filter((node) => node !== other)
       const known = others.filter((node) => this.#isLongKnown(node, now)).length
@@ -221,14 +226,14 @@ export class Tenure {
   }
 }
 
-export class Witnesses {
+export class WitnessReportIndex {
   /** The reporting nodes, indexed by prefix and then by the holder that they report. */
   readonly #witnessed = new Map<string, Map<NodeId, Set<NodeId>>>()
 
   /** Replaces the reports of the node `witness`. Returns the prefixes that must be re-evaluated. */
   update(
     witness: NodeId,
-    change: { before: readonly Witnessed[]; after: readonly Witnessed[] },
+    change: { before: readonly WitnessReport[]; after: readonly WitnessReport[] },
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
       const holders = this.#witnessed.get(prefix.text)

@@ -1,18 +1,18 @@
 /** Codes about addresses of containers, and about the sockets at which runtimes ask for them. */
 
-import { type Attachment, attachmentText } from '../addresses/lease.ts'
+import { type Attachment, formatAttachment } from '../addresses/lease.ts'
 import type { NodeId } from '../records/record.ts'
-import { counted } from '../text/listed.ts'
+import { formatCountedNoun } from '../text/listed.ts'
 import {
   debug,
+  defineEvent,
+  defineProblem,
   error,
-  event,
+  exampleNodeId,
+  exampleOtherName,
+  examplePrefix,
   info,
-  node,
-  otherName,
-  prefix,
-  problem,
-  type Reported,
+  type ReportedFacts,
   warn,
 } from './code.ts'
 
@@ -20,34 +20,34 @@ const address = '172.16.8.7'
 const attachment: Attachment = { door: 'cni', network: 'pods', id: '4f2a9c', ifname: 'eth0' }
 
 export const addressCodes = {
-  'lease-granted': event<{ address: string } & Attachment>({
+  'lease-granted': defineEvent<{ address: string } & Attachment>({
     meaning: 'A container got an address.',
     examples: [{ address, ...attachment }],
-    describe: (note) => debug(`granted ${note.address} to ${attachmentText(note)}`),
+    describe: (note) => debug(`granted ${note.address} to ${formatAttachment(note)}`),
   }),
-  'lease-released': event<{ address: string } & Attachment>({
+  'lease-released': defineEvent<{ address: string } & Attachment>({
     meaning: 'The runtime, Docker or a person gave an address back.',
     examples: [{ address, ...attachment }],
-    describe: (note) => debug(`released ${note.address} of ${attachmentText(note)}`),
+    describe: (note) => debug(`released ${note.address} of ${formatAttachment(note)}`),
   }),
   /** The container ended without releasing its address. */
-  'lease-leaked': event<{ address: string } & Attachment>({
+  'lease-leaked': defineEvent<{ address: string } & Attachment>({
     meaning: 'The agent freed the address of a container that is gone.',
     examples: [{ address, ...attachment }],
     describe: (note) =>
-      info(`freed ${note.address}: ${attachmentText(note)} is gone and had not released it`),
+      info(`freed ${note.address}: ${formatAttachment(note)} is gone and had not released it`),
   }),
   /** Leases of containers that ended when the host rebooted. */
-  'leases-void': event<{ leases: number }>({
+  'leases-void': defineEvent<{ leases: number }>({
     meaning: 'The host has booted, so no container from before still runs.',
     examples: [{ leases: 12 }],
     describe: ({ leases }) => info(`freed ${leases} addresses of containers that the reboot ended`),
   }),
   /** The search for containers without a lease covers these subnets. */
-  'leases-sought': problem<{ prefixes: readonly string[] }>({
+  'leases-sought': defineProblem<{ prefixes: readonly string[] }>({
     meaning:
       "A port of the bridge answers for no leased address, as when this host's state was lost or restored from a copy. The agent searches the subnet before it grants anything: about 2 seconds for a /22.",
-    examples: [{ prefixes: [prefix] }],
+    examples: [{ prefixes: [examplePrefix] }],
     describe: ({ prefixes }) =>
       warn(
         `looking for containers without a lease in ${prefixes.join(' and ')}: requests for addresses wait meanwhile`,
@@ -55,14 +55,16 @@ export const addressCodes = {
       ),
     check: '`starling ip list`',
   }),
-  'leases-found': event<{ addresses: number }>({
+  'leases-found': defineEvent<{ addresses: number }>({
     meaning:
       'Containers run whose leases were lost. They keep their addresses, and `starling ip list` shows them as `found-ADDRESS`. Such a lease ends when nobody answers for the address any more.',
     examples: [{ addresses: 3 }],
     describe: ({ addresses }) =>
-      info(`${counted(addresses, 'container')} without a lease found: they keep their addresses`),
+      info(
+        `${formatCountedNoun(addresses, 'container')} without a lease found: they keep their addresses`,
+      ),
   }),
-  'leaks-held-back': problem<{ leases: number }>({
+  'leaks-held-back': defineProblem<{ leases: number }>({
     meaning:
       'More than eight containers, and over a quarter of all, disappeared at once. A missing mount is more likely, so the agent frees no address.',
     examples: [{ leases: 12 }],
@@ -74,9 +76,9 @@ export const addressCodes = {
     check: "`ls /run/netns`, in the agent's container too",
     fix: '[Mount `/run/netns`](../guides/containers.md#start-the-agent) again. Run `starling ip release ADDRESS` for containers that are really gone.',
   }),
-  'subnet-exhausted': problem<{ prefix: string }>({
+  'subnet-exhausted': defineProblem<{ prefix: string }>({
     meaning: 'Every address is taken, so new containers get none.',
-    examples: [{ prefix }],
+    examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
       warn(
         `every address of ${prefix} is taken: new containers get none`,
@@ -85,7 +87,7 @@ export const addressCodes = {
     check: '`starling ip list`',
     fix: 'Run `starling ip release ADDRESS` for containers that are gone; for those of CNI the agent does it within two minutes. If all are running, [lower `prefixLength`](../guides/operations.md#change-the-pool).',
   }),
-  'leases-unreadable': problem<{ reason: string }>({
+  'leases-unreadable': defineProblem<{ reason: string }>({
     meaning:
       "The file `leases` is damaged, missing, from a newer version or another node's. The agent grants and releases nothing, since with an empty file it would grant addresses twice.",
     examples: [
@@ -102,7 +104,7 @@ export const addressCodes = {
     check: '`ls -l /var/lib/starling`',
     fix: 'With the agent running, [`starling ip adopt`](../guides/troubleshooting.md#addresses) rebuilds the file. Or stop the agent, restore the whole directory from one backup, and start it.',
   }),
-  'leases-unwritable': problem<{ reason: string }>({
+  'leases-unwritable': defineProblem<{ reason: string }>({
     meaning: 'The disk of the state directory is full or read-only. New containers get no address.',
     examples: [{ reason: 'ENOSPC' }],
     describe: ({ reason }) =>
@@ -112,7 +114,7 @@ export const addressCodes = {
       ),
     check: '`df /var/lib/starling`',
   }),
-  'leases-slow': problem({
+  'leases-slow': defineProblem({
     meaning:
       'The disk of the state directory does not answer. New containers wait, or fail to start.',
     examples: [{}],
@@ -124,23 +126,23 @@ export const addressCodes = {
     check: '`dmesg | tail`',
   }),
   /** A local container and a container on `node` have the same address, and the remote container keeps it. */
-  'address-lost': event<{ address: string; node: NodeId; name: string } & Attachment>({
+  'address-lost': defineEvent<{ address: string; node: NodeId; name: string } & Attachment>({
     meaning:
       'After a partition two containers have one address, and the one on this host is cut off.',
-    examples: [{ address, node, name: otherName, ...attachment }],
+    examples: [{ address, node: exampleNodeId, name: exampleOtherName, ...attachment }],
     describe: (note) =>
       error(
-        `${attachmentText(note)} has lost ${note.address}: a container of ${note.name} has the same address`,
+        `${formatAttachment(note)} has lost ${note.address}: a container of ${note.name} has the same address`,
         'restart the container: it gets another address',
       ),
   }),
-  'addresses-lost': problem<{ addresses: number }>({
+  'addresses-lost': defineProblem<{ addresses: number }>({
     meaning:
       'During a partition two hosts used one subnet. Containers of the other keep the addresses, and those here are cut off until you restart them.',
     examples: [{ addresses: 2 }],
     describe: ({ addresses }) =>
       error(
-        `${counted(addresses, 'container')} of this host lost ${addresses === 1 ? 'its address' : 'their addresses'} to containers of other hosts`,
+        `${formatCountedNoun(addresses, 'container')} of this host lost ${addresses === 1 ? 'its address' : 'their addresses'} to containers of other hosts`,
         'restart them: starling ip list shows which',
       ),
     check: 'The column STANDING of `starling ip list`',
@@ -148,26 +150,26 @@ export const addressCodes = {
   /**
    * `name` is the subnet's new holder, or empty if it has none. `prefix` is the first of possibly several lost subnets.
    */
-  'addresses-kept': event<{ addresses: number; prefix: string; name: string }>({
+  'addresses-kept': defineEvent<{ addresses: number; prefix: string; name: string }>({
     meaning:
       'This node lost its subnet. Its containers keep their addresses, and others route to them one by one.',
-    examples: [{ addresses: 2, prefix, name: otherName }],
+    examples: [{ addresses: 2, prefix: examplePrefix, name: exampleOtherName }],
     describe: ({ addresses, prefix, name }) =>
       info(
-        `${counted(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
+        `${formatCountedNoun(addresses, 'container')} still ${addresses === 1 ? 'has an address' : 'have addresses'} of ${prefix}, this node's previous subnet${name === '' ? '' : `, which ${name} has now`}: they work until their containers end`,
       ),
   }),
   /** Containers on `node` keep addresses that lie in this node's subnet. */
-  'addresses-left': event<{ addresses: number; node: NodeId; name: string }>({
+  'addresses-left': defineEvent<{ addresses: number; node: NodeId; name: string }>({
     meaning: 'The other side of `addresses-kept`: this node grants those addresses to nobody else.',
-    examples: [{ addresses: 2, node, name: otherName }],
+    examples: [{ addresses: 2, node: exampleNodeId, name: exampleOtherName }],
     describe: ({ addresses, name, node }) =>
       info(
-        `${counted(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,
+        `${formatCountedNoun(addresses, 'address', 'addresses')} of this node's subnet ${addresses === 1 ? 'stays' : 'stay'} with containers on ${name} (${node}), which had ${addresses === 1 ? 'it' : 'them'} when the partition healed`,
       ),
   }),
   /** `subject`: the runtime whose containers get no addresses. */
-  'door-shut': problem<Reported>({
+  'door-shut': defineProblem<ReportedFacts>({
     meaning:
       'The agent cannot create the socket where Docker or CNI asks for addresses: its directory is missing or read-only, or another agent has it.',
     examples: [

@@ -1,20 +1,20 @@
 /** Codes about admission to the cluster. */
 
-import { faultText, type TrustFault } from '../admission/credential.ts'
+import { describeTrustFault, type TrustFault } from '../admission/credential.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import {
-  type Description,
+  type CodeDescription,
+  defineEvent,
+  defineProblem,
   error,
-  event,
-  name,
-  node,
-  other,
-  otherName,
-  problem,
-  type Reported,
-  subject,
-  via,
+  exampleHostAddress,
+  exampleName,
+  exampleNodeId,
+  exampleOtherName,
+  exampleOtherNodeId,
+  exampleRemoteAddress,
+  type ReportedFacts,
   warn,
 } from './code.ts'
 
@@ -27,7 +27,7 @@ type NotAdmitted = Readonly<{
 }>
 
 export const admissionCodes = {
-  'open-admission': problem<{ addresses: readonly string[] }>({
+  'open-admission': defineProblem<{ addresses: readonly string[] }>({
     meaning:
       'This agent listens on an internet address without a key: anyone who reaches it may join.',
     examples: [{ addresses: ['203.0.113.9'] }],
@@ -38,22 +38,22 @@ export const admissionCodes = {
       ),
     check: '`starling config`',
   }),
-  'not-admitted-self': problem<NotAdmitted>({
+  'not-admitted-self': defineProblem<NotAdmitted>({
     meaning:
       "This node's certificate is missing, expired, revoked, or for another name. It has no subnet and no routes.",
     examples: [
-      { node, name, why: 'no-certificate', certified: '' },
-      { node, name, why: 'wrong-name', certified: otherName },
+      { node: exampleNodeId, name: exampleName, why: 'no-certificate', certified: '' },
+      { node: exampleNodeId, name: exampleName, why: 'wrong-name', certified: exampleOtherName },
     ],
     describe: (note) => notAdmitted(note),
     check:
       '`starling status` shows id and name; `starling admin show FILE`, those of a certificate',
     fix: "On the operator's machine, run `starling admin admit NODE-ID --name NAME > FILE`; then here `starling admin install FILE`.",
   }),
-  'not-admitted': problem<Reported & { heard?: true }>({
+  'not-admitted': defineProblem<ReportedFacts & { heard?: true }>({
     meaning:
       "An agent refuses this node's certificate. If others accept it, nothing else is wrong.",
-    examples: [{ subject, reason: 'it has no certificate of the operator' }],
+    examples: [{ subject: exampleHostAddress, reason: 'it has no certificate of the operator' }],
     describe: ({ subject, reason }) =>
       warn(
         `${subject} does not admit this node: ${reason}`,
@@ -61,9 +61,9 @@ export const admissionCodes = {
       ),
     check: '`starling status`',
   }),
-  'certificate-expires': problem<{ node: NodeId; name: string; inMs: number }>({
+  'certificate-expires': defineProblem<{ node: NodeId; name: string; inMs: number }>({
     meaning: 'One day after the end of its certificate (`--until`), other nodes expel this one.',
-    examples: [{ node, name, inMs: 100 * 3_600_000 }],
+    examples: [{ node: exampleNodeId, name: exampleName, inMs: 100 * 3_600_000 }],
     describe: ({ node, name, inMs }) =>
       warn(
         inMs > 0
@@ -73,7 +73,7 @@ export const admissionCodes = {
       ),
     check: '`starling admin show FILE`; `date`',
   }),
-  'announce-not-allowed': problem<{ prefixes: readonly string[] }>({
+  'announce-not-allowed': defineProblem<{ prefixes: readonly string[] }>({
     meaning:
       'This node was told to announce a prefix that its certificate does not allow. Its subnet is not affected.',
     examples: [{ prefixes: ['192.168.7.0/24'] }],
@@ -85,19 +85,21 @@ export const admissionCodes = {
     check: '`starling admin show FILE`',
   }),
   /** A connection was refused. `name`: the name in the peer's certificate, if any. */
-  'peer-refused': problem<{ node: NodeId; name: string; address: string; why: TrustFault }>({
+  'peer-refused': defineProblem<{ node: NodeId; name: string; address: string; why: TrustFault }>({
     meaning:
       'A host without a valid certificate tries to join. If it is not yours, keep it away from port 7871.',
-    examples: [{ node, name, address: '10.0.1.73:42232', why: 'expired' }],
+    examples: [
+      { node: exampleNodeId, name: exampleName, address: '10.0.1.73:42232', why: 'expired' },
+    ],
     describe: ({ node, name, address, why }) =>
       warn(
-        `refused ${called(name, node)} at ${address}: ${faultText(why)}`,
+        `refused ${called(name, node)} at ${address}: ${describeTrustFault(why)}`,
         fixOf(why, node, name),
       ),
     check: '`starling status` there shows its id',
   }),
   /** A record or tombstone was refused. `via`: the address of the connection that brought it. */
-  'record-refused': problem<{
+  'record-refused': defineProblem<{
     node: NodeId
     name: string
     why: TrustFault
@@ -106,21 +108,29 @@ export const admissionCodes = {
   }>({
     meaning:
       'A node has a name, subnet or further prefix that its certificate does not allow. No route leads to it.',
-    examples: [{ node, name, why: 'wrong-name', from: other, via }],
+    examples: [
+      {
+        node: exampleNodeId,
+        name: exampleName,
+        why: 'wrong-name',
+        from: exampleOtherNodeId,
+        via: exampleRemoteAddress,
+      },
+    ],
     describe: ({ node, name, why, from, via }) =>
       warn(
-        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${faultText(why)}`,
+        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeTrustFault(why)}`,
         fixOf(why, node, name),
       ),
     check: '`starling config` and `starling admin show FILE` there',
   }),
-  'node-expelled': event<{ node: NodeId; name: string; why: TrustFault }>({
+  'node-expelled': defineEvent<{ node: NodeId; name: string; why: TrustFault }>({
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
-    examples: [{ node, name, why: 'revoked' }],
+    examples: [{ node: exampleNodeId, name: exampleName, why: 'revoked' }],
     describe: ({ node, name, why }) =>
-      warn(`expelled ${called(name, node)}: ${faultText(why)}`, fixOf(why, node, name)),
+      warn(`expelled ${called(name, node)}: ${describeTrustFault(why)}`, fixOf(why, node, name)),
   }),
-  'token-used-twice': problem<{
+  'token-used-twice': defineProblem<{
     token: NodeId
     admitted: NodeId
     admittedName: string
@@ -130,7 +140,13 @@ export const admissionCodes = {
     meaning:
       'Two nodes used one join token: it was handed out twice, or stolen. All nodes admit the same one of them.',
     examples: [
-      { token: other, admitted: node, admittedName: name, refused: node, refusedName: otherName },
+      {
+        token: exampleOtherNodeId,
+        admitted: exampleNodeId,
+        admittedName: exampleName,
+        refused: exampleNodeId,
+        refusedName: exampleOtherName,
+      },
     ],
     describe: ({ token, admitted, admittedName, refused, refusedName }) =>
       error(
@@ -141,7 +157,7 @@ export const admissionCodes = {
   }),
 }
 
-function notAdmitted({ node, name, why, certified }: NotAdmitted): Description {
+function notAdmitted({ node, name, why, certified }: NotAdmitted): CodeDescription {
   if (why === 'wrong-name') {
     return error(
       `this node is ${name}, and its certificate is for ${certified}: no node admits it`,
@@ -151,7 +167,7 @@ function notAdmitted({ node, name, why, certified }: NotAdmitted): Description {
   return error(
     why === 'no-certificate'
       ? 'this node has no certificate: no node admits it'
-      : `no node admits this one: ${faultText(why)}`,
+      : `no node admits this one: ${describeTrustFault(why)}`,
     `on the operator's machine: ${admit(node, name)} > ${name}.paper; then here: starling admin install ${name}.paper`,
   )
 }

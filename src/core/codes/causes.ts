@@ -7,7 +7,7 @@ import type { NodeId } from '../records/record.ts'
  * Maps each cause (`from`) to the problems that it explains (`to`). With `same`, both must concern the same node. The
  * broadest causes come first.
  */
-export const follows: readonly {
+export const problemCauseRules: readonly {
   readonly from: ProblemCode
   readonly to: readonly ProblemCode[]
   readonly same?: 'node'
@@ -48,13 +48,13 @@ export const follows: readonly {
   { from: 'seed-unresolvable', to: ['joined-alone'] },
 ]
 
-export function causesOf(
+export function findProblemCauses(
   problems: readonly Problem[],
   addressesOf: (node: NodeId) => readonly string[],
 ): (number | undefined)[] {
   const byCode = Map.groupBy(problems.keys(), (at) => problems[at]?.code)
   return problems.map((problem) => {
-    for (const { from, to, same } of follows) {
+    for (const { from, to, same } of problemCauseRules) {
       if (!to.includes(problem.code)) continue
       const index = byCode.get(from)?.find((at) => {
         const other = problems[at]
@@ -76,7 +76,9 @@ function areOfOneNode(
   const { node } = cause
   if (problem.code === 'seed-unreachable') {
     const { subject } = problem
-    return node !== undefined && addressesOf(node).some((text) => isDialledBy(subject, text))
+    return (
+      node !== undefined && addressesOf(node).some((text) => seedMatchesMultiaddr(subject, text))
+    )
   }
   if (problem.code === 'route-refused')
     return problem.origin === node && problem.why === 'other-pool'
@@ -84,7 +86,7 @@ function areOfOneNode(
 }
 
 /** Compares `10.0.1.71`, `10.0.1.71:7871` or `[fd00::1]:7871` with a multiaddr such as `/ip4/10.0.1.71/tcp/7871`. */
-export function isDialledBy(seed: string, multiaddr: string): boolean {
+export function seedMatchesMultiaddr(seed: string, multiaddr: string): boolean {
   const [, , host = '', , port = ''] = multiaddr.split('/')
   return [host, `${host}:${port}`, `[${host}]:${port}`].includes(seed)
 }

@@ -4,27 +4,27 @@
 
 import type { NodeId } from '../records/record.ts'
 
-export type Level = 'debug' | 'info' | 'warn' | 'error'
+export type SeverityLevel = 'debug' | 'info' | 'warn' | 'error'
 
-export const levelsBySeverity: readonly Level[] = ['error', 'warn', 'info', 'debug']
+export const levelsBySeverity: readonly SeverityLevel[] = ['error', 'warn', 'info', 'debug']
 
 /** Describes one event. `fix` is empty if nothing is wrong. */
-export interface Description {
-  readonly level: Level
+export interface CodeDescription {
+  readonly level: SeverityLevel
   readonly message: string
   readonly fix: string
 }
 
-export interface Message<Facts = object> {
+export interface EventDefinition<Facts = object> {
   /** What happened, why, and what it affects. */
   readonly meaning: string
   /** Sample values that together cover every field and every variant of the message. */
   readonly examples: readonly Facts[]
-  describe(facts: Facts): Description
+  describe(facts: Facts): CodeDescription
 }
 
 /** A message about a problem, which stays in `starling status` until it ends. */
-export interface ProblemMessage<Facts = object> extends Message<Facts> {
+export interface ProblemDefinition<Facts = object> extends EventDefinition<Facts> {
   /** How to find the cause. */
   readonly check: string
   /** What to do in addition to the message's own advice. */
@@ -32,47 +32,47 @@ export interface ProblemMessage<Facts = object> extends Message<Facts> {
 }
 
 /** A message about a failed command, API call or start. */
-export interface Failure {
+export interface FailureDefinition {
   readonly meaning: string
   readonly fix: string
 }
 
-export type CodeTable = Readonly<Record<string, Message | Failure>>
+export type CodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
 
 /** The facts of a problem that an adapter reports. */
-export interface Reported {
+export interface ReportedFacts {
   readonly subject: string
   readonly reason: string
 }
 
-export const event = <Facts = object>(
-  message: Message<Readonly<NoInfer<Facts>>>,
-): Message<Readonly<Facts>> => message
+export const defineEvent = <Facts = object>(
+  message: EventDefinition<Readonly<NoInfer<Facts>>>,
+): EventDefinition<Readonly<Facts>> => message
 
-export const problem = <Facts = object>(
-  message: ProblemMessage<Readonly<NoInfer<Facts>>>,
-): ProblemMessage<Readonly<Facts>> => message
+export const defineProblem = <Facts = object>(
+  message: ProblemDefinition<Readonly<NoInfer<Facts>>>,
+): ProblemDefinition<Readonly<Facts>> => message
 
-export const debug = (message: string): Description => ({ level: 'debug', message, fix: '' })
-export const info = (message: string): Description => ({ level: 'info', message, fix: '' })
-export const warn = (message: string, fix: string): Description => ({
+export const debug = (message: string): CodeDescription => ({ level: 'debug', message, fix: '' })
+export const info = (message: string): CodeDescription => ({ level: 'info', message, fix: '' })
+export const warn = (message: string, fix: string): CodeDescription => ({
   level: 'warn',
   message,
   fix,
 })
-export const error = (message: string, fix: string): Description => ({
+export const error = (message: string, fix: string): CodeDescription => ({
   level: 'error',
   message,
   fix,
 })
 
 /** Values shared by the examples. */
-export const node = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
-export const other = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
-export const name = 'h3'
-export const otherName = 'h9'
-export const prefix = '172.16.8.0/22'
-export const pool = '172.16.0.0/12 divided into /22'
+export const exampleNodeId = '12D3KooWLhh2RuxogPeWuRhmnAoUxM6LFyVSyD6RN8t4JquV1FJa' as NodeId
+export const exampleOtherNodeId = '12D3KooWH9UZkpCx1e8cDP4xTxEKsSXZAANfZsxEdPVrU4swVbKf' as NodeId
+export const exampleName = 'h3'
+export const exampleOtherName = 'h9'
+export const examplePrefix = '172.16.8.0/22'
+export const examplePool = '172.16.0.0/12 divided into /22'
 /** Addresses of a host and of a connection. */
-export const subject = '10.0.1.73'
-export const via = '10.0.1.71:42232'
+export const exampleHostAddress = '10.0.1.73'
+export const exampleRemoteAddress = '10.0.1.71:42232'

@@ -1,15 +1,23 @@
 /** Codes about encryption, NAT and relays. */
 
-import type { EncryptionLack, PathSubject } from '../paths/findings.ts'
-import type { Silence } from '../paths/probe.ts'
+import type { NoEncryptionReason, PathSubject } from '../paths/findings.ts'
+import type { PathSilenceReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
-import { moduleFix } from '../text/kernel-modules.ts'
-import { event, info, name, node, prefix, problem, warn } from './code.ts'
+import { moduleFixForError } from '../text/kernel-modules.ts'
+import {
+  defineEvent,
+  defineProblem,
+  exampleName,
+  exampleNodeId,
+  examplePrefix,
+  info,
+  warn,
+} from './code.ts'
 
 const silent = {
-  node,
-  name,
-  prefix,
+  node: exampleNodeId,
+  name: exampleName,
+  prefix: examplePrefix,
   silence: 'dropped',
   port: 7873,
   ownPort: 7873,
@@ -28,7 +36,7 @@ type DeviceFailure = Readonly<{
  */
 type EncryptedSilence = Readonly<
   {
-    silence: Silence
+    silence: PathSilenceReason
     port: number
     ownPort: number
     relay: string
@@ -40,7 +48,7 @@ type EncryptedSilence = Readonly<
 >
 
 export const encryptionCodes = {
-  'encryption-failed': problem<DeviceFailure>({
+  'encryption-failed': defineProblem<DeviceFailure>({
     meaning:
       'The agent cannot set up the WireGuard device. Packets to hosts that encrypt are dropped, never sent in plaintext.',
     examples: [
@@ -55,7 +63,7 @@ export const encryptionCodes = {
     check: '`modprobe wireguard`; `ss -ulpn`',
     fix: 'Install WireGuard, or free the port. The agent tries again by itself.',
   }),
-  'encryption-in-userspace': event({
+  'encryption-in-userspace': defineEvent({
     meaning:
       'The kernel has no WireGuard, so the agent started [wireguard-go](../guides/encryption.md#without-the-kernel-module).',
     examples: [{}],
@@ -65,16 +73,16 @@ export const encryptionCodes = {
         'use Linux 5.6 or later; starling doctor says how to get its module wireguard',
       ),
   }),
-  'encryption-refused': problem<{
+  'encryption-refused': defineProblem<{
     node: NodeId
     name: string
-    why: Exclude<EncryptionLack, 'no-relay'>
+    why: Exclude<NoEncryptionReason, 'no-relay'>
   }>({
     meaning:
       'Two hosts exchange no packets: one requires encryption and the other has none, or a key is not proven.',
     examples: (['required-here', 'required-there', 'unproven-key'] as const).map((why) => ({
-      node,
-      name,
+      node: exampleNodeId,
+      name: exampleName,
       why,
     })),
     describe: ({ name, why }) => {
@@ -96,7 +104,7 @@ export const encryptionCodes = {
     check: '`starling status` lists the hosts that do not encrypt',
     fix: '`starling set encrypt=required` waits for all hosts. By hand, set `encrypt: on` on all hosts before `required` on any.',
   }),
-  'encrypted-path-silent': problem<EncryptedSilence>({
+  'encrypted-path-silent': defineProblem<EncryptedSilence>({
     meaning: 'Nothing answers through WireGuard. The path stays encrypted.',
     examples: [
       silent,
@@ -114,10 +122,10 @@ export const encryptionCodes = {
     fix: 'Open UDP port 7873 of each host that is not behind NAT.',
   }),
   /** `outside`: the address at which other sites see this host. */
-  'relay-missing': problem<{ node: NodeId; name: string; outside: string }>({
+  'relay-missing': defineProblem<{ node: NodeId; name: string; outside: string }>({
     meaning:
       'Two hosts are behind NAT at different sites, and have no [relay](../guides/encryption.md#hosts-behind-nat) in common.',
-    examples: [{ node, name, outside: '203.0.113.7' }],
+    examples: [{ node: exampleNodeId, name: exampleName, outside: '203.0.113.7' }],
     describe: ({ name, outside }) =>
       warn(
         `no packets pass to ${name}: both hosts are behind NAT, and no host relays between them`,
@@ -125,7 +133,7 @@ export const encryptionCodes = {
       ),
     check: '`starling status` on both hosts names their relays',
   }),
-  'relays-changed': event<{ names: readonly string[] }>({
+  'relays-changed': defineEvent<{ names: readonly string[] }>({
     meaning:
       'This host is behind NAT or lacks an address family, and accepts these hosts as relays.',
     examples: [{ names: ['h1', 'h2'] }, { names: [] }],
@@ -137,7 +145,7 @@ export const encryptionCodes = {
       ),
   }),
   /** `outside` is empty if other sites can dial this host. */
-  'nat-changed': event<{ outside: string }>({
+  'nat-changed': defineEvent<{ outside: string }>({
     meaning: 'A peer sees this host at another address and cannot dial it, or that has ended.',
     examples: [{ outside: '203.0.113.7' }, { outside: '' }],
     describe: ({ outside }) =>
@@ -149,7 +157,7 @@ export const encryptionCodes = {
 
 function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
   if (isProgramMissing)
-    return `${moduleFix(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
+    return `${moduleFixForError(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
   return error.includes('wireguard-go')
     ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'

@@ -1,10 +1,10 @@
 /** Codes of failed commands and API calls, and about a failed start. */
 
-import type { Failure } from './code.ts'
+import type { FailureDefinition } from './code.ts'
 
 const certificate = "On the operator's machine, sign another certificate: starling admin admit."
 const withdraw = 'Choose a prefix that overlaps no other (starling explain PREFIX).'
-const asked = 'Correct the request.'
+const correctRequest = 'Correct the request.'
 const later = 'Ask again later.'
 const nodes = 'starling peers lists the nodes.'
 const otherFile = 'Name another file or directory, or move that one.'
@@ -12,7 +12,7 @@ const files = 'Check its permissions, and the space on its disk.'
 const own = 'Ask for another address of the subnet (starling status).'
 const state = 'Restore the file from a backup, or remove what the message names.'
 
-export const failures = {
+export const failureCodes = {
   'address-outside': {
     meaning: 'The address is in no subnet of this node.',
     fix: own,
@@ -106,17 +106,17 @@ export const failures = {
     meaning: 'A bug in the agent.',
     fix: "Report it with the message and the agent's log.",
   },
-  'invalid-address': { meaning: 'The request names no IP address.', fix: asked },
+  'invalid-address': { meaning: 'The request names no IP address.', fix: correctRequest },
   'invalid-door': {
     meaning: 'The field `door` is not one of `cni`, `docker`, `grpc` and `manual`.',
-    fix: asked,
+    fix: correctRequest,
   },
   'invalid-family': {
     meaning: 'The address family is neither 4 nor 6.',
-    fix: asked,
+    fix: correctRequest,
   },
-  'invalid-id': { meaning: 'The id is empty or too long.', fix: asked },
-  'invalid-prefix': { meaning: 'The request names no prefix.', fix: asked },
+  'invalid-id': { meaning: 'The id is empty or too long.', fix: correctRequest },
+  'invalid-prefix': { meaning: 'The request names no prefix.', fix: correctRequest },
   'is-claimed': {
     meaning: "The prefix is a node's subnet.",
     fix: 'Run starling leave on its node, or starling evict.',
@@ -283,7 +283,7 @@ export const failures = {
   },
   'unknown-service': {
     meaning: 'There is no such service.',
-    fix: asked,
+    fix: correctRequest,
   },
   'unknown-target': {
     meaning: 'The target of the route is not the address of a node.',
@@ -321,4 +321,4 @@ export const failures = {
     meaning: 'The certificate pins another subnet.',
     fix: 'Restart the agent of that node, or sign a certificate without --prefix.',
   },
-} satisfies Readonly<Record<string, Failure>>
+} satisfies Readonly<Record<string, FailureDefinition>>

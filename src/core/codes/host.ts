@@ -1,20 +1,28 @@
 /** Codes about the host: its uplink, kernel, bridge, forwarding, firewall and disk. */
 
-import type { Blockage } from '../kernel/resources.ts'
-import type { UplinkLack } from '../kernel/uplink.ts'
+import type { FirewallBlockage } from '../kernel/resources.ts'
+import type { MissingUplinkReason } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
-import { losses, moduleFix } from '../text/kernel-modules.ts'
-import { listed } from '../text/listed.ts'
+import { missingModuleImpacts, moduleFixForError } from '../text/kernel-modules.ts'
+import { formatShortList } from '../text/listed.ts'
 import { nftCrashFix } from '../text/nft-crash.ts'
-import { type Description, error, event, info, problem, type Reported, warn } from './code.ts'
+import {
+  type CodeDescription,
+  defineEvent,
+  defineProblem,
+  error,
+  info,
+  type ReportedFacts,
+  warn,
+} from './code.ts'
 
 export const hostCodes = {
-  'uplink-located': event<{ name: string; nextHops: readonly string[] }>({
+  'uplink-located': defineEvent<{ name: string; nextHops: readonly string[] }>({
     meaning: 'The agent found, or changed, the interface that leads to other hosts.',
     examples: [{ name: 'eth0', nextHops: ['10.0.1.73'] }],
     describe: ({ name, nextHops }) => info(`next hop ${nextHops.join(', ')} on ${name}`),
   }),
-  'uplink-missing': problem<{ lack: UplinkLack }>({
+  'uplink-missing': defineProblem<{ lack: MissingUplinkReason }>({
     meaning:
       'No interface leads to the other hosts, several might, or `--interface` names none that exists. Others cannot route to this host.',
     examples: [
@@ -26,13 +34,13 @@ export const hostCodes = {
     check: '`ip -br address`',
     fix: 'Give an interface an address, or name the right one: `--interface` or `--next-hop`.',
   }),
-  'kernel-resync': event<{ reason: string }>({
+  'kernel-resync': defineEvent<{ reason: string }>({
     meaning:
       "The agent reads the kernel's routes again: somebody asked, or notifications were lost.",
     examples: [{ reason: 'asked for' }],
     describe: ({ reason }) => info(`reading the kernel's routes again: ${reason}`),
   }),
-  'kernel-unreadable': problem<{ reason: string }>({
+  'kernel-unreadable': defineProblem<{ reason: string }>({
     meaning: 'The kernel did not answer. Routes stay, but the agent does not notice changes.',
     examples: [{ reason: 'ENOBUFS' }],
     describe: ({ reason }) =>
@@ -42,7 +50,7 @@ export const hostCodes = {
       ),
     check: '`dmesg | tail`',
   }),
-  'kernel-forbidden': event({
+  'kernel-forbidden': defineEvent({
     meaning: 'The agent cannot write routes. Those in the kernel stay.',
     examples: [{}],
     describe: () =>
@@ -51,7 +59,7 @@ export const hostCodes = {
         'run as root or add the capability NET_ADMIN',
       ),
   }),
-  'monitor-died': problem<Reported>({
+  'monitor-died': defineProblem<ReportedFacts>({
     meaning:
       'The process that reads kernel notifications ended several times, usually for lack of memory. Until it is back, the agent reads routes at intervals.',
     examples: [{ subject: 'kernel monitor', reason: 'SIGKILL' }],
@@ -63,37 +71,37 @@ export const hostCodes = {
     check: '`dmesg | tail`',
     fix: 'Give the agent [more memory](../guides/operations.md#sizing) (`MemoryMax=`, `docker update --memory`).',
   }),
-  'bridge-configured': event<{ name: string; addresses: readonly string[] }>({
+  'bridge-configured': defineEvent<{ name: string; addresses: readonly string[] }>({
     meaning: 'The bridge is up, with the gateway addresses.',
     examples: [{ name: 'starling0', addresses: ['172.16.8.1/22'] }],
     describe: ({ name, addresses }) =>
       info(`bridge ${name} has ${addresses.join(', ') || 'no address'}`),
   }),
   /** `ports` are the ports that were reattached to the bridge `name`. */
-  'ports-restored': event<{ name: string; ports: readonly string[] }>({
+  'ports-restored': defineEvent<{ name: string; ports: readonly string[] }>({
     meaning:
       'Another program took containers off the bridge. The agent put them back within a second.',
     examples: [{ name: 'starling0', ports: ['veth7f3a'] }],
     describe: ({ name, ports }) =>
       warn(
-        `another program took ${listed(ports)} off ${name}: put back`,
+        `another program took ${formatShortList(ports)} off ${name}: put back`,
         'tell it to leave the bridge and its ports alone: starling doctor names NetworkManager and systemd-networkd',
       ),
   }),
-  'bridge-failed': problem<{ name: string; error: string }>({
+  'bridge-failed': defineProblem<{ name: string; error: string }>({
     meaning:
       'There is no bridge: something else has its name, or the kernel [lacks the module](../guides/troubleshooting.md#kernel-modules). New containers have no gateway.',
     examples: [{ name: 'starling0', error: 'EEXIST' }],
     describe: ({ name, error }) =>
       warn(
         `cannot set up bridge ${name}: ${error}`,
-        moduleFix(error, losses.bridge) ??
+        moduleFixForError(error, missingModuleImpacts.bridge) ??
           'fix the cause, or start with --bridge none; the agent tries again',
       ),
     check: '`ip -d link show starling0`',
     fix: 'Remove what has the name (`ip link delete starling0`), or set another `--bridge`.',
   }),
-  'tunnel-failed': problem<{ error: string }>({
+  'tunnel-failed': defineProblem<{ error: string }>({
     meaning:
       'The agent cannot set up the interface for tunnels. Without it, this host reaches no hosts behind routers.',
     examples: [
@@ -105,12 +113,13 @@ export const hostCodes = {
         `cannot set up the tunnel to hosts behind routers: ${error}`,
         /EEXIST|EADDRINUSE/.test(error)
           ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
-          : (moduleFix(error, losses.tunnel) ?? 'the agent tries again; dmesg may say more'),
+          : (moduleFixForError(error, missingModuleImpacts.tunnel) ??
+              'the agent tries again; dmesg may say more'),
       ),
     check: '`ip -d link show type vxlan`; `modprobe vxlan`',
     fix: 'Another VXLAN interface may have the port. Give all hosts another `tunnelPort`.',
   }),
-  'forwarding-off': problem<{ error: string }>({
+  'forwarding-off': defineProblem<{ error: string }>({
     meaning:
       'IP forwarding is off, and the agent cannot switch it on, as in a container. Containers reach nothing outside their host.',
     examples: [{ error: 'net.ipv4.ip_forward cannot be set to 1 (EROFS)' }],
@@ -123,7 +132,7 @@ export const hostCodes = {
     fix: '[Set it on the host](../guides/containers.md#prepare-the-host). The agent notices by itself.',
   }),
   /** `how` is `again` if another program had switched forwarding off. */
-  'forwarding-restored': event<{ settings: readonly string[]; how: 'first' | 'again' }>({
+  'forwarding-restored': defineEvent<{ settings: readonly string[]; how: 'first' | 'again' }>({
     meaning:
       'Normal at the first start on a host. Later: another process had switched forwarding off.',
     examples: (['first', 'again'] as const).map((how) => ({
@@ -138,7 +147,7 @@ export const hostCodes = {
             'find what sets it: grep -r forward /etc/sysctl.conf /etc/sysctl.d /etc/ufw',
           ),
   }),
-  'firewall-failed': problem<{ part: string; error: string; isProgramMissing?: true }>({
+  'firewall-failed': defineProblem<{ part: string; error: string; isProgramMissing?: true }>({
     meaning:
       '`nft` or `iptables` is missing or fails, the kernel [lacks a module](../guides/troubleshooting.md#kernel-modules), or [firewalld](../guides/firewall.md#firewalld) keeps its table to itself. Rules that exist stay in force. Without them containers may not reach the outside, or one another.',
     examples: [
@@ -153,13 +162,13 @@ export const hostCodes = {
           ? (firewallFixes[part] ?? installNft)
           : (nftCrashFix(error) ??
               legacyFix(error) ??
-              moduleFix(error, firewallLosses[part]) ??
+              moduleFixForError(error, firewallLosses[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
     fix: 'If the message says that a program is not there, install it or start without the setting. The agent tries again by itself.',
   }),
-  'forward-dropped': problem<{ bridge: string } & Blockage>({
+  'forward-dropped': defineProblem<{ bridge: string } & FirewallBlockage>({
     meaning:
       "The host's firewall drops all connections to or from containers of other hosts. dockerd and ufw set such a policy. Rules for some ports or addresses are [not reported](../guides/firewall.md#dropped-forwarding).",
     examples: [
@@ -188,7 +197,7 @@ export const hostCodes = {
     check: '`starling doctor`; `starling explain FROM TO`',
     fix: 'Start the agent with `--open-forward` if the message suggests it. Otherwise change the rule that it names.',
   }),
-  'sweep-failed': event<{ resource: string; error: string }>({
+  'sweep-failed': defineEvent<{ resource: string; error: string }>({
     meaning:
       'A feature is not in use, and the agent could not make sure that no earlier run left its rules or device.',
     examples: [{ resource: 'guard', error: 'nft did not end within 10 s' }],
@@ -198,7 +207,7 @@ export const hostCodes = {
         'the agent tries again',
       ),
   }),
-  'firewall-restored': event<{ part: string }>({
+  'firewall-restored': defineEvent<{ part: string }>({
     meaning: 'Another process changed our part of the firewall. The agent put it back at once.',
     examples: [{ part: 'masquerade' }, { part: 'opening' }, { part: 'tunnel' }],
     describe: ({ part }) =>
@@ -207,7 +216,7 @@ export const hostCodes = {
         'find what writes to the firewall: nft monitor',
       ),
   }),
-  'store-unwritable': problem<Reported>({
+  'store-unwritable': defineProblem<ReportedFacts>({
     meaning:
       'The state directory is full, read-only or hangs. Routes stay up to date; new claims wait, and a restart may forget the latest changes.',
     examples: [
@@ -239,8 +248,8 @@ const rules: Readonly<Record<string, string>> = {
 const rulesOf = (part: string): string => rules[part] ?? `the rules for ${part}`
 
 const firewallLosses: Readonly<Record<string, string>> = {
-  ...losses,
-  'kill-switch': losses.encryption,
+  ...missingModuleImpacts,
+  'kill-switch': missingModuleImpacts.encryption,
   dns: 'containers resolve no names',
 }
 
@@ -264,7 +273,7 @@ const firewallFixes: Readonly<Record<string, string>> = {
   dns: `${installNft}; or set dns to false`,
 }
 
-function uplinkMissing(lack: UplinkLack): Description {
+function uplinkMissing(lack: MissingUplinkReason): CodeDescription {
   switch (lack.type) {
     case 'none':
       return warn(

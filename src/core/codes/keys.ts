@@ -1,26 +1,34 @@
 /** Codes about a change of the cluster key. */
 
 import type { NodeId } from '../records/record.ts'
-import { listed } from '../text/listed.ts'
-import { event, info, name, node, otherName, problem, warn } from './code.ts'
+import { formatShortList } from '../text/listed.ts'
+import {
+  defineEvent,
+  defineProblem,
+  exampleName,
+  exampleNodeId,
+  exampleOtherName,
+  info,
+  warn,
+} from './code.ts'
 
 const line = 'the line that starling key rotate printed'
 
 export const keyCodes = {
   /** `absent`: nodes that have no record, because they were away for so long that their subnets were freed. */
-  'key-rotating': problem<{
+  'key-rotating': defineProblem<{
     nodes: readonly string[]
     absent: readonly { id: string; name: string }[]
   }>({
     meaning:
       'This host has a [new cluster key](../guides/security.md#change-the-key), and accepts the old key from the hosts that have not switched.',
     examples: [
-      { nodes: [name, otherName], absent: [] },
-      { nodes: [], absent: [{ id: node, name }] },
+      { nodes: [exampleName, exampleOtherName], absent: [] },
+      { nodes: [], absent: [{ id: exampleNodeId, name: exampleName }] },
     ],
     describe: ({ nodes, absent }) =>
       warn(
-        `the old cluster key is still in use on ${listed([...nodes, ...absent.map(({ name }) => name)])}`,
+        `the old cluster key is still in use on ${formatShortList([...nodes, ...absent.map(({ name }) => name)])}`,
         nodes.length > 0
           ? `there, run ${line} (starling key show prints it again)`
           : `when ${absent[0]?.name} returns, run ${line} there; if it is gone for good: starling evict ${absent[0]?.id}`,
@@ -28,31 +36,31 @@ export const keyCodes = {
     check: '`starling status --cluster`',
     fix: 'Upgrade a host that lacks the command. If you do not know one of the hosts, lock it out with `starling key rotate --without NODE`.',
   }),
-  'key-outdated': problem<{ nodes: readonly string[] }>({
+  'key-outdated': defineProblem<{ nodes: readonly string[] }>({
     meaning:
       'Other hosts have a newer cluster key. Until this host switches too, it still admits the hosts that they have locked out.',
-    examples: [{ nodes: [name] }],
+    examples: [{ nodes: [exampleName] }],
     describe: ({ nodes }) =>
       warn(
-        `this host lacks the new cluster key of ${listed(nodes)}`,
+        `this host lacks the new cluster key of ${formatShortList(nodes)}`,
         `here, run ${line} (starling key show prints it again on ${nodes[0]})`,
       ),
     check: '`starling status` on one of those hosts',
   }),
-  'key-switched': event({
+  'key-switched': defineEvent({
     meaning: 'The operator has given this host a new cluster key.',
     examples: [{}],
     describe: () => info('switched to a new cluster key'),
   }),
-  'key-retired': event({
+  'key-retired': defineEvent({
     meaning: 'Every host has the new cluster key. The old key and its invitations no longer work.',
     examples: [{}],
     describe: () => info('all hosts have the new cluster key, so the old key no longer works'),
   }),
-  'node-locked-out': event<{ node: NodeId; name: string }>({
+  'node-locked-out': defineEvent<{ node: NodeId; name: string }>({
     meaning:
       'A node was named in `starling key rotate --without NODE`, or joined with the old key after that command. Its routes and connections are gone.',
-    examples: [{ node, name }],
+    examples: [{ node: exampleNodeId, name: exampleName }],
     describe: ({ node, name }) => info(`locked out ${name} (${node})`),
   }),
 }

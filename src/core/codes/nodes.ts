@@ -1,26 +1,26 @@
 /** Codes about nodes: joining, connections, failures, and invalid records. */
 
-import type { Failing, NodeId } from '../records/record.ts'
-import { listed } from '../text/listed.ts'
+import type { NodeFailureState, NodeId } from '../records/record.ts'
+import { formatShortList } from '../text/listed.ts'
 import {
-  type Description,
+  type CodeDescription,
+  defineEvent,
+  defineProblem,
   error,
-  event,
+  exampleHostAddress,
+  exampleName,
+  exampleNodeId,
+  exampleOtherName,
+  exampleOtherNodeId,
+  examplePool,
+  exampleRemoteAddress,
   info,
-  name,
-  node,
-  other,
-  otherName,
-  pool,
-  problem,
-  type Reported,
-  subject,
-  via,
+  type ReportedFacts,
   warn,
 } from './code.ts'
 
 /** How this node came to consider itself in sync. `nobody-heard` means that no other node was discovered on the LAN. */
-export type InSyncBy = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
+export type InSyncReason = 'peer' | 'no-seeds' | 'seeds-are-self' | 'nobody-heard' | 'timeout'
 
 const copyFix = (where: string): string =>
   `on ${where}, stop the agent, remove its whole state directory and start it again`
@@ -32,7 +32,7 @@ const copyFix = (where: string): string =>
 type NodeDown = Readonly<{
   node: NodeId
   name: string
-  state: Failing
+  state: NodeFailureState
   by: readonly string[]
   isHidden?: true
   successor?: NodeId
@@ -41,13 +41,13 @@ type NodeDown = Readonly<{
 }>
 
 export const nodeCodes = {
-  'in-sync': event<{ by: InSyncBy }>({
+  'in-sync': defineEvent<{ by: InSyncReason }>({
     meaning: 'Once after each start: the agent knows the cluster, and removes stale routes.',
     examples: [{ by: 'peer' }],
     describe: ({ by }) =>
       info(`in sync (${by}): from now on, starling removes its routes that nobody announces`),
   }),
-  'joined-alone': problem<{ waitedMs: number }>({
+  'joined-alone': defineProblem<{ waitedMs: number }>({
     meaning:
       'No seed answered in time, so this node claimed a subnet alone, and may lose it when clusters merge. On the first host this ends when a second joins.',
     examples: [{ waitedMs: 30_000 }],
@@ -62,7 +62,7 @@ export const nodeCodes = {
    * A seed accepts TCP but fails the handshake. A cluster may exist there and hold the subnet that this node would
    * claim.
    */
-  'join-held': problem<{ seeds: readonly string[] }>({
+  'join-held': defineProblem<{ seeds: readonly string[] }>({
     meaning:
       'A seed accepts TCP, or Kubernetes lists it as a Ready node with starling, but no handshake has succeeded. A new node claims no subnet meanwhile; one with a subnet keeps it.',
     examples: [{ seeds: ['10.0.1.71', '10.0.1.72'] }],
@@ -73,7 +73,7 @@ export const nodeCodes = {
       ),
     check: '`starling status` on a seed',
   }),
-  'seed-unreachable': problem<Reported>({
+  'seed-unreachable': defineProblem<ReportedFacts>({
     meaning:
       'The seed is down, runs no agent, or is behind a firewall. Once this node has found its cluster, only a seed with the address of a node is reported.',
     examples: [{ subject: '10.0.1.72', reason: 'connection refused: no agent listens there' }],
@@ -84,7 +84,7 @@ export const nodeCodes = {
       ),
     check: '`ip route get 10.0.1.72`',
   }),
-  'seed-unresolvable': problem<Reported>({
+  'seed-unresolvable': defineProblem<ReportedFacts>({
     meaning:
       'The seed has no address in DNS or /etc/hosts. Reported until this node has found its cluster.',
     examples: [{ subject: 'nobody.invalid', reason: 'no name server answers for nobody.invalid' }],
@@ -96,12 +96,16 @@ export const nodeCodes = {
     check: '`getent hosts NAME`',
   }),
   /** `heard`: the peer was discovered on the LAN, not configured. */
-  'handshake-failed': problem<Reported & { heard?: true; keysDiffer?: true }>({
+  'handshake-failed': defineProblem<ReportedFacts & { heard?: true; keysDiffer?: true }>({
     meaning:
       'Something accepts TCP at that address, but the handshake is slow or fails. The message says what the agent saw. Timeouts are common while many agents start on busy hosts.',
     examples: [
-      { subject, reason: 'the host answers, but the handshake timed out' },
-      { subject, reason: 'it asks for a cluster key, and this node has none', keysDiffer: true },
+      { subject: exampleHostAddress, reason: 'the host answers, but the handshake timed out' },
+      {
+        subject: exampleHostAddress,
+        reason: 'it asks for a cluster key, and this node has none',
+        keysDiffer: true,
+      },
     ],
     describe: ({ subject, reason, keysDiffer }) =>
       warn(
@@ -113,7 +117,7 @@ export const nodeCodes = {
     check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
     fix: 'If the message names the cluster key, give both hosts the same one. If no agent belongs there, remove the seed.',
   }),
-  'dial-forbidden': problem<Reported>({
+  'dial-forbidden': defineProblem<ReportedFacts>({
     meaning:
       "A node's record names an address outside `dialNetworks`. That node can still connect to this one.",
     examples: [
@@ -127,20 +131,20 @@ export const nodeCodes = {
     check: '`starling peers`',
     fix: 'If the network is yours, add it on all hosts. If not, find the node that names it.',
   }),
-  'peer-connected': event<{ peer: NodeId; address: string }>({
+  'peer-connected': defineEvent<{ peer: NodeId; address: string }>({
     meaning: 'This node is connected to another.',
-    examples: [{ peer: node, address: '/ip4/10.0.1.73/tcp/7871' }],
+    examples: [{ peer: exampleNodeId, address: '/ip4/10.0.1.73/tcp/7871' }],
     describe: ({ peer, address }) => info(`connected to ${peer} at ${address}`),
   }),
-  'peer-disconnected': event<{ peer: NodeId }>({
+  'peer-disconnected': defineEvent<{ peer: NodeId }>({
     meaning: 'A connection ended. Routes stay; `node-down` follows if the node is gone.',
-    examples: [{ peer: node }],
+    examples: [{ peer: exampleNodeId }],
     describe: ({ peer }) => info(`connection to ${peer} closed`),
   }),
   /** `reason`: what the peer sent too much of. */
-  'peer-flooding': problem<Reported>({
+  'peer-flooding': defineProblem<ReportedFacts>({
     meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
-    examples: [{ subject, reason: 'forged signatures' }],
+    examples: [{ subject: exampleHostAddress, reason: 'forged signatures' }],
     describe: ({ subject, reason }) =>
       warn(
         `${subject} sends more ${reason} than it may: the excess is ignored`,
@@ -148,52 +152,52 @@ export const nodeCodes = {
       ),
     check: '`starling peers`',
   }),
-  'node-joined': event<{ node: NodeId; name: string }>({
+  'node-joined': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A new node is part of the cluster.',
-    examples: [{ node, name }],
+    examples: [{ node: exampleNodeId, name: exampleName }],
     describe: ({ name }) => info(`node ${name} joined`),
   }),
-  'node-claimed': event<{ node: NodeId; name: string; prefix: string }>({
+  'node-claimed': defineEvent<{ node: NodeId; name: string; prefix: string }>({
     meaning: 'Another node has a subnet; a route to it follows.',
-    examples: [{ node, name, prefix: '172.16.8.0/22' }],
+    examples: [{ node: exampleNodeId, name: exampleName, prefix: '172.16.8.0/22' }],
     describe: ({ name, prefix }) => info(`node ${name} has subnet ${prefix}`),
   }),
-  'node-left': event<{ node: NodeId; name: string }>({
+  'node-left': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node left by `starling leave`. Its subnet is free.',
-    examples: [{ node, name }],
+    examples: [{ node: exampleNodeId, name: exampleName }],
     describe: ({ name }) => info(`node ${name} left`),
   }),
-  'node-evicted': event<{ node: NodeId; name: string; author: NodeId }>({
+  'node-evicted': defineEvent<{ node: NodeId; name: string; author: NodeId }>({
     meaning: 'A node was evicted. Its subnet is free.',
-    examples: [{ node, name, author: other }],
+    examples: [{ node: exampleNodeId, name: exampleName, author: exampleOtherNodeId }],
     describe: ({ name, author }) => warn(`node ${name} was evicted by ${author}`, ''),
   }),
-  'node-down': problem<NodeDown>({
+  'node-down': defineProblem<NodeDown>({
     meaning: 'The agent of a node is down, its host is silent, or another node has its address.',
     examples: [
       ...(['agent-down', 'host-down', 'displaced'] as const).map((state) => ({
-        node,
-        name,
+        node: exampleNodeId,
+        name: exampleName,
         state,
         by: ['h1', 'h2'],
       })),
-      { node, name, state: 'agent-down', by: ['h1'], isHidden: true },
-      ...[name, 'h4'].map((successorName) => ({
-        node,
-        name,
+      { node: exampleNodeId, name: exampleName, state: 'agent-down', by: ['h1'], isHidden: true },
+      ...[exampleName, 'h4'].map((successorName) => ({
+        node: exampleNodeId,
+        name: exampleName,
         state: 'displaced' as const,
         by: ['h1'],
-        successor: node,
+        successor: exampleNodeId,
         successorName,
         at: '10.0.1.73',
       })),
     ],
     describe: (note) =>
       note.state === 'displaced'
-        ? displaced(note, `found by ${listed(note.by)}`)
+        ? displaced(note, `found by ${formatShortList(note.by)}`)
         : down[note.isHidden && note.state === 'agent-down' ? 'hidden' : note.state](
             note,
-            `found by ${listed(note.by)}`,
+            `found by ${formatShortList(note.by)}`,
           ),
     check: '`starling peers` says since when',
     fix: 'Start the agent, or bring the host back. If it is [gone for good](../guides/troubleshooting.md#a-node-that-does-not-answer), run `starling evict NODE`.',
@@ -202,7 +206,7 @@ export const nodeCodes = {
    * `names` and `nodes` list the nodes that are due for eviction, in the same order. `living` counts how many of the
    * `known` nodes respond.
    */
-  'reclaim-held': problem<{
+  'reclaim-held': defineProblem<{
     names: readonly string[]
     nodes: readonly NodeId[]
     living: number
@@ -210,21 +214,23 @@ export const nodeCodes = {
   }>({
     meaning:
       'Hosts have been gone long enough to lose their subnets, but this node reaches too few others to evict them: it may be the one that is cut off.',
-    examples: [{ names: ['h3', 'h4'], nodes: [node, other], living: 2, known: 4 }],
+    examples: [
+      { names: ['h3', 'h4'], nodes: [exampleNodeId, exampleOtherNodeId], living: 2, known: 4 },
+    ],
     describe: ({ names, nodes, living, known }) =>
       warn(
-        `the subnets of ${listed(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
-        `for each host that is gone for good, run its command: ${listed(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
+        `the subnets of ${formatShortList(names)} are not reclaimed: too few nodes answer (${living} of ${known})`,
+        `for each host that is gone for good, run its command: ${formatShortList(nodes.map((node, at) => `${evict(node)} for ${names[at]}`))}`,
       ),
     check: '`starling peers` shows which hosts are down, and since when',
   }),
-  'node-back': event<{ node: NodeId; name: string }>({
+  'node-back': defineEvent<{ node: NodeId; name: string }>({
     meaning: 'A node that was down answers again.',
-    examples: [{ node, name }],
+    examples: [{ node: exampleNodeId, name: exampleName }],
     describe: ({ name }) => info(`node ${name} is back`),
   }),
   /** `by` names the nodes that reported this node as unreachable. */
-  'missed-by-others': event<{ incarnation: number; by: readonly string[] }>({
+  'missed-by-others': defineEvent<{ incarnation: number; by: readonly string[] }>({
     meaning:
       'For a moment other nodes did not reach this one, and its routes may have been unreachable.',
     examples: [
@@ -235,11 +241,11 @@ export const nodeCodes = {
       warn(
         by.length === 0
           ? `this node reached nobody for a while: back with incarnation ${incarnation}`
-          : `${listed(by)} did not reach this node: answered with incarnation ${incarnation}`,
+          : `${formatShortList(by)} did not reach this node: answered with incarnation ${incarnation}`,
         'unless this host was suspended or cut off a moment ago, look at its network',
       ),
   }),
-  refuted: event<{ incarnation: number; what: 'eviction' | 'older-self' | 'twin' }>({
+  refuted: defineEvent<{ incarnation: number; what: 'eviction' | 'older-self' | 'twin' }>({
     meaning: 'Others had an eviction or an old record of this node, which has contradicted them.',
     examples: [{ incarnation: 5, what: 'eviction' }],
     describe: ({ incarnation, what }) =>
@@ -248,7 +254,7 @@ export const nodeCodes = {
         '',
       ),
   }),
-  'duplicate-identity': problem<{
+  'duplicate-identity': defineProblem<{
     name: string
     /** The addresses of the other host and of this one. */
     at: string
@@ -258,8 +264,8 @@ export const nodeCodes = {
     meaning:
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. One of them continues, and the other takes no part in the cluster until you remove its state. The host that the cluster [has long known](../internals/design.md#copied-identities) as the node is the one that continues.',
     examples: [
-      { name, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
-      { name, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
+      { name: exampleName, at: '10.0.1.79', here: '10.0.1.73', yielding: false },
+      { name: exampleName, at: '10.0.1.73', here: '10.0.1.79', yielding: true },
     ],
     describe: ({ at, here, yielding }) =>
       yielding
@@ -272,10 +278,10 @@ export const nodeCodes = {
     fix: 'On the host that takes no part, stop the agent, remove its whole state directory and start it again.',
   }),
   /** `at`: the known addresses of both hosts. */
-  'node-twice': problem<{ node: NodeId; name: string; at: string }>({
+  'node-twice': defineProblem<{ node: NodeId; name: string; at: string }>({
     meaning:
       'Two hosts have one identity, because a state directory was copied, as with a cloned disk. Routes lead to one of the two. Without its state the copy becomes a new node.',
-    examples: [{ node, name, at: '10.0.1.73 and 10.0.1.79' }],
+    examples: [{ node: exampleNodeId, name: exampleName, at: '10.0.1.73 and 10.0.1.79' }],
     describe: ({ name, at }) =>
       warn(
         `node ${name} runs twice with one identity, at ${at}: a copied state directory`,
@@ -284,10 +290,12 @@ export const nodeCodes = {
     check: '`starling status` on both hosts',
   }),
   /** `node`: the first node beyond the limit. */
-  'nodes-full': problem<{ most: number; node: NodeId; from: NodeId; via: string }>({
+  'nodes-full': defineProblem<{ most: number; node: NodeId; from: NodeId; via: string }>({
     meaning:
       'There are more nodes than `nodesMax`, or somebody invents some. This node has no routes to the excess.',
-    examples: [{ most: 4096, node, from: other, via }],
+    examples: [
+      { most: 4096, node: exampleNodeId, from: exampleOtherNodeId, via: exampleRemoteAddress },
+    ],
     describe: ({ most, node, from, via }) =>
       warn(
         `${most} nodes are known, as many as nodesMax allows: further ones are ignored, the first of them ${node} (reported by ${from}${via === '' ? '' : ` at ${via}`})`,
@@ -295,27 +303,27 @@ export const nodeCodes = {
       ),
     check: '`starling peers | wc -l`',
   }),
-  'lists-missing': problem<{ nodes: readonly string[]; why: 'not-sent' | 'no-room' }>({
+  'lists-missing': defineProblem<{ nodes: readonly string[]; why: 'not-sent' | 'no-room' }>({
     meaning:
       'For 30 s, this host has been unable to get the present names, members or services of these nodes. It uses the last ones that it got.',
     examples: [
-      { nodes: [otherName], why: 'not-sent' },
-      { nodes: [otherName], why: 'no-room' },
+      { nodes: [exampleOtherName], why: 'not-sent' },
+      { nodes: [exampleOtherName], why: 'no-room' },
     ],
     fix: 'if no peer sends the lists, check the connections with `starling peers`. If there is no room, evict nodes that are not yours, or split the cluster',
     describe: ({ nodes, why }) =>
       why === 'not-sent'
         ? warn(
-            `what this host knows about the containers of ${listed(nodes)} is out of date, because no peer sends their lists`,
+            `what this host knows about the containers of ${formatShortList(nodes)} is out of date, because no peer sends their lists`,
             'check with starling peers that this host is connected to them, or to a host that is',
           )
         : warn(
-            `what this host knows about the containers of ${listed(nodes)} is out of date, because the lists of all nodes exceed 256 MB`,
+            `what this host knows about the containers of ${formatShortList(nodes)} is out of date, because the lists of all nodes exceed 256 MB`,
             'evict nodes that are not yours (starling peers), or split the cluster',
           ),
     check: '`starling status --cluster`',
   }),
-  'eviction-pending': problem<{
+  'eviction-pending': defineProblem<{
     node: NodeId
     name: string
     author: NodeId
@@ -328,8 +336,23 @@ export const nodeCodes = {
   }>({
     meaning: 'An eviction frees the subnet of a node soon, unless the node answers first.',
     examples: [
-      { node, name, author: other, authorName: otherName, inMs: 59_000, via },
-      { node, name, author: other, authorName: otherName, inMs: 59_000, via: '', isOwn: true },
+      {
+        node: exampleNodeId,
+        name: exampleName,
+        author: exampleOtherNodeId,
+        authorName: exampleOtherName,
+        inMs: 59_000,
+        via: exampleRemoteAddress,
+      },
+      {
+        node: exampleNodeId,
+        name: exampleName,
+        author: exampleOtherNodeId,
+        authorName: exampleOtherName,
+        inMs: 59_000,
+        via: '',
+        isOwn: true,
+      },
     ],
     describe: (note) => {
       const when = `this takes effect ${Math.ceil(note.inMs / 1000)} s after the first report, unless the node answers`
@@ -346,7 +369,7 @@ export const nodeCodes = {
     check: '`starling peers`',
     fix: "Wait, or start the node's agent to cancel the eviction. If nobody meant it, look at the host that evicted the node.",
   }),
-  'eviction-refused': problem<{
+  'eviction-refused': defineProblem<{
     node: NodeId
     name: string
     author: NodeId
@@ -354,7 +377,15 @@ export const nodeCodes = {
     via: string
   }>({
     meaning: 'Another host evicted a node that is connected to this one, which ignores that.',
-    examples: [{ node, name, author: other, authorName: otherName, via }],
+    examples: [
+      {
+        node: exampleNodeId,
+        name: exampleName,
+        author: exampleOtherNodeId,
+        authorName: exampleOtherName,
+        via: exampleRemoteAddress,
+      },
+    ],
     describe: (note) =>
       warn(
         `eviction of ${note.name} by ${authorText(note)} is refused: it is alive`,
@@ -362,10 +393,10 @@ export const nodeCodes = {
       ),
     check: '`starling peers`',
   }),
-  'entry-rejected': problem<{ from: NodeId; why: string }>({
+  'entry-rejected': defineProblem<{ from: NodeId; why: string }>({
     meaning:
       "A record has another cluster's name, a subnet outside its own pool, or two subnets of one pool. It may be [forged](../guides/security.md). This node ignores it.",
-    examples: [{ from: node, why: 'foreign-cluster' }],
+    examples: [{ from: exampleNodeId, why: 'foreign-cluster' }],
     describe: ({ from, why }) =>
       warn(
         `rejected a record that ${from} sent: ${why}`,
@@ -373,9 +404,16 @@ export const nodeCodes = {
       ),
     check: '`starling peers --json` shows versions',
   }),
-  'pool-mismatch': problem<{ node: NodeId; name: string; theirs: string; ours: string }>({
+  'pool-mismatch': defineProblem<{ node: NodeId; name: string; theirs: string; ours: string }>({
     meaning: 'Two hosts differ in pool or prefix length. Each may refuse routes to the other.',
-    examples: [{ node, name, theirs: '10.64.0.0/12 divided into /22', ours: pool }],
+    examples: [
+      {
+        node: exampleNodeId,
+        name: exampleName,
+        theirs: '10.64.0.0/12 divided into /22',
+        ours: examplePool,
+      },
+    ],
     describe: ({ name, theirs, ours }) =>
       warn(
         `node ${name} uses pool ${theirs}, this node ${ours}`,
@@ -384,7 +422,7 @@ export const nodeCodes = {
     check: '`starling config` on both hosts',
     fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](../guides/operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
   }),
-  'clock-skew': problem<{
+  'clock-skew': defineProblem<{
     /** Undefined for this node's own clock, compared with those of most peers. */
     node: NodeId | undefined
     name: string
@@ -394,8 +432,8 @@ export const nodeCodes = {
     meaning:
       "A host's clock is 5 s or more off. Routes do not depend on it; certificates and the times in logs do.",
     examples: [
-      { node, name, aheadMs: -90_000 },
-      { node: undefined, name: otherName, aheadMs: 90_000 },
+      { node: exampleNodeId, name: exampleName, aheadMs: -90_000 },
+      { node: undefined, name: exampleOtherName, aheadMs: 90_000 },
     ],
     describe: ({ node, name, aheadMs }) =>
       warn(
@@ -405,10 +443,10 @@ export const nodeCodes = {
     check: '`date` on both hosts',
   }),
   /** `node` is undefined for this node's own clock. */
-  'clock-unset': problem<{ node: NodeId | undefined; name: string }>({
+  'clock-unset': defineProblem<{ node: NodeId | undefined; name: string }>({
     meaning:
       "A host's clock showed a date before 2020 when its agent started. If another node claims the same subnet, this host loses it.",
-    examples: [{ node, name }],
+    examples: [{ node: exampleNodeId, name: exampleName }],
     describe: ({ node, name }) =>
       warn(
         `the clock of ${node === undefined ? 'this host' : name} was never set: its subnet goes to any other node that claims it`,
@@ -416,7 +454,7 @@ export const nodeCodes = {
       ),
     check: '`date` on that host',
   }),
-  'trouble-over': event<{ was: string; subject: string }>({
+  'trouble-over': defineEvent<{ was: string; subject: string }>({
     meaning: 'The problem `was` has ended.',
     examples: [{ was: 'seed-unreachable', subject: '10.0.1.72' }],
     describe: ({ was, subject }) => info(`${was} is over for ${subject}`),
@@ -440,7 +478,10 @@ function authorText({
 const evict = (node: NodeId): string => `starling evict ${node}`
 
 const down: Readonly<
-  Record<Exclude<Failing, 'displaced'> | 'hidden', (note: NodeDown, found: string) => Description>
+  Record<
+    Exclude<NodeFailureState, 'displaced'> | 'hidden',
+    (note: NodeDown, found: string) => CodeDescription
+  >
 > = {
   'agent-down': ({ node, name }, found) =>
     warn(
@@ -459,7 +500,10 @@ const down: Readonly<
     ),
 }
 
-function displaced({ name, successorName = '', at = '' }: NodeDown, found: string): Description {
+function displaced(
+  { name, successorName = '', at = '' }: NodeDown,
+  found: string,
+): CodeDescription {
   if (successorName === name) {
     const message = `${name} (${at}) was set up anew, and its former subnet is about to be freed (${found})`
     return { ...info(message), fix: 'wait: this ends within seconds' }

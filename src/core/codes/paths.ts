@@ -1,33 +1,46 @@
 /** Codes about the paths to other hosts. */
 
-import type { WrapReason } from '../kernel/route.ts'
+import type { EncapsulationReason } from '../kernel/route.ts'
 import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
-import type { Nat, OffLink, PathSubject, TunnelLack } from '../paths/findings.ts'
-import type { Silence } from '../paths/probe.ts'
+import type { NatFinding, NoTunnelReason, OffLinkNextHop, PathSubject } from '../paths/findings.ts'
+import type { PathSilenceReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
-import { pathText } from '../text/path.ts'
-import { event, info, name, node, prefix, problem, warn } from './code.ts'
+import { describePath } from '../text/path.ts'
+import {
+  defineEvent,
+  defineProblem,
+  exampleName,
+  exampleNodeId,
+  examplePrefix,
+  info,
+  warn,
+} from './code.ts'
 
-const subject = { node, name, prefix }
-const offLink = { prefix, nextHop: '192.0.2.9', origin: node, port: 4790 } as const
+const subject = { node: exampleNodeId, name: exampleName, prefix: examplePrefix }
+const offLink = {
+  prefix: examplePrefix,
+  nextHop: '192.0.2.9',
+  origin: exampleNodeId,
+  port: 4790,
+} as const
 
 /** Describes a path that gets no replies. `port` is the UDP port of the tunnel that was also tried, or 0. */
 type PathSilence = Readonly<
   {
-    silence: Silence
+    silence: PathSilenceReason
     port: number
     /** Why no tunnel was tried. */
-    lack?: TunnelLack
+    lack?: NoTunnelReason
     /** The MTU of the underlay, if it is too small for a tunnel. */
     mtu?: number
   } & PathSubject &
-    Partial<Nat>
+    Partial<NatFinding>
 >
 
 export const pathCodes = {
-  'path-changed': event<
-    { endpoint: string; mtu: number; wrapped?: WrapReason; relay?: string } & PathSubject
+  'path-changed': defineEvent<
+    { endpoint: string; mtu: number; wrapped?: EncapsulationReason; relay?: string } & PathSubject
   >({
     meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
     examples: [
@@ -35,9 +48,9 @@ export const pathCodes = {
       { ...subject, endpoint: '10.0.1.73', mtu: 1500 },
     ],
     describe: ({ name, prefix, mtu, ...path }) =>
-      info(`the path to ${prefix} of ${name} is now ${pathText(path)}, with MTU ${mtu}`),
+      info(`the path to ${prefix} of ${name} is now ${describePath(path)}, with MTU ${mtu}`),
   }),
-  'path-silent': problem<PathSilence>({
+  'path-silent': defineProblem<PathSilence>({
     meaning:
       'The other host is on this LAN and its agent runs, but no packets pass between the two subnets. The route stays.',
     examples: [
@@ -55,7 +68,7 @@ export const pathCodes = {
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
   /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
-  'path-mtu': problem<{ measured: number; mtu: number; isSetting: boolean } & PathSubject>({
+  'path-mtu': defineProblem<{ measured: number; mtu: number; isSetting: boolean } & PathSubject>({
     meaning:
       'The route allows larger packets than the path carries, so connections open and then stall.',
     examples: [
@@ -72,7 +85,7 @@ export const pathCodes = {
     check: '`tracepath` to the other host',
     fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
   }),
-  'probes-blocked': problem<{ error: string } & PathSubject>({
+  'probes-blocked': defineProblem<{ error: string } & PathSubject>({
     meaning:
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
     examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],
@@ -83,7 +96,7 @@ export const pathCodes = {
       ),
     check: '`nft list ruleset` and `ss -ulpn`',
   }),
-  'probes-overrun': problem<{ port: number }>({
+  'probes-overrun': defineProblem<{ port: number }>({
     meaning:
       'For 10 s or more the agent has lacked CPU time, or its probe port has been flooded, so a lost probe proves nothing. Paths stay as they are, and nobody knows whether packets pass. The problem ends 10 s after the agent has caught up.',
     examples: [{ port: 7871 }],
@@ -94,7 +107,7 @@ export const pathCodes = {
       ),
     check: '`top` and `tcpdump -ni any udp port 7871`',
   }),
-  'route-off-link': problem<{ prefix: string; origin: NodeId } & OffLink>({
+  'route-off-link': defineProblem<{ prefix: string; origin: NodeId } & OffLinkNextHop>({
     meaning:
       'The next hop of the route is behind a router, and no tunnel leads there, or nothing answers through it. The route through a silent tunnel stays.',
     examples: [
@@ -144,7 +157,7 @@ function fallbackTexts(note: PathSilence): Texts {
     : lackTexts({ ...note, lack })
 }
 
-function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string }): Texts {
+function lackTexts(offLink: Omit<OffLinkNextHop, 'nextHop'> & { readonly prefix: string }): Texts {
   const { lack, port, mtu, prefix } = offLink
   switch (lack) {
     case undefined:
@@ -182,7 +195,7 @@ function lackTexts(offLink: Omit<OffLink, 'nextHop'> & { readonly prefix: string
   }
 }
 
-function silentFix({ silence, port }: Omit<OffLink, 'nextHop'>): string {
+function silentFix({ silence, port }: Omit<OffLinkNextHop, 'nextHop'>): string {
   if (silence === 'unrouted') return 'run starling status on that host, which has no route back'
   const open = silence === 'unreached' ? `${reachAgent}, and ${openPort(port)}` : openPort(port)
   return `a firewall may drop the packets: ${open}`
@@ -190,7 +203,7 @@ function silentFix({ silence, port }: Omit<OffLink, 'nextHop'>): string {
 
 const reachAgent = "let the agents' TCP port pass between the two hosts"
 
-function natTexts({ nat, seenAt }: Partial<Nat>): Texts {
+function natTexts({ nat, seenAt }: Partial<NatFinding>): Texts {
   const host = nat === 'here' ? 'this host' : 'that host'
   return [
     `${host} is behind NAT, at ${seenAt}`,

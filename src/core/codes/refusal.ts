@@ -3,7 +3,7 @@
 import { unreachable } from '../step/invariant.ts'
 
 /** Why this host does not install a route that another node announces. */
-export type Refusal =
+export type RouteRefusal =
   /** The prefix is outside the accept list, or too broad. */
   | 'accept-list'
   /** The claim is outside this node's pools, or has another prefix length. */
@@ -26,7 +26,7 @@ export type Refusal =
   /** The limit on routes to announced prefixes is reached. */
   | 'no-room'
 
-export function refusalText(why: Refusal, by = ''): string {
+export function describeRouteRefusal(why: RouteRefusal, by = ''): string {
   switch (why) {
     case 'accept-list':
       return 'it is not on the accept list'

@@ -2,14 +2,22 @@
 
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
-import { event, info, name, node, prefix, problem, warn } from './code.ts'
-import { type Refusal, refusalText } from './refusal.ts'
+import {
+  defineEvent,
+  defineProblem,
+  exampleName,
+  exampleNodeId,
+  examplePrefix,
+  info,
+  warn,
+} from './code.ts'
+import { describeRouteRefusal, type RouteRefusal } from './refusal.ts'
 
 type RefusedRoute = Readonly<{
   prefix: string
   origin: NodeId
   kind: 'claim' | 'extra' | 'kept'
-  why: Refusal
+  why: RouteRefusal
   name?: string
   /** What the route would conflict with. */
   by?: string
@@ -33,26 +41,26 @@ type Shadowing = Readonly<{
 }>
 
 export const routeCodes = {
-  'routes-written': event<{ added: number; removed: number }>({
+  'routes-written': defineEvent<{ added: number; removed: number }>({
     meaning: 'The agent added routes to the kernel, or removed some.',
     examples: [{ added: 3, removed: 1 }],
     describe: ({ added, removed }) => info(`wrote routes: ${added} added, ${removed} removed`),
   }),
   /** `more`: how many other routes changed at the same moment. */
-  'route-drifted': event<{ prefix: string; by: 'removed' | 'changed'; more: number }>({
+  'route-drifted': defineEvent<{ prefix: string; by: 'removed' | 'changed'; more: number }>({
     meaning:
       'Another process changed our routes. The agent put them back at once; packets in between may be lost.',
-    examples: [{ prefix, by: 'removed', more: 2 }],
+    examples: [{ prefix: examplePrefix, by: 'removed', more: 2 }],
     describe: ({ prefix, by, more }) =>
       warn(
         `another process ${by} route ${prefix}${more > 0 ? ` and ${more} more` : ''}: put back`,
         'find what writes to the route table: ip monitor route',
       ),
   }),
-  'route-alien': problem<{ prefix: string; origin: NodeId }>({
+  'route-alien': defineProblem<{ prefix: string; origin: NodeId }>({
     meaning:
       "Packets follow another program's route to that prefix, which the agent never touches.",
-    examples: [{ prefix, origin: node }],
+    examples: [{ prefix: examplePrefix, origin: exampleNodeId }],
     describe: ({ prefix }) =>
       warn(
         `route ${prefix} is blocked by a route that is not ours`,
@@ -60,9 +68,9 @@ export const routeCodes = {
       ),
     check: '`ip monitor route` shows if it comes back',
   }),
-  'route-dead': problem<{ prefix: string }>({
+  'route-dead': defineProblem<{ prefix: string }>({
     meaning: 'The interface of the route has no carrier.',
-    examples: [{ prefix }],
+    examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
       warn(
         `route ${prefix} is in the kernel, but its link is down`,
@@ -70,9 +78,9 @@ export const routeCodes = {
       ),
     check: '`ip -br link`',
   }),
-  'route-failed': problem<{ prefix: string; error: string }>({
+  'route-failed': defineProblem<{ prefix: string; error: string }>({
     meaning: 'The kernel refused the route.',
-    examples: [{ prefix, error: 'ENOMEM' }],
+    examples: [{ prefix: examplePrefix, error: 'ENOMEM' }],
     describe: ({ prefix, error }) =>
       warn(
         `the kernel refused route ${prefix}: ${error}`,
@@ -81,21 +89,21 @@ export const routeCodes = {
     check: '`dmesg | tail`',
     fix: 'ENOMEM means memory or `net.ipv6.route.max_size`, EPERM the capability NET_ADMIN.',
   }),
-  'route-refused': problem<RefusedRoute>({
+  'route-refused': defineProblem<RefusedRoute>({
     meaning:
       'The prefix is not in `acceptPrefixes`, or would take addresses that this host has. Other hosts may accept it.',
     examples: [
       {
         prefix: '203.0.113.0/24',
-        origin: node,
+        origin: exampleNodeId,
         kind: 'extra',
         why: 'accept-list',
         via: '10.0.1.73:42232',
       },
       {
-        prefix,
-        origin: node,
-        name,
+        prefix: examplePrefix,
+        origin: exampleNodeId,
+        name: exampleName,
         kind: 'claim',
         why: 'local-network',
         by: '172.16.0.0/16 dev br-3f2a9c41d7e0',
@@ -103,19 +111,25 @@ export const routeCodes = {
     ],
     describe: (note) =>
       warn(
-        `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${refusalText(note.why, note.by)}`,
+        `route ${note.prefix} of ${note.name ? `${note.name} (${note.origin})` : note.origin}${note.via ? ` at ${note.via}` : ''} is refused: ${describeRouteRefusal(note.why, note.by)}`,
         dockerFix(note.by) ?? refusalFix(note),
       ),
     check: '`starling routes` gives the reason',
     fix: 'Accept the prefix, or run `starling withdraw PREFIX` on its node. If a subnet overlaps a network of this host, renumber that, or run `starling leave` on its node and start it again.',
   }),
-  'route-shadowed': problem<Shadowing>({
+  'route-shadowed': defineProblem<Shadowing>({
     meaning:
       'Packets to some or all of its addresses take another route: a more specific one, or one in a table that a rule names. The agent also checks the routes to its own subnets, and to the LANs that it announces.',
     examples: [
-      { prefix, name, by: '172.16.9.0/24 via 10.0.1.72 dev eth0', part: 'some', isInPool: true },
       {
-        prefix,
+        prefix: examplePrefix,
+        name: exampleName,
+        by: '172.16.9.0/24 via 10.0.1.72 dev eth0',
+        part: 'some',
+        isInPool: true,
+      },
+      {
+        prefix: examplePrefix,
         by: '0.0.0.0/0 dev wg0 table 52',
         part: 'all',
         isInPool: false,
@@ -133,9 +147,9 @@ export const routeCodes = {
     fix: 'Remove that route or the rule, unless it is meant to have these packets, as a VPN may be.',
   }),
   /** `node`: the first node whose prefix exceeded the limit. */
-  'routes-full': problem<{ most: number; leftOut: number; node: NodeId; name: string }>({
+  'routes-full': defineProblem<{ most: number; leftOut: number; node: NodeId; name: string }>({
     meaning: 'Nodes announce more prefixes than `routesMax`. This host has no route to the excess.',
-    examples: [{ most: 4096, leftOut: 7, node, name }],
+    examples: [{ most: 4096, leftOut: 7, node: exampleNodeId, name: exampleName }],
     describe: ({ most, leftOut, node, name }) =>
       warn(
         `routes lead to ${most} announced prefixes, as many as routesMax allows: ${leftOut} are left out, the first of them by ${name} (${node})`,
@@ -144,7 +158,7 @@ export const routeCodes = {
     check: '`starling routes`',
   }),
   /** This node announces an extra prefix that no other node accepts. */
-  'announcement-refused': problem<{
+  'announcement-refused': defineProblem<{
     prefix: string
     why: 'inside-subnet' | 'inside-pool' | 'inside-extra'
     by: string
@@ -154,18 +168,18 @@ export const routeCodes = {
     examples: [{ prefix: '172.16.0.64/26', why: 'inside-subnet', by: '172.16.0.0/22 of h1' }],
     describe: ({ prefix, why, by }) =>
       warn(
-        `no node routes ${prefix} to this one: ${refusalText(why, by)}`,
+        `no node routes ${prefix} to this one: ${describeRouteRefusal(why, by)}`,
         `starling withdraw ${prefix}, or take it out of the configuration (announce)`,
       ),
     check: '`starling explain 172.16.0.64` shows whose it is',
   }),
-  pruned: event<{ routes: number }>({
+  pruned: defineEvent<{ routes: number }>({
     meaning: 'After a start, the agent removed stale routes of the previous run.',
     examples: [{ routes: 2 }],
     describe: ({ routes }) =>
       info(`removed ${routes} owned routes of a previous run that are no longer wanted`),
   }),
-  purged: problem<{ routes: number }>({
+  purged: defineProblem<{ routes: number }>({
     meaning: 'Somebody ran `starling purge`. This host reaches no containers of other hosts.',
     examples: [{ routes: 2 }],
     describe: ({ routes }) =>

@@ -1,23 +1,23 @@
 /** Codes about settings whose full effect waits for other hosts. */
 
-import { listed } from '../text/listed.ts'
-import { event, info, name, otherName, problem, warn } from './code.ts'
+import { formatShortList } from '../text/listed.ts'
+import { defineEvent, defineProblem, exampleName, exampleOtherName, info, warn } from './code.ts'
 
 const example = { setting: 'encrypt', value: 'required' }
 
 export const settingCodes = {
   /** `nodes` is empty if only this host is not ready. */
-  'setting-staged': problem<{ setting: string; value: string; nodes: readonly string[] }>({
+  'setting-staged': defineProblem<{ setting: string; value: string; nodes: readonly string[] }>({
     meaning:
       'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',
     examples: [
-      { ...example, nodes: [name, otherName] },
+      { ...example, nodes: [exampleName, exampleOtherName] },
       { ...example, nodes: [] },
     ],
     describe: ({ setting, value, nodes }) =>
       nodes.length > 0
         ? warn(
-            `${setting}=${value} is not in full effect yet: it waits for ${listed(nodes)}`,
+            `${setting}=${value} is not in full effect yet: it waits for ${formatShortList(nodes)}`,
             `there, run starling set ${setting}=${value}; if you have, starling status --cluster shows what they lack`,
           )
         : warn(
@@ -27,7 +27,7 @@ export const settingCodes = {
     check: '`starling status --cluster`',
     fix: 'Upgrade a host that lacks the command. Run `starling evict NODE` for a host that is gone for good.',
   }),
-  'setting-in-effect': event<{ setting: string; value: string }>({
+  'setting-in-effect': defineEvent<{ setting: string; value: string }>({
     meaning: 'All hosts can follow a staged setting. It keeps its full effect until you change it.',
     examples: [example],
     describe: ({ setting, value }) => info(`${setting}=${value} is in full effect`),

@@ -2,17 +2,17 @@
 
 import type { NodeId } from '../records/record.ts'
 import {
+  defineEvent,
+  defineProblem,
   error,
-  event,
+  exampleName,
+  exampleNodeId,
+  exampleOtherName,
+  exampleOtherNodeId,
+  examplePool,
+  examplePrefix,
   info,
-  name,
-  node,
-  other,
-  otherName,
-  pool,
-  prefix,
-  problem,
-  type Reported,
+  type ReportedFacts,
   warn,
 } from './code.ts'
 
@@ -34,21 +34,21 @@ function wideningText({ wider, prefixLength, other }: FullPool): string {
 }
 
 export const subnetCodes = {
-  'claim-tentative': event<{ prefix: string; fence: number }>({
+  'claim-tentative': defineEvent<{ prefix: string; fence: number }>({
     meaning: 'This node waits for objections to its claim.',
-    examples: [{ prefix, fence: 0 }],
+    examples: [{ prefix: examplePrefix, fence: 0 }],
     describe: ({ prefix, fence }) =>
       info(`claiming ${prefix}${fence > 0 ? ` at fence ${fence}` : ''}`),
   }),
-  'claim-confirmed': event<{ prefix: string; afterMs: number }>({
+  'claim-confirmed': defineEvent<{ prefix: string; afterMs: number }>({
     meaning: 'Nobody objected. Containers get addresses, and others route the subnet here.',
-    examples: [{ prefix, afterMs: 612 }],
+    examples: [{ prefix: examplePrefix, afterMs: 612 }],
     describe: ({ prefix, afterMs }) =>
       info(`subnet ${prefix} is ours, ${Math.round(afterMs)} ms after start`),
   }),
-  'claim-lost': event<{ prefix: string; winner: NodeId; name: string }>({
+  'claim-lost': defineEvent<{ prefix: string; winner: NodeId; name: string }>({
     meaning: 'Two nodes had one subnet, as after a partition, and the other keeps it.',
-    examples: [{ prefix, winner: other, name: otherName }],
+    examples: [{ prefix: examplePrefix, winner: exampleOtherNodeId, name: exampleOtherName }],
     describe: ({ prefix, name, winner }) =>
       warn(
         `lost subnet ${prefix} to ${name} (${winner})`,
@@ -56,7 +56,7 @@ export const subnetCodes = {
       ),
   }),
   /** `via`: the connection that brought the rival's record. Empty if this node had none. */
-  'claim-contested': problem<{
+  'claim-contested': defineProblem<{
     prefix: string
     holder: NodeId
     name: string
@@ -67,7 +67,14 @@ export const subnetCodes = {
     meaning:
       'Two nodes each say that they had the subnet first: two clusters were joined, or somebody forges records. Routes stay until one gives way, within about a minute.',
     examples: [
-      { prefix, holder: node, name, rival: other, rivalName: otherName, via: '10.0.1.79:42232' },
+      {
+        prefix: examplePrefix,
+        holder: exampleNodeId,
+        name: exampleName,
+        rival: exampleOtherNodeId,
+        rivalName: exampleOtherName,
+        via: '10.0.1.79:42232',
+      },
     ],
     describe: ({ prefix, name, rival, rivalName, via }) =>
       warn(
@@ -76,9 +83,9 @@ export const subnetCodes = {
       ),
     check: '`starling claims`',
   }),
-  'claim-given-up': event<{ prefix: string }>({
+  'claim-given-up': defineEvent<{ prefix: string }>({
     meaning: 'A client of the Stellar API deleted the subnet of this node.',
-    examples: [{ prefix }],
+    examples: [{ prefix: examplePrefix }],
     describe: ({ prefix }) =>
       warn(
         `gave up subnet ${prefix} as asked, and claims no other`,
@@ -86,12 +93,12 @@ export const subnetCodes = {
       ),
   }),
   /** `wider` is the enclosing pool of twice the size, or empty if that would not be a private range. */
-  'pool-full': problem<FullPool>({
+  'pool-full': defineProblem<FullPool>({
     meaning:
       'Every subnet of the pool is claimed, so this host gets none. It takes the first one that becomes free.',
     examples: [
       { pool: '10.48.0.0/12 divided into /22', wider: '10.32.0.0/11', prefixLength: 22 },
-      { pool, wider: '', prefixLength: 22 },
+      { pool: examplePool, wider: '', prefixLength: 22 },
     ],
     describe: (note) =>
       warn(
@@ -103,7 +110,7 @@ export const subnetCodes = {
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
   }),
   /** `subject`: the pool. `reason`: the length of its subnets. */
-  'subnets-cramped': problem<Reported>({
+  'subnets-cramped': defineProblem<ReportedFacts>({
     meaning:
       'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',
     examples: [{ subject: '10.48.0.0/12', reason: '/30' }],
@@ -115,17 +122,17 @@ export const subnetCodes = {
     check: '`starling config`',
     fix: 'Set `prefixLength`. Another length [changes the pool](../guides/operations.md#change-the-pool).',
   }),
-  excluded: event<{ prefixes: readonly string[] }>({
+  excluded: defineEvent<{ prefixes: readonly string[] }>({
     meaning:
       'No node claims subnets that overlap networks of this host, or addresses that it translates.',
     examples: [{ prefixes: ['172.17.0.0/16'] }],
     describe: ({ prefixes }) =>
       info(`no node claims what this host uses inside the pool: ${prefixes.join(', ') || 'none'}`),
   }),
-  'exclusions-too-broad': problem<{ pool: string }>({
+  'exclusions-too-broad': defineProblem<{ pool: string }>({
     meaning:
       "This host's addresses or routes overlap every subnet of the pool, so it claims none. A single route to the whole pool does not count.",
-    examples: [{ pool }],
+    examples: [{ pool: examplePool }],
     describe: ({ pool }) =>
       error(
         `local networks cover all of pool ${pool}: this node gets no subnet`,
@@ -134,9 +141,11 @@ export const subnetCodes = {
     check: '`ip route show root 172.16.0.0/12`',
   }),
   /** The exclusions of another node cover the whole pool. */
-  'exclusions-ignored': problem<{ node: NodeId; name: string; pool: string; via: string }>({
+  'exclusions-ignored': defineProblem<{ node: NodeId; name: string; pool: string; via: string }>({
     meaning: 'The networks of another host cover the whole pool. Only that host gets no subnet.',
-    examples: [{ node, name, pool, via: '10.0.1.73:42232' }],
+    examples: [
+      { node: exampleNodeId, name: exampleName, pool: examplePool, via: '10.0.1.73:42232' },
+    ],
     describe: ({ node, name, pool, via }) =>
       warn(
         `node ${name} (${node}${via === '' ? '' : ` at ${via}`}) excludes all of pool ${pool}: all nodes ignore that`,
@@ -145,10 +154,10 @@ export const subnetCodes = {
     check: '`ip route` and `ip -br address` there',
   }),
   /** `names` lists the nodes that exclude this node's subnet. */
-  'exclusions-overridden': problem<{ prefix: string; names: string }>({
+  'exclusions-overridden': defineProblem<{ prefix: string; names: string }>({
     meaning:
       "This node's subnet overlaps a network of another host: the network was made later, or no other subnet was free. That host may not reach this one's containers.",
-    examples: [{ prefix, names: 'h1, h2' }],
+    examples: [{ prefix: examplePrefix, names: 'h1, h2' }],
     describe: ({ prefix, names }) =>
       warn(
         `subnet ${prefix} of this node overlaps a network of ${names}`,

@@ -11,7 +11,7 @@ import { routeCodes } from './routes.ts'
 import { settingCodes } from './settings.ts'
 import { subnetCodes } from './subnet.ts'
 
-export const baseTopics = {
+export const baseCodesByTopic = {
   'Nodes and connections': nodeCodes,
   'The subnet of this node': subnetCodes,
   Routes: routeCodes,

@@ -13,16 +13,19 @@
 import type { RecordMap } from '../records/record-map.ts'
 import type { Millis } from '../step/rng.ts'
 import {
-  type Carried,
-  type Delta,
-  type Stamp,
+  type DeltaMessage,
+  type EntryWithTtl,
   type SyncMessage,
   syncLimits,
+  type VersionStamp,
 } from '../sync-message.ts'
 
-export const probe = (set: RecordMap): SyncMessage => ({ type: 'probe', root: set.root })
+export const digestProbeMessage = (set: RecordMap): SyncMessage => ({
+  type: 'probe',
+  root: set.root,
+})
 
-export function answerProbe(set: RecordMap, root: string): SyncMessage {
+export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
   return root === set.root
     ? { type: 'match', root }
     : { type: 'buckets', root: set.root, buckets: set.buckets }
@@ -32,7 +35,7 @@ export function answerProbe(set: RecordMap, root: string): SyncMessage {
 export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
   const ours = set.buckets
   const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
-  const byBucket = differing.map((bucket): [number, Stamp[]] => [bucket, set.stamps(bucket)])
+  const byBucket = differing.map((bucket): [number, VersionStamp[]] => [bucket, set.stamps(bucket)])
   return chunk(byBucket, ([, stamps]) => stamps.length, syncLimits.stamps).map(
     (part, index, parts) => ({
       type: 'summary',
@@ -58,26 +61,26 @@ export function answerSummary(
   const want = summary.stamps
     .filter((stamp) => set.takes(stamp.id) && isAhead(stamp, set.stamp(stamp.id)))
     .map(({ id }) => id)
-  return deltas(set, { give, want, last: summary.last }, now)
+  return buildDeltaMessages(set, { give, want, last: summary.last }, now)
 }
 
 /** Answers the request in a delta. This ends the exchange if the delta was the last one. */
-export function answerWant(
+export function answerEntryRequest(
   set: RecordMap,
-  asked: { readonly want: readonly string[]; readonly last: boolean },
+  request: { readonly want: readonly string[]; readonly last: boolean },
   now: Millis,
 ): SyncMessage[] {
-  return deltas(set, { give: asked.want, want: [], last: asked.last }, now)
+  return buildDeltaMessages(set, { give: request.want, want: [], last: request.last }, now)
 }
 
 /** Splits entries and requests into messages of bounded size. */
-export function deltas(
+export function buildDeltaMessages(
   set: RecordMap,
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
-): Delta[] {
+): DeltaMessage[] {
   // Keyed by hash because a tombstone may be requested both as itself and as proof of its fences.
-  const byHash = new Map<string, Carried>()
+  const byHash = new Map<string, EntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)
     if (item) byHash.set(item.entry.hash, item)
@@ -94,7 +97,7 @@ export function deltas(
   }))
 }
 
-function isAhead(a: Stamp, b: Stamp | undefined): boolean {
+function isAhead(a: VersionStamp, b: VersionStamp | undefined): boolean {
   if (!b) return true
   const order = a.version[0] - b.version[0] || a.version[1] - b.version[1]
   return order > 0 || (order === 0 && a.hash !== b.hash)

@@ -9,7 +9,7 @@ import type { Millis } from '../step/rng.ts'
 /** Larger differences within a cluster are reported. */
 const skewMsMax = 5_000
 
-interface Word {
+interface ClockReading {
   /** Milliseconds by which the peer's clock is ahead. Negative if it is behind. */
   readonly aheadMs: number
   /**
@@ -24,8 +24,8 @@ interface Word {
   readonly quietUntil: Millis
 }
 
-export class Clocks {
-  readonly #words = new Map<NodeId, Word>()
+export class PeerClocks {
+  readonly #readings = new Map<NodeId, ClockReading>()
   /** The cached median, or undefined after a change. */
   #middle: number | undefined
 
@@ -34,10 +34,10 @@ export class Clocks {
    * reading or to answer such a request.
    */
   read(peer: NodeId, aheadMs: number, now: Millis): boolean {
-    const before = this.#words.get(peer)
+    const before = this.#readings.get(peer)
     const counts = before !== undefined || aheadMs >= -skewMsMax
     const sends = before?.counts ? now >= before.quietUntil : !counts
-    this.#words.set(peer, {
+    this.#readings.set(peer, {
       // A delayed message makes a clock look behind, never ahead.
       aheadMs: Math.max(aheadMs, before?.aheadMs ?? aheadMs),
       counts,
@@ -52,12 +52,12 @@ export class Clocks {
    * so the reference is the clock that is furthest ahead.
    */
   seemsBehind(peer: NodeId): boolean {
-    const fastest = Math.max(0, ...[...this.#words.values()].map(({ aheadMs }) => aheadMs))
-    return (this.#words.get(peer)?.aheadMs ?? fastest) < fastest - skewMsMax
+    const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))
+    return (this.#readings.get(peer)?.aheadMs ?? fastest) < fastest - skewMsMax
   }
 
   disconnected(peer: NodeId): void {
-    this.#words.delete(peer)
+    this.#readings.delete(peer)
     this.#middle = undefined
   }
 
@@ -69,7 +69,7 @@ export class Clocks {
 
   /** Milliseconds by which the peer's clock is ahead of most others, or 0 if the difference is small or unknown. */
   aheadMs(peer: NodeId): number {
-    const word = this.#words.get(peer)
+    const word = this.#readings.get(peer)
     const ahead = word?.counts ? word.aheadMs - this.#most : 0
     return Math.abs(ahead) > skewMsMax ? ahead : 0
   }
@@ -84,7 +84,7 @@ export class Clocks {
    * host's clock.
    */
   #median(): number {
-    const words = [...this.#words.values()].filter(({ counts }) => counts)
+    const words = [...this.#readings.values()].filter(({ counts }) => counts)
     const all = [0, ...words.map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b)
     const low = all[(all.length - 1) >> 1] ?? 0
     const high = all[all.length >> 1] ?? 0

@@ -9,22 +9,28 @@
 
 import type { Admission } from '../admission/admission.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import type { Claimant } from '../claims/claimant.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Peers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
-import { Overload } from '../step/overload.ts'
+import { OverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Delta, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
-import { answerBuckets, answerProbe, answerSummary, answerWant, probe } from './anti-entropy.ts'
-import { Clocks } from './clocks.ts'
-import type { Joining } from './joining.ts'
-import type { Overlay } from './overlay.ts'
-import type { Receiver } from './receiver.ts'
-import type { Sponsor } from './sponsor.ts'
+import type { DeltaMessage, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
+import {
+  answerBuckets,
+  answerDigestProbe,
+  answerEntryRequest,
+  answerSummary,
+  digestProbeMessage,
+} from './anti-entropy.ts'
+import { PeerClocks } from './clocks.ts'
+import type { ClusterJoiner } from './joining.ts'
+import type { PeerOverlay } from './overlay.ts'
+import type { EntryReceiver } from './receiver.ts'
+import type { JoinSponsor } from './sponsor.ts'
 
 /** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
 const agreementMs = 1_000
@@ -35,24 +41,24 @@ const spreadMs = 200
  */
 const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
-export interface ComparisonWorld {
+export interface AntiEntropyDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly admission: Admission
   readonly rotation: KeyRotation
-  readonly receiver: Receiver
-  readonly joining: Joining
-  readonly claimant: Claimant
-  readonly sponsor: Sponsor
-  readonly overlay: Overlay
+  readonly receiver: EntryReceiver
+  readonly joining: ClusterJoiner
+  readonly claimant: SubnetClaimant
+  readonly sponsor: JoinSponsor
+  readonly overlay: PeerOverlay
 }
 
-export class Comparison {
+export class AntiEntropy {
   readonly #context: Context
-  readonly #world: ComparisonWorld
+  readonly #deps: AntiEntropyDeps
   readonly #agreementTimer: Timer
   readonly #antiEntropyTimer: Timer
-  readonly #clocks = new Clocks()
+  readonly #clocks = new PeerClocks()
   /** The digest last sent to peers. */
   #sentRoot = ''
   /** Delay before peers that still differ are asked again. */
@@ -62,12 +68,12 @@ export class Comparison {
   #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
   /** True if something other than container lists has changed since the digest was last sent. */
   #hasNews = false
-  readonly #overload = new Overload()
+  readonly #overload = new OverloadTracker()
   readonly #skewed = new Set<string>()
 
-  constructor(context: Context, world: ComparisonWorld) {
+  constructor(context: Context, deps: AntiEntropyDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#agreementTimer = context.timer('agreement', () => this.#seekAgreement())
     this.#antiEntropyTimer = context.timer('anti-entropy', () => this.#compare())
   }
@@ -82,14 +88,14 @@ export class Comparison {
   }
 
   connected(peer: NodeId): void {
-    const { records, admission } = this.#world
+    const { records, admission } = this.#deps
     const isFirst = this.#context.config.self < peer
     this.#sendClock(peer)
     this.#agreementMs = agreementMs
     this.#agreementTimer.dueIn(agreementMs)
     if (isFirst) admission.compare(peer)
     // The node with the lower id starts the comparison. A joining node always starts one, because it needs the reply.
-    if (isFirst || !this.#context.isInSync) this.#context.send(peer, probe(records))
+    if (isFirst || !this.#context.isInSync) this.#context.send(peer, digestProbeMessage(records))
   }
 
   disconnected(peer: NodeId): void {
@@ -100,27 +106,28 @@ export class Comparison {
   }
 
   #compare(): void {
-    const { records, peers, admission } = this.#world
+    const { records, peers, admission } = this.#deps
     const { config, rng } = this.#context
     const ids = peers.ids()
     const peer = ids[Math.floor(rng() * ids.length)]
     if (peer) {
       admission.compare(peer)
       if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
-      this.#context.send(peer, probe(records))
+      this.#context.send(peer, digestProbeMessage(records))
     }
     // The jitter keeps nodes that started together from comparing at the same moment.
     this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
   }
 
   probeDiffering(): void {
-    const { records, peers } = this.#world
-    for (const peer of peers.differing(records.root)) this.#context.send(peer, probe(records))
+    const { records, peers } = this.#deps
+    for (const peer of peers.differing(records.root))
+      this.#context.send(peer, digestProbeMessage(records))
   }
 
   /** Returns whether the peer has the same records as this node, or undefined before the first comparison. */
   agrees(peer: NodeId): boolean | undefined {
-    const { records, peers, rotation } = this.#world
+    const { records, peers, rotation } = this.#deps
     const root = peers.get(peer)?.root
     if (root === undefined) return undefined
     // Records are expected to differ during a key rotation, which is reported separately. Periodic anti-entropy repairs
@@ -137,7 +144,7 @@ export class Comparison {
 
   /** If this node's digest has changed, passes it to the transport and schedules a new comparison with the peers. */
   flush(): void {
-    const { records, peers } = this.#world
+    const { records, peers } = this.#deps
     const { root } = records
     const { now, rng } = this.#context
     const before = this.#sentRoot
@@ -162,7 +169,7 @@ export class Comparison {
 
   handleDigest(peer: NodeId, root: string): void {
     this.#handleRoot(peer, root)
-    if (root === this.#world.records.root || this.#agreementTimer.isSet) return
+    if (root === this.#deps.records.root || this.#agreementTimer.isSet) return
     this.#agreementTimer.dueIn(agreementMs)
   }
 
@@ -172,18 +179,18 @@ export class Comparison {
    * first, since the answer informs both.
    */
   #seekAgreement(): void {
-    const { records, peers, rotation } = this.#world
+    const { records, peers, rotation } = this.#deps
     const { self, timing } = this.#context.config
     const { now } = this.#context
     // An overloaded node's digest differs because it is behind on gossip. Comparing would only add to its load.
-    if (this.#isResting) return this.#agreementTimer.dueAt(this.#overload.until)
+    if (this.#isOverloaded) return this.#agreementTimer.dueAt(this.#overload.until)
     const open = peers
       .differing(records.root)
       .filter((peer) => !rotation.hasOtherKey(peer) || this.agrees(peer) === undefined)
     const areListsChanging = now - this.#listsChangedAt < agreementMs / 2
     for (const peer of open) {
       if (areListsChanging && this.#differsByLists(peer, despiteLists.askMs)) continue
-      if (self < peer || peers.waited(peer)) this.#context.send(peer, probe(records))
+      if (self < peer || peers.waited(peer)) this.#context.send(peer, digestProbeMessage(records))
     }
     if (open.length === 0) return
     // Back off, so that two nodes that cannot agree do not keep querying each other at a high rate.
@@ -195,11 +202,11 @@ export class Comparison {
     peer: NodeId,
     message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage | ListMessage>,
   ): void {
-    const { records, admission, joining, claimant, overlay } = this.#world
+    const { records, admission, joining, claimant, overlay } = this.#deps
     if ('root' in message) this.#handleRoot(peer, message.root)
     switch (message.type) {
       case 'probe': {
-        const answer = answerProbe(records, message.root)
+        const answer = answerDigestProbe(records, message.root)
         this.#context.send(peer, answer)
         if (answer.type === 'match') joining.enter('peer')
         return
@@ -234,7 +241,7 @@ export class Comparison {
 
   /** Reports wrong clocks: this node's, and those of peers whose names are known. */
   reportClocks(): void {
-    const { records, peers, claimant } = this.#world
+    const { records, peers, claimant } = this.#deps
     const own = this.#clocks.ownAheadMs
     claimant.clockAheadMs = own
     this.#reportClock('clock-self', own, { node: undefined, name: this.#context.config.name })
@@ -245,18 +252,18 @@ export class Comparison {
     }
   }
 
-  get #isResting(): boolean {
+  get #isOverloaded(): boolean {
     return this.#context.now < this.#overload.until
   }
 
   #handleRoot(peer: NodeId, root: string): void {
-    this.#world.peers.handleDigest(peer, root)
-    this.#world.sponsor.answered(peer)
-    this.#noteAgreement(peer, this.#world.records.root)
+    this.#deps.peers.handleDigest(peer, root)
+    this.#deps.sponsor.answered(peer)
+    this.#noteAgreement(peer, this.#deps.records.root)
   }
 
   #noteAgreement(peer: NodeId, root: string): void {
-    if (this.#world.peers.get(peer)?.root === root) this.#agreedAt.set(peer, this.#context.now)
+    if (this.#deps.peers.get(peer)?.root === root) this.#agreedAt.set(peer, this.#context.now)
   }
 
   #differsByLists(peer: NodeId, withinMs: Millis): boolean {
@@ -268,8 +275,8 @@ export class Comparison {
     for (const answer of answers) this.#context.send(peer, answer)
   }
 
-  #handleDelta(peer: NodeId, { carried, want, last, isSponsored }: Delta): void {
-    const { records, receiver, joining, overlay } = this.#world
+  #handleDelta(peer: NodeId, { carried, want, last, isSponsored }: DeltaMessage): void {
+    const { records, receiver, joining, overlay } = this.#deps
     if (isSponsored) overlay.sponsored(peer)
     let isNews = false
     for (const item of carried) {
@@ -280,13 +287,14 @@ export class Comparison {
       }
     }
     if (want.length > 0) {
-      this.#answer(peer, answerWant(records, { want, last }, this.#context.now))
+      this.#answer(peer, answerEntryRequest(records, { want, last }, this.#context.now))
     }
-    if (isNews && !this.#isResting) this.spreadSoon()
+    if (isNews && !this.#isOverloaded) this.spreadSoon()
     if (!last) return
     joining.enter('peer')
     // Compare again only if the delta changed something. Otherwise two nodes that cannot agree would compare forever.
-    if (isNews && want.length === 0 && !this.#isResting) this.#context.send(peer, probe(records))
+    if (isNews && want.length === 0 && !this.#isOverloaded)
+      this.#context.send(peer, digestProbeMessage(records))
   }
 
   #handleClock(peer: NodeId, wallMs: number): void {

@@ -9,7 +9,7 @@ const recipientsMax = 8
 /** The retry schedule, which fits well within the timeout of `leave`. */
 const repeats = { everyMs: 500, timesMax: 4 }
 
-export class Farewell {
+export class LeaveAnnouncer {
   readonly #context: Context
   readonly #peers: Peers
   readonly #timer: Timer

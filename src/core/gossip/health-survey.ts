@@ -6,12 +6,12 @@
  * others. Nothing is published or stored, so a fault that every node notices causes no traffic until somebody asks.
  */
 
-import type { HealthCodec, HealthReport, NodeHealth, NoReport } from '../health.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
+import type { HealthCodec, HealthReport, MissingReportReason, NodeHealth } from '../health.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Peers } from '../records/peers.ts'
 import { isEarlyVersion, type NodeId, type NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
@@ -31,7 +31,7 @@ const rememberMs = 60_000
 export interface HealthSurveyDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly liveness: LivenessJudge
+  readonly liveness: LivenessTracker
   ownHealth(codec: HealthCodec): Omit<HealthReport, 'node' | 'query'>
 }
 
@@ -55,7 +55,7 @@ interface OwnQuery {
 export class HealthSurvey {
   readonly #context: Context
   readonly #deps: HealthSurveyDeps
-  readonly #credit = new Bucket(queryRate)
+  readonly #credit = new TokenBucket(queryRate)
   readonly #queries = new Map<string, Query>()
   readonly #startTimer: Timer
   readonly #endTimer: Timer
@@ -138,7 +138,7 @@ export class HealthSurvey {
     this.#schedule()
   }
 
-  #whyNoReport({ origin, software }: NodeRecord): NoReport {
+  #whyNoReport({ origin, software }: NodeRecord): MissingReportReason {
     const state = this.#deps.liveness.of(origin)
     if (state !== 'alive' && state !== 'suspect') return state
     return isEarlyVersion(software) ? 'too-old' : 'no-answer'

@@ -5,15 +5,15 @@
 
 import { type Address, compareAddresses } from '../ip/address.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { ProbeAnswer } from '../liveness/watch.ts'
-import { hopsText, type OwnRecord } from '../records/own-record.ts'
+import type { PeerProbeResult } from '../liveness/watch.ts'
+import { formatAddresses, type OwnRecord } from '../records/own-record.ts'
 import type { Peers } from '../records/peers.ts'
-import { type Body, type NodeRecord, recordLimits } from '../records/record.ts'
+import { type EntryBody, type NodeRecord, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Joining } from './joining.ts'
-import type { Publisher } from './publisher.ts'
+import type { ClusterJoiner } from './joining.ts'
+import type { RecordPublisher } from './publisher.ts'
 
 /** Intervals between probes for another host with our identity: `soonMs` until it is found, `laterMs` afterwards. */
 const soonMs = 1_000
@@ -35,16 +35,16 @@ const metMs = 3 * laterMs
  */
 const moveTenures = 10
 
-export interface IdentityWorld {
+export interface IdentityGuardDeps {
   readonly own: OwnRecord
-  readonly publisher: Publisher
-  readonly joining: Joining
+  readonly publisher: RecordPublisher
+  readonly joining: ClusterJoiner
   readonly peers: Peers
 }
 
-export class Identity {
+export class IdentityGuard {
   readonly #context: Context
-  readonly #world: IdentityWorld
+  readonly #deps: IdentityGuardDeps
   readonly #probeTimer: Timer
   readonly #copyTimer: Timer
   readonly #moveTimer: Timer
@@ -62,9 +62,9 @@ export class Identity {
   /** Clones of this node by address, and when each was last seen. */
   readonly #copies = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
-  constructor(context: Context, world: IdentityWorld, former: NodeRecord | undefined) {
+  constructor(context: Context, deps: IdentityGuardDeps, former: NodeRecord | undefined) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#former = former?.nextHops.length ? former : undefined
     this.#probeTimer = context.timer('identity', () => this.#probeAgain())
     this.#copyTimer = context.timer('copies', () => this.#forgetCopies())
@@ -80,7 +80,7 @@ export class Identity {
    * has probed its old addresses.
    */
   located({ nextHops }: Uplink): void {
-    const { own, joining } = this.#world
+    const { own, joining } = this.#deps
     const former = this.#former
     if (former && nextHops.length > 0) this.#former = undefined
     if (former && areApart(former.nextHops, nextHops)) {
@@ -93,11 +93,11 @@ export class Identity {
   }
 
   /** Handles an entry about this node that it did not write and that supersedes its own. */
-  handle(foreign: Body): void {
-    const { own, publisher } = this.#world
+  handle(foreign: EntryBody): void {
+    const { own, publisher } = this.#deps
     const { nextHops } = own.uplink
     if (foreign.kind === 'tombstone') {
-      this.#succeed(foreign.ended.body)
+      this.#takeOverFrom(foreign.ended.body)
       return publisher.refute(foreign, 'eviction')
     }
     if (areApart(foreign.nextHops, nextHops)) {
@@ -107,7 +107,7 @@ export class Identity {
     }
     // The record has this host's addresses, so it comes from an earlier run or from a second agent on this host.
     if (!own.isOutbidBy(foreign)) {
-      this.#succeed(foreign)
+      this.#takeOverFrom(foreign)
       return publisher.refute(foreign, 'older-self')
     }
     if (own.isYoungerThan(foreign)) this.#giveWay(foreign)
@@ -115,10 +115,10 @@ export class Identity {
   }
 
   /** Handles the result of a check of the other host's addresses. */
-  probed({ type }: ProbeAnswer): void {
+  probed({ type }: PeerProbeResult): void {
     const rival = this.#rival
     if (!rival) return
-    const { own, publisher } = this.#world
+    const { own, publisher } = this.#deps
     const isKnown = this.isYielding
     if (type === 'connected') {
       this.#probes = 0
@@ -131,7 +131,7 @@ export class Identity {
     const most = isKnown && type !== 'displaced' ? probesAfterwards : probesMin[type]
     if (this.#probes < most) return this.#probeTimer.dueIn(isKnown ? laterMs : soonMs)
     this.#goOn()
-    this.#succeed(rival)
+    this.#takeOverFrom(rival)
     if (rival.version.incarnation >= own.incarnation) publisher.refute(rival, 'older-self')
   }
 
@@ -140,7 +140,7 @@ export class Identity {
    * count.
    */
   connected(): void {
-    if (this.#world.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
+    if (this.#deps.peers.size === 1 && this.#moveTimer.isSet) this.#beginMove()
   }
 
   /**
@@ -148,7 +148,7 @@ export class Identity {
    * not ready, the wait restarts.
    */
   #completeMove(): void {
-    const { own, peers } = this.#world
+    const { own, peers } = this.#deps
     if (!this.#context.isReady || peers.size === 0) return this.#beginMove()
     own.formerly = []
     own.moves += 1
@@ -187,14 +187,14 @@ export class Identity {
   }
 
   get #here(): string {
-    return hopsText(this.#world.own.uplink.nextHops)
+    return formatAddresses(this.#deps.own.uplink.nextHops)
   }
 
   /** Publishes the addresses of the copies, so that other nodes know. */
   #publishCopies(): void {
-    const { own } = this.#world
+    const { own } = this.#deps
     const copies = [...this.#copies.values()].map(({ address }) => address).sort(compareAddresses)
-    if (hopsText(copies) !== hopsText(own.copies)) this.#context.wake('record')
+    if (formatAddresses(copies) !== formatAddresses(own.copies)) this.#context.wake('record')
     own.copies = copies.slice(0, recordLimits.copies)
   }
 
@@ -207,8 +207,8 @@ export class Identity {
    * Takes over from an absent host that has our identity and a higher move count. Adopts that count, as a fresh clone
    * of the host would.
    */
-  #succeed({ moves = 0, nextHops }: NodeRecord): void {
-    const { own } = this.#world
+  #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
+    const { own } = this.#deps
     if (moves <= own.moves) return
     own.moves = moves
     if (!areApart(nextHops, own.uplink.nextHops)) return
@@ -218,10 +218,10 @@ export class Identity {
 
   /** True if the other host has the better right to the identity. Undefined if that is unknown. */
   #isCopyOf(rival: NodeRecord): boolean | undefined {
-    const { moves, formerly, uplink } = this.#world.own
+    const { moves, formerly, uplink } = this.#deps.own
     if (rival.moves !== undefined && rival.moves !== moves) return rival.moves > moves
-    const wasThere = meet(formerly, rival.nextHops)
-    const wasHere = meet(rival.formerly ?? [], uplink.nextHops)
+    const wasThere = shareAddress(formerly, rival.nextHops)
+    const wasHere = shareAddress(rival.formerly ?? [], uplink.nextHops)
     return wasThere === wasHere ? undefined : wasThere
   }
 
@@ -238,7 +238,7 @@ export class Identity {
     const context = this.#context
     this.#rival = rival
     this.isYielding = true
-    const at = hopsText(rival.nextHops)
+    const at = formatAddresses(rival.nextHops)
     const facts = { name: context.config.name, at, here: this.#here, yielding: true }
     context.report('identity', { code: 'duplicate-identity', ...facts })
     context.markUnmet('identity')
@@ -249,7 +249,7 @@ export class Identity {
     // This node's records will be outdated when it goes online again.
     context.markUnmet('cluster')
     context.emit({ type: 'go-online', isOnline: false })
-    this.#world.joining.discover({ ifindex: 0, name: '', nextHops: [] })
+    this.#deps.joining.discover({ ifindex: 0, name: '', nextHops: [] })
   }
 
   #goOn(): void {
@@ -259,21 +259,21 @@ export class Identity {
     this.#context.markMet('identity')
     this.#context.wake('subnets')
     this.#goOnline()
-    this.#world.joining.discover(this.#world.own.uplink)
+    this.#deps.joining.discover(this.#deps.own.uplink)
   }
 
   #goOnline(): void {
     if (this.#isOnline) return
     this.#isOnline = true
-    if (this.#world.own.formerly.length > 0) this.#beginMove()
+    if (this.#deps.own.formerly.length > 0) this.#beginMove()
     this.#context.emit({ type: 'go-online', isOnline: true })
-    this.#world.joining.start()
+    this.#deps.joining.start()
   }
 }
 
-const meet = (a: readonly Address[], b: readonly Address[]): boolean =>
+const shareAddress = (a: readonly Address[], b: readonly Address[]): boolean =>
   a.some(({ text }) => b.some((other) => other.text === text))
 
 /** True if both address lists are non-empty and have no address in common. */
 const areApart = (a: readonly Address[], b: readonly Address[]): boolean =>
-  a.length > 0 && b.length > 0 && !meet(a, b)
+  a.length > 0 && b.length > 0 && !shareAddress(a, b)

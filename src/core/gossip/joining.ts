@@ -1,11 +1,11 @@
 /** Finds the other nodes, and decides when this node knows enough to take part in the cluster. */
 
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import { isDialledBy } from '../codes/causes.ts'
-import type { InSyncBy } from '../codes/nodes.ts'
-import type { ListedHost, Neighbour, ProblemReport } from '../event.ts'
+import { seedMatchesMultiaddr } from '../codes/causes.ts'
+import type { InSyncReason } from '../codes/nodes.ts'
+import type { DiscoveredHost, ListedHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { Inventory } from '../liveness/inventory.ts'
+import type { HostInventory } from '../liveness/inventory.ts'
 import type { Peers } from '../records/peers.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -21,11 +21,11 @@ const seekAfterMs = 5_000
 /** Interval at which the join timeout is rechecked while another node may still answer. */
 const recheckMs = 500
 
-export interface JoiningWorld {
+export interface ClusterJoinerDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly reports: ReportedProblems
-  readonly inventory: Inventory
+  readonly inventory: HostInventory
   readonly rotation: KeyRotation
 }
 
@@ -33,18 +33,18 @@ export type JoinProgress =
   | { readonly state: 'waiting' }
   /** Other hosts are known to exist, so the node keeps waiting beyond its timeout rather than start alone. */
   | { readonly state: 'held' }
-  | { readonly state: 'in-sync'; readonly by: InSyncBy; readonly at: Millis }
+  | { readonly state: 'in-sync'; readonly by: InSyncReason; readonly at: Millis }
 
-export class Joining {
+export class ClusterJoiner {
   progress: JoinProgress = { state: 'waiting' }
   readonly #context: Context
-  readonly #world: JoiningWorld
+  readonly #deps: ClusterJoinerDeps
   readonly #joinTimer: Timer
   readonly #seekTimer: Timer
   readonly #entered: () => void
-  #neighbours: readonly Neighbour[] = []
+  #neighbours: readonly DiscoveredHost[] = []
   /** The neighbours and listed hosts that this node dials. */
-  #sought: readonly Neighbour[] = []
+  #sought: readonly DiscoveredHost[] = []
   #discoversAt: Millis | undefined
   /** This node knew others when it last ran. */
   #remembersOthers = false
@@ -58,9 +58,9 @@ export class Joining {
   #hasWaitedForPeer = false
 
   /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
-  constructor(context: Context, world: JoiningWorld, entered: () => void) {
+  constructor(context: Context, deps: ClusterJoinerDeps, entered: () => void) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#entered = entered
     this.#joinTimer = context.timer('join', () => this.#timeout())
     this.#seekTimer = context.timer('seek', () => this.#seek())
@@ -73,8 +73,8 @@ export class Joining {
   start(): void {
     if (this.#context.isInSync) return
     const { self, seeded, discovers, hasInventory = false, timing } = this.#context.config
-    this.#remembersOthers = this.#world.records.records().some(({ origin }) => origin !== self)
-    this.#asksInventory = hasInventory && !this.#world.records.record(self)
+    this.#remembersOthers = this.#deps.records.records().some(({ origin }) => origin !== self)
+    this.#asksInventory = hasInventory && !this.#deps.records.record(self)
     if (seeded || this.#asksInventory) this.#joinTimer.dueIn(timing.joinTimeoutMs)
     else if (discovers) this.#joinTimer.dueIn(timing.discoveryMs)
     else this.enter('no-seeds')
@@ -91,7 +91,7 @@ export class Joining {
   }
 
   hostsListed(hosts: readonly ListedHost[]): void {
-    this.#world.inventory.listed(hosts)
+    this.#deps.inventory.listed(hosts)
     this.#enterIfFirst()
     this.#review()
   }
@@ -101,14 +101,14 @@ export class Joining {
    * address. This covers seeds that have left, and hosts that a key rotation has locked out.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
-    const { records, inventory, rotation } = this.#world
+    const { records, inventory, rotation } = this.#deps
     const isLockedOut = code === 'handshake-failed' && rotation.hasRotated
     // Failures of discovered or inventory hosts are not ignored, because those hosts are known to exist.
     const isSilent = (code === 'seed-unreachable' || code === 'seed-unresolvable') && !heard
     if (!(isLockedOut || isSilent) || inventory.hasAddress(subject)) return false
     if (!this.#hasKnownOthers) return false
     const addresses = records.records().flatMap((record) => record.addresses)
-    return !addresses.some((address) => isDialledBy(subject, address))
+    return !addresses.some((address) => seedMatchesMultiaddr(subject, address))
   }
 
   /**
@@ -116,7 +116,7 @@ export class Joining {
    * tombstone.
    */
   get #hasKnownOthers(): boolean {
-    const { records, rotation } = this.#world
+    const { records, rotation } = this.#deps
     return rotation.wasOnRoster || records.knowsOtherThan(this.#context.config.self)
   }
 
@@ -126,25 +126,25 @@ export class Joining {
 
   /** Called when nodes have come, gone or moved. */
   membersChanged(): void {
-    this.#world.reports.review()
+    this.#deps.reports.review()
     if (this.#isLast) this.#context.report('alone')
   }
 
   /** True if all other nodes have left or were evicted, so that nobody is there to answer. */
   get #isLast(): boolean {
     const { self } = this.#context.config
-    const { members } = this.#world.records
+    const { members } = this.#deps.records
     return members.every((node) => node === self) && this.#hasKnownOthers
   }
 
-  enter(by: InSyncBy): void {
+  enter(by: InSyncReason): void {
     if (this.#context.isInSync) return
     const { joinTimeoutMs } = this.#context.config.timing
     this.progress = { state: 'in-sync', by, at: this.#context.now }
     this.#context.markMet('cluster')
     this.#joinTimer.dueAt(Number.POSITIVE_INFINITY)
     this.#context.report('join-held')
-    if (by === 'timeout' && this.#world.peers.size === 0 && !this.#isLast) {
+    if (by === 'timeout' && this.#deps.peers.size === 0 && !this.#isLast) {
       this.#context.report('alone', { code: 'joined-alone', waitedMs: joinTimeoutMs })
     }
     this.#context.note({ code: 'in-sync', by })
@@ -156,9 +156,9 @@ export class Joining {
     const { joinTimeoutMs } = this.#context.config.timing
     // Other nodes do not answer a node that is not admitted.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
-    const isBlind = this.#asksInventory && this.#world.inventory.isAwaited
+    const isBlind = this.#asksInventory && this.#deps.inventory.isAwaited
     if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)
-    if (this.#world.peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
+    if (this.#deps.peers.size === 0 || this.#hasWaitedForPeer) return this.#enterAlone()
     this.#hasWaitedForPeer = true
     this.#joinTimer.dueIn(joinTimeoutMs)
   }
@@ -177,7 +177,7 @@ export class Joining {
     this.#context.emit({ type: 'discover', link, nextHops })
   }
 
-  handleNeighbours(neighbours: readonly Neighbour[]): void {
+  handleNeighbours(neighbours: readonly DiscoveredHost[]): void {
     this.#neighbours = neighbours
     this.#review()
   }
@@ -188,17 +188,17 @@ export class Joining {
    * to find out whether it belongs to a member.
    */
   #seek(): void {
-    const members = new Set(this.#world.records.records().flatMap(({ addresses }) => addresses))
-    const strangers = this.#strangers()
+    const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))
+    const strangers = this.#servingNonMembers()
     this.#dial([...this.#neighbours.filter((each) => !members.has(dialable(each))), ...strangers])
     if (strangers.length > 0) this.#seekSoon()
   }
 
   #review(): void {
     if (!this.#context.isInSync)
-      return this.#dial([...this.#neighbours, ...this.#world.inventory.seeds()])
+      return this.#dial([...this.#neighbours, ...this.#deps.inventory.seeds()])
     // Stop dialling hosts that have disappeared. New hosts are not dialled yet, because they may join by themselves.
-    const places = new Set([...this.#neighbours, ...this.#strangers()].map(dialable))
+    const places = new Set([...this.#neighbours, ...this.#servingNonMembers()].map(dialable))
     this.#dial(this.#sought.filter((each) => places.has(dialable(each))))
     this.#seekSoon()
   }
@@ -206,10 +206,10 @@ export class Joining {
   /**
    * Returns inventory hosts that serve containers but are not known members, and so must be in a separate partition.
    */
-  #strangers(): Neighbour[] {
+  #servingNonMembers(): DiscoveredHost[] {
     if (!this.#context.config.hasInventory) return []
-    return this.#world.inventory.serving(
-      new Set(this.#world.records.records().map(({ name }) => name)),
+    return this.#deps.inventory.serving(
+      new Set(this.#deps.records.records().map(({ name }) => name)),
     )
   }
 
@@ -223,7 +223,7 @@ export class Joining {
     if (this.#remembersOthers || this.#context.isInSync) return
     if (
       this.#asksInventory &&
-      (this.#world.inventory.isAwaited || this.#world.inventory.seeds().length > 0)
+      (this.#deps.inventory.isAwaited || this.#deps.inventory.seeds().length > 0)
     )
       return
     if (this.#areSeedsSelf) this.enter('seeds-are-self')
@@ -232,7 +232,7 @@ export class Joining {
     else this.enter('no-seeds')
   }
 
-  #dial(neighbours: readonly Neighbour[]): void {
+  #dial(neighbours: readonly DiscoveredHost[]): void {
     const before = this.#sought.map(dialable)
     this.#sought = neighbours
     if (neighbours.map(dialable).join() === before.join()) return
@@ -248,7 +248,7 @@ export class Joining {
     const { joinTimeoutMs, discoveryMs } = config.timing
     if (config.seeded || now - startedAt >= joinTimeoutMs) return false
     if (this.#discoversAt === undefined || now - this.#discoversAt < discoveryMs) return true
-    const failing = this.#world.reports.of('handshake-failed').filter(({ heard }) => heard)
+    const failing = this.#deps.reports.of('handshake-failed').filter(({ heard }) => heard)
     return this.#neighbours.length > failing.length
   }
 
@@ -260,12 +260,12 @@ export class Joining {
   #enterAlone(): void {
     const { config } = this.#context
     // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
-    const failing = this.#world.reports.of('handshake-failed', 'not-admitted')
+    const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],
     )
     const serving = this.#asksInventory
-      ? this.#world.inventory.serving().map(({ address }) => address)
+      ? this.#deps.inventory.serving().map(({ address }) => address)
       : []
     const seeds = [...new Set([...answering, ...serving])].sort()
     if (seeds.length === 0) {
@@ -279,5 +279,5 @@ export class Joining {
 }
 
 /** Formats the address as a multiaddr, as in records. */
-const dialable = ({ address, port }: Neighbour): string =>
+const dialable = ({ address, port }: DiscoveredHost): string =>
   `/ip${address.includes(':') ? 6 : 4}/${address}/tcp/${port}`

@@ -1,17 +1,17 @@
 /** Chooses the nodes to stay connected to. Depends only on the list of members. */
 
 import type { WantedPeer } from '../effect.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
-import { isDown } from '../liveness/observations.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
+import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { type Entry, type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import { spanOf } from '../records/ring.ts'
+import { ringNeighbours } from '../records/ring.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { mixedHash } from '../text/fnv1a.ts'
-import type { Joining } from './joining.ts'
+import type { ClusterJoiner } from './joining.ts'
 
 /** Expected number of additional random neighbours. They keep the network's diameter small. */
 const chords = 6
@@ -26,13 +26,13 @@ const burstMs = 100
  * comparing a hash of the pair with a bound that changes only when the cluster doubles or halves, so a node that joins
  * or leaves affects few connections.
  */
-export function neighbours(
+export function selectOverlayNeighbours(
   self: NodeId,
   members: Iterable<NodeId>,
   { meshMax = fullMeshMax, hashOf = (other: NodeId) => pairHash(self, other) } = {},
 ): NodeId[] {
   const ring = [...new Set([...members, self])].sort()
-  const nearest = spanOf(self, ring, () => true)
+  const nearest = ringNeighbours(self, ring, () => true)
   const bound = (2 ** 32 * chords) / 2 ** Math.ceil(Math.log2(ring.length))
   const isWanted = (other: NodeId): boolean =>
     ring.length <= meshMax || nearest.has(other) || hashOf(other) < bound
@@ -51,58 +51,58 @@ const releaseMs = 20_000
  * once the sponsor (the peer that relays the join) has been quiet for `calmMs`. It starts after `waitMsMax` at the
  * latest, ahead of failure detection. There is no delay for up to `promptMax` neighbours.
  */
-const leisure = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
+const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /**
  * For `calmMs` after a join, a full mesh is built only up to `meshMax` nodes, because a growing cluster may soon be too
  * large for one.
  */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
-export interface OverlayWorld {
+export interface PeerOverlayDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly liveness: LivenessJudge
-  readonly joining: Pick<Joining, 'membersChanged'>
+  readonly liveness: LivenessTracker
+  readonly joining: Pick<ClusterJoiner, 'membersChanged'>
 }
 
 /** Keeps this node connected to its neighbours among the living nodes, and closes connections that it does not need. */
-export class Overlay {
+export class PeerOverlay {
   readonly #context: Context
-  readonly #world: OverlayWorld
+  readonly #deps: PeerOverlayDeps
   readonly #timer: Timer
   /** Connected nodes that are not neighbours, and since when. */
   readonly #unneededSince = new Map<NodeId, Millis>()
   /** Cached, because hashing thousands of ids would stall every recomputation of the overlay. */
   readonly #hashes = new Map<NodeId, number>()
   /** The neighbours that the transport has been given. */
-  #drawn: ReadonlySet<NodeId> = new Set()
+  #selected: ReadonlySet<NodeId> = new Set()
   /** The connected peer that last sent a message as a sponsor, that is, while relaying a node's join. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /** Since when new neighbours have been waiting to be dialled. */
   #waitingSince: Millis | undefined
 
-  constructor(context: Context, world: OverlayWorld) {
+  constructor(context: Context, deps: PeerOverlayDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('overlay', () => {
-      world.joining.membersChanged()
-      this.#draw()
+      deps.joining.membersChanged()
+      this.#recompute()
     })
   }
 
-  drawIn(delayMs: Millis): void {
+  recomputeIn(delayMs: Millis): void {
     this.#timer.dueIn(delayMs)
   }
 
   changed({ node, before, after }: RecordChange): void {
     if (!recordIn(after)) this.#hashes.delete(node)
     if (dialledAt(before) !== dialledAt(after))
-      this.drawIn(this.#world.records.size <= fullMeshMax ? 0 : burstMs)
+      this.recomputeIn(this.#deps.records.size <= fullMeshMax ? 0 : burstMs)
   }
 
   /** Schedules a check whether a new connection is needed, if the cluster is too large for a full mesh. */
   connected(): void {
-    if (this.#world.records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
+    if (this.#deps.records.size > fullMeshMax) this.#timer.dueIn(releaseMs)
   }
 
   disconnected(peer: NodeId): void {
@@ -126,18 +126,18 @@ export class Overlay {
     return this.#sponsor?.at ?? Number.NEGATIVE_INFINITY
   }
 
-  #draw(): void {
-    const liveness = this.#world.liveness
-    const living = this.#world.records.members.filter((node) => !isDown(liveness.of(node)))
+  #recompute(): void {
+    const liveness = this.#deps.liveness
+    const living = this.#deps.records.members.filter((node) => !isNodeDown(liveness.of(node)))
     const { sites } = liveness
     const wanted = this.#wanted(living)
     const mayBeHidden = this.#mayBeHidden
-    this.#drawn = new Set(this.#withoutWaiting(wanted))
-    const peers = [...this.#drawn].map(
+    this.#selected = new Set(this.#withoutWaiting(wanted))
+    const peers = [...this.#selected].map(
       (id): WantedPeer => ({
         id,
-        watched: liveness.isAsked(id),
-        addresses: sites.dialable(id, this.#world.records.record(id)?.addresses ?? []),
+        watched: liveness.needsHeartbeats(id),
+        addresses: sites.dialable(id, this.#deps.records.record(id)?.addresses ?? []),
         ...(mayBeHidden && !sites.isHidden(id) && { mustDial: true }),
       }),
     )
@@ -151,13 +151,13 @@ export class Overlay {
    */
   #withoutWaiting(wanted: readonly NodeId[]): readonly NodeId[] {
     const { now, isInSync } = this.#context
-    const old = wanted.filter((id) => this.#drawn.has(id) || this.#world.peers.has(id))
+    const old = wanted.filter((id) => this.#selected.has(id) || this.#deps.peers.has(id))
     const since = this.#waitingSince ?? now
-    const calmAt = (isInSync ? this.#sponsoredAt : now) + leisure.calmMs
-    const until = Math.min(calmAt, since + leisure.waitMsMax)
+    const calmAt = (isInSync ? this.#sponsoredAt : now) + dialDelay.calmMs
+    const until = Math.min(calmAt, since + dialDelay.waitMsMax)
     const waits =
-      wanted.length > Math.max(old.length, leisure.promptMax) &&
-      this.#world.peers.size > 0 &&
+      wanted.length > Math.max(old.length, dialDelay.promptMax) &&
+      this.#deps.peers.size > 0 &&
       now < until
     this.#waitingSince = waits ? since : undefined
     if (waits) this.#timer.dueBy(until)
@@ -170,16 +170,16 @@ export class Overlay {
    */
   #wanted(living: readonly NodeId[]): NodeId[] {
     const { self } = this.#context.config
-    const { sites, watched } = this.#world.liveness
+    const { sites, watched } = this.#deps.liveness
     const possible = living.filter((node) => sites.mayConnect(node))
     if (living.length <= fullMeshMax) {
       const grownAt = this.#sponsoredAt + growing.calmMs
       if (living.length <= growing.meshMax || grownAt <= this.#context.now)
-        return neighbours(self, possible)
+        return selectOverlayNeighbours(self, possible)
       this.#timer.dueBy(grownAt)
-      const sparse = new Set(neighbours(self, possible, growing))
+      const sparse = new Set(selectOverlayNeighbours(self, possible, growing))
       const isWanted = (node: NodeId) =>
-        sparse.has(node) || watched.has(node) || this.#world.peers.has(node)
+        sparse.has(node) || watched.has(node) || this.#deps.peers.has(node)
       return possible.filter(isWanted)
     }
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
@@ -187,9 +187,12 @@ export class Overlay {
     )
     // Two networks behind one outside address need a common relay to test their paths together.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
-    const relays = (isSplit && this.#world.records.record(self)?.wireguard?.relays) || []
+    const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
-    return [...neighbours(self, alike, { hashOf: this.#hashOf }), ...others.filter(isWanted)]
+    return [
+      ...selectOverlayNeighbours(self, alike, { hashOf: this.#hashOf }),
+      ...others.filter(isWanted),
+    ]
   }
 
   /**
@@ -199,24 +202,24 @@ export class Overlay {
   get #mayBeHidden(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
-      const record = this.#world.records.record(peer)
-      return record?.nat && this.#world.peers.isAtNextHop(record)
+      const record = this.#deps.records.record(peer)
+      return record?.nat && this.#deps.peers.isAtNextHop(record)
     }
     return (
-      this.#world.liveness.sites.isHidden(self) ||
-      (publicAddresses.length === 0 && this.#world.peers.ids().some(isHiddenNeighbour))
+      this.#deps.liveness.sites.isHidden(self) ||
+      (publicAddresses.length === 0 && this.#deps.peers.ids().some(isHiddenNeighbour))
     )
   }
 
   /** Closes connections to members that are not neighbours, once most neighbours are connected. */
   #release(wanted: ReadonlySet<NodeId>, living: number): void {
     const { now } = this.#context
-    const unneeded = this.#world.peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
+    const unneeded = this.#deps.peers.ids().filter((id) => !wanted.has(id) && this.#isUnneeded(id))
     for (const id of this.#unneededSince.keys()) {
       if (!unneeded.includes(id)) this.#unneededSince.delete(id)
     }
     if (living <= fullMeshMax || unneeded.length === 0) return
-    const connected = [...wanted].filter((id) => this.#world.peers.has(id)).length
+    const connected = [...wanted].filter((id) => this.#deps.peers.has(id)).length
     let nextMs = releaseMs
     for (const id of unneeded) {
       const since = this.#unneededSince.get(id) ?? now
@@ -233,15 +236,15 @@ export class Overlay {
    * stays connected, because it may have no other way to learn of the report.
    */
   #isUnneeded(node: NodeId): boolean {
-    const record = this.#world.records.record(node)
-    const { watched, sites } = this.#world.liveness
+    const record = this.#deps.records.record(node)
+    const { watched, sites } = this.#deps.liveness
     // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
-    if (!record || watched.has(node) || this.#world.liveness.of(node) !== 'alive') return false
+    if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
     // A node monitors the ring beyond the neighbours that it reports as down, so it may be monitoring this node.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
-    const span = spanOf(node, this.#world.records.members, (each) => !misses.has(each))
+    const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))
     return !span.has(this.#context.config.self)
   }
 }

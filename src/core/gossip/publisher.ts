@@ -1,13 +1,13 @@
 /** Builds, signs, stores and publishes this node's own record, at a limited rate. */
 
-import type { Trust } from '../admission/trust.ts'
-import type { Tenure } from '../claims/tenure.ts'
+import type { TrustStore } from '../admission/trust.ts'
+import type { HolderTenure } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
-import type { Lists } from '../lists/lists.ts'
+import type { ListReplication } from '../lists/lists.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import { fullMeshMax } from '../records/peers.ts'
-import { type Body, type Entry, tombstoneOf } from '../records/record.ts'
+import { type Entry, type EntryBody, tombstoneOf } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -24,12 +24,12 @@ const witnessSpreadMs = 500
  */
 const refuteMs = 1_000
 
-export interface PublisherWorld {
+export interface RecordPublisherDeps {
   readonly records: RecordMap
-  readonly trust: Trust
-  readonly store: OwnStore
-  readonly tenure: Tenure
-  readonly lists: Pick<Lists, 'seal'>
+  readonly trust: TrustStore
+  readonly store: OwnStateStore
+  readonly tenure: HolderTenure
+  readonly lists: Pick<ListReplication, 'seal'>
   /** Collects the record's contents from the other components, which first complete their pending changes. */
   contents(): RecordContents
   published(): void
@@ -37,10 +37,10 @@ export interface PublisherWorld {
   spreadSoon(): void
 }
 
-export class Publisher {
+export class RecordPublisher {
   readonly own: OwnRecord
   readonly #context: Context
-  readonly #world: PublisherWorld
+  readonly #deps: RecordPublisherDeps
   readonly #publishTimer: Timer
   readonly #witnessTimer: Timer
   readonly #calmTimer: Timer
@@ -50,16 +50,16 @@ export class Publisher {
   /** A record is waiting for its incarnation to be stored. */
   #isHeldBack = false
 
-  constructor(context: Context, own: OwnRecord, world: PublisherWorld) {
+  constructor(context: Context, own: OwnRecord, deps: RecordPublisherDeps) {
     this.#context = context
     this.own = own
-    this.#world = world
+    this.#deps = deps
     this.#publishTimer = context.timer('publish', () => {
       this.#publish()
-      world.published()
+      deps.published()
     })
-    this.#witnessTimer = context.timer('witness', () => this.#bearWitness())
-    this.#calmTimer = context.timer('calm-publish', () => this.#publishCalmly())
+    this.#witnessTimer = context.timer('witness', () => this.#publishWitnessReports())
+    this.#calmTimer = context.timer('calm-publish', () => this.#publishNonUrgent())
   }
 
   /** Schedules the publication of a non-urgent change, such as a withdrawn failure report. */
@@ -103,8 +103,8 @@ export class Publisher {
   }
 
   /** Publishes a non-urgent change. In a large cluster it travels only by anti-entropy, not by gossip. */
-  #publishCalmly(): void {
-    if (this.#world.records.size <= fullMeshMax) this.#publish()
+  #publishNonUrgent(): void {
+    if (this.#deps.records.size <= fullMeshMax) this.#publish()
     else this.#write('comparing')
   }
 
@@ -118,9 +118,9 @@ export class Publisher {
    * Publishes this node's reports on who held contested prefixes. All nodes report at the same time, so a large cluster
    * uses only anti-entropy. Each node then receives each record once, and an attacker cannot amplify the traffic.
    */
-  #bearWitness(): void {
+  #publishWitnessReports(): void {
     this.#witnessedAt = this.#context.now
-    this.#publishCalmly()
+    this.#publishNonUrgent()
   }
 
   /** Called when other nodes report this node as unreachable. Refutes their reports with a higher incarnation. */
@@ -132,10 +132,10 @@ export class Publisher {
   }
 
   /** Supersedes an entry about this node that it did not write. */
-  refute(foreign: Body, what: 'eviction' | 'older-self' | 'twin'): void {
+  refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Gossip does not reach a clone that has our identity, so the clone must get the refutation through anti-entropy.
-    this.#world.spreadSoon()
+    this.#deps.spreadSoon()
     if (!this.own.refute(foreign, what === 'twin', now)) return
     this.#context.note({ code: 'refuted', incarnation: this.own.incarnation, what })
     if (!isInSync || this.#publishTimer.isSet) return
@@ -146,9 +146,9 @@ export class Publisher {
 
   /** Publishes this node's tombstone and returns it. */
   leave(): Entry {
-    const { trust } = this.#world
+    const { trust } = this.#deps
     const { config } = this.#context
-    const last = config.seal(this.own.record(this.#world.contents()))
+    const last = config.seal(this.own.record(this.#deps.contents()))
     const entry = config.seal(
       tombstoneOf(last, { reason: 'left', author: config.self, ...trust.shown }),
     )
@@ -158,7 +158,7 @@ export class Publisher {
   }
 
   #write(by: 'gossip' | 'comparing'): boolean {
-    const { store, tenure, lists } = this.#world
+    const { store, tenure, lists } = this.#deps
     // A node that is not ready publishes nothing. Its changes are kept.
     if (!this.#context.isReady) return false
     // The incarnation must be stored before any node sees the record. Otherwise the node could publish a different
@@ -168,10 +168,10 @@ export class Publisher {
       store.changed()
       return false
     }
-    const entry = lists.seal(this.own.record(this.#world.contents()))
+    const entry = lists.seal(this.own.record(this.#deps.contents()))
     this.#take(entry)
     if (by === 'gossip') this.#context.emit({ type: 'publish', entry })
-    else this.#world.spreadSoon()
+    else this.#deps.spreadSoon()
     tenure.published(this.#context.now)
     this.#context.wake('claims')
     return true
@@ -179,7 +179,7 @@ export class Publisher {
 
   #take(entry: Entry): void {
     this.own.written(entry)
-    this.#world.store.changed()
-    this.#world.records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, this.#context.now)
+    this.#deps.store.changed()
+    this.#deps.records.merge({ entry, remainMs: Number.POSITIVE_INFINITY }, this.#context.now)
   }
 }

@@ -6,15 +6,15 @@
 import type { Admission } from '../admission/admission.ts'
 import type { TrustFault } from '../admission/credential.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import type { MemberReport } from '../claims/members.ts'
-import type { Verdict } from '../effect.ts'
+import type { MembershipReporter } from '../claims/members.ts'
+import type { GossipVerdict } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
-import type { Lists } from '../lists/lists.ts'
-import { costOf } from '../lists/pacing.ts'
-import type { Endings } from '../liveness/endings.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
-import { isDown } from '../liveness/observations.ts'
+import type { ListReplication } from '../lists/lists.ts'
+import { recordCost } from '../lists/pacing.ts'
+import type { Evictions } from '../liveness/endings.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
+import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
@@ -25,13 +25,13 @@ import {
   recordIn,
 } from '../records/record.ts'
 import { type RecordChange, type RecordMap, supersedes } from '../records/record-map.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Carried } from '../sync-message.ts'
-import type { Farewell } from './farewell.ts'
-import type { Identity } from './identity.ts'
-import type { Sponsor } from './sponsor.ts'
+import type { EntryWithTtl } from '../sync-message.ts'
+import type { LeaveAnnouncer } from './farewell.ts'
+import type { IdentityGuard } from './identity.ts'
+import type { JoinSponsor } from './sponsor.ts'
 
 /**
  * Rate limits on forwarding entries by gossip. Changes of container lists have a separate limit, higher than the rate
@@ -45,33 +45,33 @@ const distrustedMax = 64
  */
 const distrustedMs = 600_000
 
-export interface ReceiverWorld {
+export interface EntryReceiverDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly lists: Pick<Lists, 'isFlooding'>
+  readonly lists: Pick<ListReplication, 'isFlooding'>
   readonly admission: Admission
   readonly rotation: KeyRotation
-  readonly endings: Endings
-  readonly liveness: LivenessJudge
-  readonly members: MemberReport
-  readonly identity: Identity
-  readonly sponsor: Sponsor
-  readonly farewell: Farewell
+  readonly endings: Evictions
+  readonly liveness: LivenessTracker
+  readonly members: MembershipReporter
+  readonly identity: IdentityGuard
+  readonly sponsor: JoinSponsor
+  readonly farewell: LeaveAnnouncer
   spreadSoon(): void
 }
 
 /** `isNews`: the entry changed something here. */
 interface Reception {
-  readonly verdict: Verdict
+  readonly verdict: GossipVerdict
   readonly isNews: boolean
   /** True if the entry must be forwarded immediately, even if it arrived through anti-entropy. */
   readonly isUrgent?: boolean
 }
 
-export class Receiver {
+export class EntryReceiver {
   readonly #context: Context
-  readonly #world: ReceiverWorld
-  readonly #credits = { news: new Bucket(rates.news), lists: new Bucket(rates.lists) }
+  readonly #deps: EntryReceiverDeps
+  readonly #credits = { news: new TokenBucket(rates.news), lists: new TokenBucket(rates.lists) }
   /** The last eviction that was sent to each connected node. */
   readonly #evictionsSent = new Map<NodeId, string>()
   /** For each untrusted node, the timer that clears its report. */
@@ -79,35 +79,35 @@ export class Receiver {
   /** True if an entry was ignored because the record map was full, and the map is still full. */
   #isFull = false
 
-  constructor(context: Context, world: ReceiverWorld) {
+  constructor(context: Context, deps: EntryReceiverDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
   }
 
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
     const isOfLists = isListChange({
-      before: this.#world.records.get(entry.body.origin),
+      before: this.#deps.records.get(entry.body.origin),
       after: entry,
     })
     const { tombstoneMs } = this.#context.config.timing
     const { verdict } = this.receive({ entry, remainMs: tombstoneMs }, from)
     const isBurst = () => (isOfLists ? this.#isBurstOfLists(entry) : this.isBurst())
     const isPassedOn = verdict === 'accept' && isForwarded && !isBurst()
-    const judged = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
-    this.#context.emitLast({ type: 'verdict', id, verdict: judged })
+    const finalVerdict = verdict === 'accept' && !isPassedOn ? 'ignore' : verdict
+    this.#context.emitLast({ type: 'verdict', id, verdict: finalVerdict })
   }
 
   /** Handles an entry that `from` passed on. Its author may be another node. */
-  receive({ entry, remainMs }: Carried, from: NodeId): Reception {
-    const { records, peers, admission, rotation, endings, liveness, members } = this.#world
+  receive({ entry, remainMs }: EntryWithTtl, from: NodeId): Reception {
+    const { records, peers, admission, rotation, endings, liveness, members } = this.#deps
     const { body } = entry
     const node = body.origin
     if (node === this.#context.config.self) return this.#receiveOwn(entry)
     // Do not penalize the sender, which may not have switched to the new key yet.
     if (rotation.refuses(body, remainMs)) return { verdict: 'ignore', isNews: false }
-    const admitted = admit(entry, {
+    const admitted = admitEntry(entry, {
       cluster: this.#context.config.cluster,
       known: records.get(node),
       hasRoom: (kind) => records.hasRoom(kind),
@@ -130,7 +130,7 @@ export class Receiver {
       const isUrgent = endings.wait({ entry, remainMs }, from)
       return { verdict: isUrgent ? 'accept' : 'ignore', isNews: false, isUrgent }
     }
-    const wasMissed = isDown(liveness.of(node))
+    const wasMissed = isNodeDown(liveness.of(node))
     const known = records.record(node)
     const merged = records.merge(
       { entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs },
@@ -140,7 +140,7 @@ export class Receiver {
     if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
     const isNews = merged.isNews || merged.isFencing
     // Gossip may not reach the returned node yet, because it has few connections.
-    const isUrgent = merged.isNews && wasMissed && !isDown(liveness.of(node))
+    const isUrgent = merged.isNews && wasMissed && !isNodeDown(liveness.of(node))
     return { verdict: isNews ? 'accept' : 'ignore', isNews, isUrgent }
   }
 
@@ -149,14 +149,14 @@ export class Receiver {
    * delivers each entry several times, whereas anti-entropy delivers it once.
    */
   isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
-    if (this.#world.records.size <= fullMeshMax) return false
+    if (this.#deps.records.size <= fullMeshMax) return false
     const isSpent = !this.#credits[kind].use(cost, this.#context.now)
-    if (isSpent) this.#world.spreadSoon()
+    if (isSpent) this.#deps.spreadSoon()
     return isSpent
   }
 
   changed({ node, after }: RecordChange): void {
-    const { records } = this.#world
+    const { records } = this.#deps
     this.#isFull &&= !(records.hasRoom('record') && records.hasRoom('tombstone'))
     if (!this.#isFull) this.#context.report('full')
     if (recordIn(after) && this.#distrusted.has(node)) this.#endDistrust(node)
@@ -174,8 +174,9 @@ export class Receiver {
    * use up the shared rate limit.
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
-    if (!this.#world.lists.isFlooding(body.origin)) return this.isBurst('lists', costOf(envelope))
-    this.#world.spreadSoon()
+    if (!this.#deps.lists.isFlooding(body.origin))
+      return this.isBurst('lists', recordCost(envelope))
+    this.#deps.spreadSoon()
     return true
   }
 
@@ -185,7 +186,7 @@ export class Receiver {
    * is not already relaying its join.
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
-    const { records, peers, sponsor } = this.#world
+    const { records, peers, sponsor } = this.#deps
     const isFullMesh = records.size <= fullMeshMax && peers.size >= records.size - 1
     if (from !== body.origin || !isFullMesh) return true
     const isNewRun = records.record(body.origin)?.version.incarnation !== body.version.incarnation
@@ -196,7 +197,7 @@ export class Receiver {
    * Handles an entry about this node: an eviction, its own tombstone, or a record from an earlier run or from a clone.
    */
   #receiveOwn(entry: Entry): Reception {
-    const { records, admission, identity, farewell } = this.#world
+    const { records, admission, identity, farewell } = this.#deps
     const { config, now, phase } = this.#context
     const { body } = entry
     if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
@@ -215,7 +216,7 @@ export class Receiver {
 
   #reportRefused(entry: Entry, why: AdmissionFault, from: NodeId): void {
     const { body, hash } = entry
-    const via = this.#world.peers.addressOf(from)
+    const via = this.#deps.peers.addressOf(from)
     if (why === 'no-room') {
       if (this.#isFull) return
       this.#isFull = true
@@ -227,7 +228,7 @@ export class Receiver {
       return this.#context.report(`rejected/${from}`, { code: 'entry-rejected', from, why })
     }
     const { origin: node, author } = body
-    const { records } = this.#world
+    const { records } = this.#deps
     this.#context.report(`evicted/${node}`, {
       code: 'eviction-refused',
       node,
@@ -252,7 +253,7 @@ export class Receiver {
     timer.dueAt(this.#context.now + distrustedMs)
     const key = `distrusted/${node}`
     const name = body.kind === 'record' ? body.name : ''
-    const via = this.#world.peers.addressOf(from)
+    const via = this.#deps.peers.addressOf(from)
     this.#context.report(key, { code: 'record-refused', node, name, why, from, via })
   }
 
@@ -272,9 +273,9 @@ export interface AdmissionContext {
   readonly isAlive: (node: NodeId) => boolean
 }
 
-export type Judgement =
+export type AdmissionDecision =
   | { readonly admitted: true }
-  | { readonly admitted: false; readonly verdict: Verdict; readonly why: AdmissionFault }
+  | { readonly admitted: false; readonly verdict: GossipVerdict; readonly why: AdmissionFault }
 
 export type AdmissionFault =
   | 'foreign-cluster'
@@ -284,7 +285,7 @@ export type AdmissionFault =
   /** The limit on known nodes is reached. */
   | 'no-room'
 
-export function admit(entry: Entry, context: AdmissionContext): Judgement {
+export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDecision {
   const { body } = entry
   if (body.cluster !== context.cluster) return refuse('reject', 'foreign-cluster')
   const { known } = context
@@ -300,7 +301,7 @@ export function admit(entry: Entry, context: AdmissionContext): Judgement {
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted
 }
 
-function admitRecord(record: NodeRecord): Judgement {
+function admitRecord(record: NodeRecord): AdmissionDecision {
   for (const { prefix } of record.claims) {
     if (!record.pools.some((pool) => isSubnet(pool, prefix))) {
       return refuse('reject', 'claim-outside-pool')
@@ -312,8 +313,8 @@ function admitRecord(record: NodeRecord): Judgement {
     : refuse('reject', 'two-claims-of-a-pool')
 }
 
-const admitted: Judgement = { admitted: true }
-const refuse = (verdict: Verdict, why: AdmissionFault): Judgement => ({
+const admitted: AdmissionDecision = { admitted: true }
+const refuse = (verdict: GossipVerdict, why: AdmissionFault): AdmissionDecision => ({
   admitted: false,
   verdict,
   why,

@@ -4,17 +4,17 @@
  * their claims.
  */
 
-import type { Claimant } from '../claims/claimant.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
-import { isDown } from '../liveness/observations.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
+import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { deltas, probe } from './anti-entropy.ts'
+import { buildDeltaMessages, digestProbeMessage } from './anti-entropy.ts'
 
 /**
  * How long this node relays entries for a joining peer. Covers the peer's longest dial delay plus the dials themselves.
@@ -25,16 +25,16 @@ const passMs = 20
 /** Limit on the updates queued for one peer. Anti-entropy delivers the rest. */
 const newsMax = 2 * fullMeshMax
 
-export interface SponsorWorld {
+export interface JoinSponsorDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly liveness: Pick<LivenessJudge, 'of'>
-  readonly claimant: Pick<Claimant, 'agreed' | 'vacant'>
+  readonly liveness: Pick<LivenessTracker, 'of'>
+  readonly claimant: Pick<SubnetClaimant, 'agreed' | 'vacant'>
 }
 
-export class Sponsor {
+export class JoinSponsor {
   readonly #context: Context
-  readonly #world: SponsorWorld
+  readonly #deps: JoinSponsorDeps
   readonly #timer: Timer
   /** The peers that are joining through this node, and when relaying for each ends. */
   readonly #newcomers = new Map<NodeId, Millis>()
@@ -43,7 +43,7 @@ export class Sponsor {
   /** For each peer, the nodes whose entries still have to be sent to that peer. */
   readonly #news = new Map<NodeId, Set<NodeId>>()
   /** Peers that have yet to answer a probe. */
-  readonly #asked = new Set<NodeId>()
+  readonly #awaitedPeers = new Set<NodeId>()
   /**
    * The digest for which peers were last polled and, below, the digest last announced as agreed. Neither step is
    * repeated for the same digest.
@@ -52,9 +52,9 @@ export class Sponsor {
   #agreed = ''
   #passedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, world: SponsorWorld) {
+  constructor(context: Context, deps: JoinSponsorDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('sponsor', () => this.#flush())
   }
 
@@ -68,18 +68,18 @@ export class Sponsor {
    */
   connected(peer: NodeId): void {
     const context = this.#context
-    const isNew = context.isInSync && !this.#world.records.record(peer)
+    const isNew = context.isInSync && !this.#deps.records.record(peer)
     if (!isNew || this.#newcomers.size >= fullMeshMax) return
     this.#newcomers.set(peer, context.now + sponsorMs)
     this.#timer.dueIn(sponsorMs)
-    const subnets = this.#world.claimant.vacant([...this.#offers.values()].flat())
+    const subnets = this.#deps.claimant.vacant([...this.#offers.values()].flat())
     this.#offers.set(peer, subnets)
     context.send(peer, { type: 'welcome', subnets })
   }
 
   disconnected(peer: NodeId): void {
     this.#offers.delete(peer)
-    this.#asked.delete(peer)
+    this.#awaitedPeers.delete(peer)
   }
 
   changed({ node, before, after }: RecordChange): void {
@@ -94,7 +94,7 @@ export class Sponsor {
     // Gossip delivers this node's own record to all peers. In a cluster too large for a full mesh, it delivers the
     // newcomers' records too.
     if (node === config.self) return
-    const { records, peers } = this.#world
+    const { records, peers } = this.#deps
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshMax
     for (const peer of isForAll ? peers.ids() : this.#newcomers.keys()) {
       const news = this.#news.get(peer) ?? new Set()
@@ -105,16 +105,20 @@ export class Sponsor {
 
   /** Called when a peer has sent its digest. */
   answered(peer: NodeId): void {
-    if (this.#asked.delete(peer) && this.#asked.size === 0) this.#timer.dueIn(0)
+    if (this.#awaitedPeers.delete(peer) && this.#awaitedPeers.size === 0) this.#timer.dueIn(0)
   }
 
   #flush(): void {
     const { now } = this.#context
-    const { records } = this.#world
+    const { records } = this.#deps
     for (const [peer, news] of this.#news) {
       // A newcomer without a record is still in its first anti-entropy exchange.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
-      for (const delta of deltas(records, { give: [...news], want: [], last: false }, now))
+      for (const delta of buildDeltaMessages(
+        records,
+        { give: [...news], want: [], last: false },
+        now,
+      ))
         this.#context.send(peer, { ...delta, isSponsored: true })
       this.#news.delete(peer)
       this.#passedAt = now
@@ -138,7 +142,7 @@ export class Sponsor {
    * this node may not know its whole cluster.
    */
   #seekAgreement(): void {
-    const { records, peers, liveness, claimant } = this.#world
+    const { records, peers, liveness, claimant } = this.#deps
     const { root } = records
     const { config, now, startedAt } = this.#context
     const { self, timing } = config
@@ -146,9 +150,9 @@ export class Sponsor {
     const waiting = [self, ...this.#newcomers.keys()].filter((node) =>
       records.record(node)?.claims.some(({ state }) => state === 'tentative'),
     )
-    if (waiting.length === 0 || root === this.#agreed || this.#asked.size > 0) return
+    if (waiting.length === 0 || root === this.#agreed || this.#awaitedPeers.size > 0) return
     if (records.size > fullMeshMax) return
-    const living = records.members.filter((node) => node !== self && !isDown(liveness.of(node)))
+    const living = records.members.filter((node) => node !== self && !isNodeDown(liveness.of(node)))
     if (living.length === 0 || !living.every((node) => peers.isResponsive(node))) return
     const open = living.filter((node) => peers.get(node)?.root !== root)
     if (open.length === 0) {
@@ -160,8 +164,8 @@ export class Sponsor {
     } else if (root !== this.#polled) {
       this.#polled = root
       for (const peer of open) {
-        this.#asked.add(peer)
-        this.#context.send(peer, probe(records))
+        this.#awaitedPeers.add(peer)
+        this.#context.send(peer, digestProbeMessage(records))
       }
     }
   }

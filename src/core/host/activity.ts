@@ -4,18 +4,18 @@ import type { Address } from '../ip/address.ts'
 import { isSubnet } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
-  type Activity,
-  type ActivityWatch,
+  type ActivityTableState,
   activitySeconds,
   activityTable,
+  type PrefixActivity,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { follower, tableResource } from './firewall.ts'
-import type { Resource } from './reconciler.ts'
+import { createThrottledCache, tableResource } from './firewall.ts'
+import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
 /**
@@ -30,7 +30,7 @@ const startMs = 10_000
 /** Minimum interval between table updates for announced prefixes. Changes of subnets need no update. */
 const followMs = 30_000
 
-interface ActivityWorld {
+interface PathActivityDeps {
   readonly router: Router
   readonly records: RecordMap
   readonly finder: PathFinder
@@ -38,18 +38,18 @@ interface ActivityWorld {
 }
 
 export class PathActivity {
-  readonly resource: Resource<ActivityWatch | undefined>
+  readonly resource: KernelResource<ActivityTableState | undefined>
   readonly #context: Context
-  readonly #world: ActivityWorld
+  readonly #deps: PathActivityDeps
   readonly #timer: Timer
   #failedReads = 0
 
-  constructor(context: Context, world: ActivityWorld) {
-    const { router, records, recheck } = world
+  constructor(context: Context, deps: PathActivityDeps) {
+    const { router, records, recheck } = deps
     const { bridge, pools } = context.config
-    const follow = follower<ActivityWatch>(context, recheck, followMs)
+    const follow = createThrottledCache<ActivityTableState>(context, recheck, followMs)
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('activity', () => {
       context.emit({ type: 'read-activity', families: pools.map(({ prefix }) => prefix.family) })
       this.#timer.dueIn(readMs)
@@ -64,16 +64,16 @@ export class PathActivity {
     this.resource = { ...resource, applied: (desired, { error }) => this.#applied(desired, error) }
   }
 
-  read({ sent, heard, error }: Activity & { readonly error?: string }): void {
+  read({ sent, heard, error }: PrefixActivity & { readonly error?: string }): void {
     this.#countRead(this.#timer.isSet ? error : undefined)
     const answering = this.#pathsTo(heard)
     for (const path of this.#pathsTo(sent))
-      this.#world.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
+      this.#deps.finder.prober.carries(path, answering.has(path) ? 'both-ways' : 'one-way')
   }
 
-  #watch(): ActivityWatch {
+  #watch(): ActivityTableState {
     const { bridge, pools, port: probePort } = this.#context.config
-    const others = this.#world.router.reachable
+    const others = this.#deps.router.reachable
       .filter((prefix) => !pools.some((pool) => isSubnet(pool, prefix)))
       .sort(comparePrefixes)
     const groups = pools.flatMap(({ prefix, subnetLength }) => {
@@ -87,7 +87,7 @@ export class PathActivity {
     return { groups, bridge, probePort }
   }
 
-  #applied(desired: ActivityWatch | undefined, error: string | undefined): void {
+  #applied(desired: ActivityTableState | undefined, error: string | undefined): void {
     if (desired && error === undefined) this.#timer.dueIn(readMs)
     if (desired) return
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
@@ -108,7 +108,7 @@ export class PathActivity {
   }
 
   #pathsTo(addresses: readonly Address[]): Set<Path> {
-    const { announced, paths } = this.#world.router
+    const { announced, paths } = this.#deps.router
     return new Set(
       addresses.flatMap((address) =>
         announced.covering(address).flatMap((prefix) => paths.of(prefix) ?? []),

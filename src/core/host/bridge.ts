@@ -1,50 +1,50 @@
 /** The resource for the container bridge, with the gateway addresses of this node's confirmed subnets. */
 
-import { bitsOf } from '../ip/address.ts'
+import { addressBits } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Host } from '../kernel/networks.ts'
+import type { HostInterfaces } from '../kernel/networks.ts'
 import type { BridgeState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
 import {
-  type BridgeAnswers,
   type KernelChange,
   type LinkAddress,
-  noAnswers,
+  type NeighbourProxyConfig,
+  noNeighbourProxy,
 } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import { recordIn } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Resource } from './reconciler.ts'
+import type { KernelResource } from './reconciler.ts'
 
 /** Delay before a removed port is reattached, in case another program is moving it to a different bridge. */
 const strayMs = 1_000
 /** Limit on remembered gateway addresses, which would otherwise accumulate if their bridge never reappears. */
 const gatewaysMax = 16
 
-interface BridgeWorld {
-  readonly store: OwnStore
-  readonly host: Host
+interface BridgeResourceDeps {
+  readonly store: OwnStateStore
+  readonly host: HostInterfaces
   readonly recheck: Timer
   /** True while the bridge must not get a gateway address, because required firewall rules are not in place yet. */
   isHeld(): boolean
 }
 
-export class Bridge implements Resource<BridgeState> {
+export class BridgeResource implements KernelResource<BridgeState> {
   readonly backoff = { minMs: 250, maxMs: 10_000 }
   /** Addresses that this agent or an earlier run put on links. It never removes any others. */
   gateways: readonly LinkAddress[]
   /** The subnets that are being searched for containers. The search needs their gateways. */
   searched: readonly Prefix[] = []
   readonly #context: Context
-  readonly #world: BridgeWorld
+  readonly #deps: BridgeResourceDeps
   #wanted: readonly LinkAddress[] = []
-  #answers = noAnswers
+  #answers = noNeighbourProxy
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
-  #answered: BridgeAnswers | undefined
+  #answered: NeighbourProxyConfig | undefined
   /**
    * Whether bridged packets traverse the firewall. Kernel dumps do not show this setting, so it stays pending until
    * written.
@@ -54,17 +54,17 @@ export class Bridge implements Resource<BridgeState> {
    * The ifindex of the bridge that this run configured. A bridge with another index may lack settings that kernel dumps
    * do not show.
    */
-  #taken = 0
+  #configuredIfindex = 0
   /** Ports that another program removed from the bridge, by interface index. */
-  readonly #strays = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
+  readonly #detachedPorts = new Map<number, { readonly name: string; readonly dueAt: Millis }>()
 
-  constructor(context: Context, world: BridgeWorld) {
-    const { gateways, entry } = world.store.stored
+  constructor(context: Context, deps: BridgeResourceDeps) {
+    const { gateways, entry } = deps.store.stored
     const { kept = [], awarded = [] } = recordIn(entry) ?? {}
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.gateways = gateways
-    this.#answered = kept.length + awarded.length > 0 ? undefined : noAnswers
+    this.#answered = kept.length + awarded.length > 0 ? undefined : noNeighbourProxy
   }
 
   /**
@@ -78,13 +78,13 @@ export class Bridge implements Resource<BridgeState> {
     const single = kept.map(gatewayOf).filter(({ text }) => !served.has(text))
     this.#wanted = [
       ...subnets.map((subnet) => this.#gatewayOf(subnet)),
-      ...single.map((address) => ({ link, address, length: bitsOf(address.family) })),
+      ...single.map((address) => ({ link, address, length: addressBits(address.family) })),
     ]
     const added = this.#wanted.filter((gateway) => !isAmong(this.gateways, gateway))
     if (added.length > 0) this.#remember([...this.gateways, ...added].slice(-gatewaysMax))
   }
 
-  answerFor(answers: BridgeAnswers): void {
+  answerFor(answers: NeighbourProxyConfig): void {
     if (this.#context.config.bridge) this.#answers = answers
   }
 
@@ -93,9 +93,12 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   changed(change: KernelChange): void {
-    if (change.type === 'link-removed') this.#strays.delete(change.ifindex)
+    if (change.type === 'link-removed') this.#detachedPorts.delete(change.ifindex)
     if (change.type !== 'port-left') return
-    this.#strays.set(change.ifindex, { name: change.name, dueAt: this.#context.now + strayMs })
+    this.#detachedPorts.set(change.ifindex, {
+      name: change.name,
+      dueAt: this.#context.now + strayMs,
+    })
   }
 
   /** The kernel does not report removed proxy entries, so they are set again after each dump. */
@@ -104,33 +107,35 @@ export class Bridge implements Resource<BridgeState> {
   }
 
   desired(): BridgeState | 'undecided' {
-    if (this.#world.isHeld()) return 'undecided'
+    if (this.#deps.isHeld()) return 'undecided'
     if (!this.searched.every((subnet) => isAmong(this.#wanted, this.#gatewayOf(subnet))))
       return 'undecided'
     const { now, config } = this.#context
-    for (const { dueAt } of this.#strays.values()) {
-      if (dueAt > now) this.#world.recheck.dueBy(dueAt)
+    for (const { dueAt } of this.#detachedPorts.values()) {
+      if (dueAt > now) this.#deps.recheck.dueBy(dueAt)
     }
     return {
       name: config.bridge,
       addresses: this.#wanted.map(({ address, length }) => ({ address, length })),
       former: this.gateways.filter((held) => !isAmong(this.#wanted, held)),
       answers: { ...this.#answers, afresh: this.#answered === undefined },
-      strays: [...this.#strays.keys()],
+      strays: [...this.#detachedPorts.keys()],
       ...(this.#filter && { isFiltered: this.#filter.isFiltered }),
     }
   }
 
   isInKernel({ name, addresses, former, answers: { arp, neighbours } }: BridgeState): boolean {
-    const link = this.#world.host.linkNamed(name)
-    if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#taken)) return false
+    const link = this.#deps.host.linkNamed(name)
+    if (addresses.length > 0 && (!link?.up || link.ifindex !== this.#configuredIfindex))
+      return false
     if (link && this.#filter?.isPending) return false
     if (name && !isEqual({ arp, neighbours }, this.#answered)) return false
-    if ([...this.#strays.values()].some(({ dueAt }) => dueAt <= this.#context.now)) return false
+    if ([...this.#detachedPorts.values()].some(({ dueAt }) => dueAt <= this.#context.now))
+      return false
     const wanted = addresses.map((each) => ({ ...each, link: name }))
     let found = 0
-    for (const { ifindex, address, length, owned } of this.#world.host.routableAddresses()) {
-      const held = { link: this.#world.host.nameOf(ifindex), address, length }
+    for (const { ifindex, address, length, owned } of this.#deps.host.routableAddresses()) {
+      const held = { link: this.#deps.host.nameOf(ifindex), address, length }
       if (isAmong(wanted, held)) found += 1
       else if ((owned && ifindex === link?.ifindex) || isAmong(former, held)) return false
     }
@@ -142,9 +147,9 @@ export class Bridge implements Resource<BridgeState> {
     const { name, former, answers, strays = [] } = state
     this.#answered = { arp: answers.arp, neighbours: answers.neighbours }
     if (this.#filter && this.#filter.isFiltered === state.isFiltered) this.#filter.isPending = false
-    this.#taken = this.#world.host.linkNamed(name)?.ifindex ?? 0
-    const ports = strays.flatMap((ifindex) => this.#strays.get(ifindex)?.name ?? [])
-    for (const ifindex of strays) this.#strays.delete(ifindex)
+    this.#configuredIfindex = this.#deps.host.linkNamed(name)?.ifindex ?? 0
+    const ports = strays.flatMap((ifindex) => this.#detachedPorts.get(ifindex)?.name ?? [])
+    for (const ifindex of strays) this.#detachedPorts.delete(ifindex)
     const stays = (held: LinkAddress) => !isAmong(former, held) || isAmong(this.#wanted, held)
     if (former.length > 0 && this.isInKernel(state)) this.#remember(this.gateways.filter(stays))
     const addresses = state.addresses.map(({ address, length }) => `${address.text}/${length}`)
@@ -167,7 +172,7 @@ export class Bridge implements Resource<BridgeState> {
 
   #remember(gateways: readonly LinkAddress[]): void {
     this.gateways = gateways
-    this.#world.store.changed()
+    this.#deps.store.changed()
   }
 }
 

@@ -1,6 +1,6 @@
 /** Tells the claimant when to recompute its exclusions: the parts of the pools that this host uses for other purposes. */
 
-import type { Claimant } from '../claims/claimant.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { KernelChange } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
@@ -10,11 +10,11 @@ import type { Router } from './router.ts'
 export class ExclusionUpdates {
   readonly #context: Context
   readonly #router: Router
-  readonly #claimant: Claimant
+  readonly #claimant: SubnetClaimant
   readonly #timer: Timer
   #updatedAt: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(context: Context, router: Router, claimant: Claimant) {
+  constructor(context: Context, router: Router, claimant: SubnetClaimant) {
     this.#context = context
     this.#router = router
     this.#claimant = claimant

@@ -1,17 +1,17 @@
 /** The kernel state that a feature may read, and the few changes that it may request. */
 
 import type { Prefix } from '../ip/prefix.ts'
-import type { Host } from '../kernel/networks.ts'
-import type { Table } from '../kernel/tables/table.ts'
+import type { HostInterfaces } from '../kernel/networks.ts'
+import type { TableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { InboundSurvey } from './firewall-survey.ts'
 import type { HostKernel } from './kernel.ts'
-import type { Resource } from './reconciler.ts'
+import type { KernelResource } from './reconciler.ts'
 
 /** Read-only access to the host's network interfaces and their addresses. */
 export type InterfacesView = Readonly<
-  Pick<Host, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
+  Pick<HostInterfaces, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
 >
 
 export class FeatureKernel {
@@ -63,7 +63,7 @@ export class FeatureKernel {
   }
 
   /** Takes control of one of the nftables tables that the feature has declared. */
-  keepTable(resource: Resource & { readonly table: Table }): void {
+  keepTable(resource: KernelResource & { readonly table: TableDefinition }): void {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }
 

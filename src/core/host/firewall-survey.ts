@@ -5,29 +5,29 @@
 
 import type { Family } from '../ip/address.ts'
 import type {
-  Inbound,
+  FirewallSurveyFindings,
+  FirewallSurveyRequest,
+  InboundTraffic,
   OuterPackets,
   ResourceOutcome,
-  Survey,
-  SurveyFindings,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { follower } from './firewall.ts'
-import type { Resource } from './reconciler.ts'
+import { createThrottledCache } from './firewall.ts'
+import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
 /** How long `--open-forward` has to unblock dropped traffic before the problem is reported. */
 const openingMs = 3_000
 
 export interface InboundSurvey {
-  flows(): readonly Inbound[]
-  judged(blockage: SurveyFindings['inboundBlockage']): void
+  flows(): readonly InboundTraffic[]
+  reportBlockage(blockage: FirewallSurveyFindings['inboundBlockage']): void
 }
 
-export class FirewallSurvey implements Resource<Survey | undefined> {
+export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | undefined> {
   readonly backoff = { minMs: 10_000, maxMs: 60_000 }
   readonly spacingMs = 250
   readonly recheckMs = 10_000
@@ -37,7 +37,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   isBridgeFiltered = false
   readonly #context: Context
   readonly #router: Router
-  readonly #follow: ReturnType<typeof follower<Survey | undefined>>
+  readonly #follow: ReturnType<typeof createThrottledCache<FirewallSurveyRequest | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
   #untracked: readonly OuterPackets[] = []
@@ -45,7 +45,7 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
   constructor(context: Context, router: Router, recheck: Timer) {
     this.#context = context
     this.#router = router
-    this.#follow = follower(context, recheck)
+    this.#follow = createThrottledCache(context, recheck)
   }
 
   /** The families in which the host's rules are known to pass untracked packets to this UDP port. */
@@ -53,13 +53,13 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return this.#untracked.flatMap((outer) => (outer.port === port ? outer.family : []))
   }
 
-  desired(): Survey | undefined | 'undecided' {
+  desired(): FirewallSurveyRequest | undefined | 'undecided' {
     const router = this.#router
     if (router.mode === 'purged') return this.#wasDesired ? undefined : 'undecided'
     if (!router.knowsPaths) return 'undecided'
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
-    const { passages } = router
+    const { forwardingInterfaces: passages } = router
     const inbound = this.inbound?.flows() ?? []
     const own = [passages, inbound]
     const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, inbound))
@@ -68,11 +68,11 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return this.#wasDesired ? survey : 'undecided'
   }
 
-  applied(_: Survey | undefined, { findings }: ResourceOutcome): void {
+  applied(_: FirewallSurveyRequest | undefined, { findings }: ResourceOutcome): void {
     const { config, now } = this.#context
     const { blockage, inboundBlockage, untracked = [] } = findings ?? {}
     const { bridge } = config
-    this.inbound?.judged(inboundBlockage)
+    this.inbound?.reportBlockage(inboundBlockage)
     this.#untracked = untracked
     const since = this.#blockedSince ?? now
     this.#blockedSince = blockage && since
@@ -92,7 +92,10 @@ export class FirewallSurvey implements Resource<Survey | undefined> {
     return undefined
   }
 
-  #surveyOf(passages: readonly string[], inbound: readonly Inbound[]): Survey | undefined {
+  #surveyOf(
+    passages: readonly string[],
+    inbound: readonly InboundTraffic[],
+  ): FirewallSurveyRequest | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
     const { reachable, paths } = this.#router
     const { senders } = paths

@@ -2,23 +2,23 @@
 
 import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { outermost, type Prefix } from '../ip/prefix.ts'
-import type { Resources } from '../kernel/resources.ts'
-import { guardTable, type TunnelGuard } from '../kernel/tables/guard.ts'
-import { type Masquerade, masqueradeTable } from '../kernel/tables/masquerade.ts'
-import type { Table } from '../kernel/tables/table.ts'
+import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
+import type { DesiredResources } from '../kernel/resources.ts'
+import { type TunnelGuard, tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
+import type { TableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { isOwnBridge } from '../text/device-names.ts'
-import type { Resource } from './reconciler.ts'
+import type { KernelResource } from './reconciler.ts'
 import type { Router } from './router.ts'
 
 /** Minimum interval between firewall updates caused by other nodes, since a thousand nodes may join at once. */
 const firewallFollowMs = 1_000
 
-export interface FirewallWorld {
+export interface FirewallDeps {
   readonly router: Router
   /** A timer that makes the reconciler recompute the desired state. */
   readonly recheck: Timer
@@ -37,10 +37,10 @@ export interface FirewallWorld {
  */
 export function masqueradeResource(
   context: Context,
-  { router, recheck, subnets, extras }: FirewallWorld,
-): Resource {
+  { router, recheck, subnets, extras }: FirewallDeps,
+): KernelResource {
   const { firewall, bridge, port: probePort } = context.config
-  const follow = follower<Masquerade>(context, recheck)
+  const follow = createThrottledCache<MasqueradeState>(context, recheck)
   return tableResource(context, masqueradeTable, () => {
     if (!firewall?.masquerades || router.mode === 'purged') return undefined
     const { isInSync } = context
@@ -52,7 +52,7 @@ export function masqueradeResource(
     // recent nodes, so also include the previous run's routes.
     const compute = () => ({
       sources,
-      inside: outermost([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
+      inside: outermostPrefixes([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
       bridge,
       probePort,
     })
@@ -60,9 +60,12 @@ export function masqueradeResource(
   })
 }
 
-export function openingResource(context: Context, router: Router): Resource<Resources['opening']> {
+export function forwardOpeningResource(
+  context: Context,
+  router: Router,
+): KernelResource<DesiredResources['opening']> {
   const { firewall, bridge, pools } = context.config
-  const relay = relayOf(context)
+  const relay = relayDeviceOf(context)
   const opening = {
     bridge,
     ...(relay && { relay }),
@@ -76,17 +79,17 @@ export function openingResource(context: Context, router: Router): Resource<Reso
 }
 
 /** Returns the name of the WireGuard device if this host may act as a relay. */
-export const relayOf = ({ config }: Context): string | undefined =>
+export const relayDeviceOf = ({ config }: Context): string | undefined =>
   config.encryption?.offer.isRelay ? config.wireguardDevice : undefined
 
-export function guardResource(
+export function tunnelGuardResource(
   context: Context,
-  { router, recheck, subnets, served, extras, survey }: FirewallWorld,
-): Resource {
+  { router, recheck, subnets, served, extras, survey }: FirewallDeps,
+): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = follower<TunnelGuard>(context, recheck)
-  return tableResource(context, guardTable, () => {
+  const follow = createThrottledCache<TunnelGuard>(context, recheck)
+  return tableResource(context, tunnelGuardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
     const sources = subnets()
@@ -104,8 +107,8 @@ export function guardResource(
         bridge,
         probePort,
         hosts: paths.wrappedHosts,
-        sources: outermost(sources),
-        inside: outermost([...sources, ...announced, ...router.reachable]),
+        sources: outermostPrefixes(sources),
+        inside: outermostPrefixes([...sources, ...announced, ...router.reachable]),
         isTracked: senders.some(({ address }) => !untracked.includes(address.family)),
       }
     }
@@ -117,9 +120,9 @@ export function guardResource(
 /** Creates a resource for an nftables table. `desired` returns undefined if the table must not exist. */
 export const tableResource = <State>(
   context: Context,
-  table: Table<State>,
-  desired: Resource<State | undefined>['desired'],
-): Resource<State | undefined> & { readonly table: Table } => ({
+  table: TableDefinition<State>,
+  desired: KernelResource<State | undefined>['desired'],
+): KernelResource<State | undefined> & { readonly table: TableDefinition } => ({
   ...firewallResource(context, table.part, desired),
   table,
 })
@@ -127,8 +130,8 @@ export const tableResource = <State>(
 export function firewallResource<T>(
   context: Context,
   part: string,
-  desired: Resource<T>['desired'],
-): Resource<T> {
+  desired: KernelResource<T>['desired'],
+): KernelResource<T> {
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
     spacingMs: 250,
@@ -156,7 +159,7 @@ interface Inputs {
  * Caches a computed value. Changes of local state (`own`) recompute it immediately. Changes by other nodes (`revision`)
  * recompute it at most every `followMs`, unless a command is waiting.
  */
-export function follower<T>(
+export function createThrottledCache<T>(
   context: Context,
   recheck: Timer,
   followMs = firewallFollowMs,

@@ -1,14 +1,14 @@
 /** The resource that enables IP forwarding. The host's settings are left alone until it has traffic to forward. */
 
 import type { Family } from '../ip/address.ts'
-import type { Forwarding, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
+import type { ForwardingState, ResourceFailure, ResourceOutcome } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
-import type { Resource } from './reconciler.ts'
+import type { KernelResource } from './reconciler.ts'
 
 const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
-export class ForwardingSwitch implements Resource<Forwarding> {
+export class ForwardingSwitch implements KernelResource<ForwardingState> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
   /** The interfaces that routed traffic passes through. Undefined until this host has traffic to forward. */
   links: readonly string[] | undefined
@@ -21,12 +21,15 @@ export class ForwardingSwitch implements Resource<Forwarding> {
     this.#context = context
   }
 
-  desired(): Forwarding | 'undecided' {
+  desired(): ForwardingState | 'undecided' {
     const families = this.#context.config.pools.map(({ prefix }) => prefix.family)
     return this.links ? { families, links: this.links } : 'undecided'
   }
 
-  applied({ families }: Forwarding, { restored: settings = [], error }: ResourceOutcome): void {
+  applied(
+    { families }: ForwardingState,
+    { restored: settings = [], error }: ResourceOutcome,
+  ): void {
     this.switchedOn = families.filter(
       (family) => this.switchedOn.includes(family) || settings.includes(globalSettings[family]),
     )

@@ -1,36 +1,41 @@
 /** Manages all kernel state other than routes: the bridge, tunnel devices, IP forwarding and firewall rules. */
 
-import type { Claimant } from '../claims/claimant.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Event } from '../event.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { BridgeAnswers } from '../kernel/route.ts'
-import type { Candidate } from '../paths/candidates.ts'
+import type { NeighbourProxyConfig } from '../kernel/route.ts'
+import type { PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
-import type { Readiness } from '../paths/probe.ts'
+import type { ProbeReadiness } from '../paths/probe.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { PathActivity } from './activity.ts'
-import { Bridge } from './bridge.ts'
-import { guardResource, masqueradeResource, openingResource, tableResource } from './firewall.ts'
+import { BridgeResource } from './bridge.ts'
+import {
+  forwardOpeningResource,
+  masqueradeResource,
+  tableResource,
+  tunnelGuardResource,
+} from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
 import { ForwardingSwitch } from './forwarding.ts'
 import { killSwitchResource } from './kill-switch.ts'
-import { readinessOf } from './probe-readiness.ts'
+import { checkProbeReadiness } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
-import type { Router, RouterWorld } from './router.ts'
-import type { Staleness } from './staleness.ts'
+import type { Router, RouterDeps } from './router.ts'
+import type { StalenessTracker } from './staleness.ts'
 import { transitResource } from './transit.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
-export interface HostResourcesDeps extends RouterWorld {
+export interface HostResourcesDeps extends RouterDeps {
   readonly own: OwnRecord
-  readonly store: OwnStore
-  readonly claimant: Claimant
+  readonly store: OwnStateStore
+  readonly claimant: SubnetClaimant
   readonly router: Router
-  readonly staleness: Staleness
+  readonly staleness: StalenessTracker
   /** Wakes all parts of the agent that depend on the kernel. */
   wake(): void
   requestDump(): void
@@ -39,7 +44,7 @@ export interface HostResourcesDeps extends RouterWorld {
 export class HostResources {
   readonly survey: FirewallSurvey
   readonly activity: PathActivity
-  readonly bridge: Bridge
+  readonly bridge: BridgeResource
   readonly reconciler: Reconciler
   readonly #context: Context
   readonly #deps: HostResourcesDeps
@@ -55,7 +60,11 @@ export class HostResources {
     const recheck = context.timer('resources', deps.wake)
     this.#context = context
     this.#deps = deps
-    this.bridge = new Bridge(context, { ...deps, recheck, isHeld: () => this.withholdsAddresses })
+    this.bridge = new BridgeResource(context, {
+      ...deps,
+      recheck,
+      isHeld: () => this.withholdsAddresses,
+    })
     this.#forwarding = new ForwardingSwitch(context)
     this.survey = new FirewallSurvey(context, router, recheck)
     const shared = {
@@ -79,8 +88,8 @@ export class HostResources {
       transit: transitResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, shared),
-      opening: openingResource(context, router),
-      guard: guardResource(context, shared),
+      opening: forwardOpeningResource(context, router),
+      guard: tunnelGuardResource(context, shared),
       tunnel: tunnelResource(context, shared),
       killSwitch: killSwitchResource(context, shared),
       wireguard: wireguardResource(context, shared),
@@ -128,7 +137,7 @@ export class HostResources {
   }
 
   /** Keeps containers in lost `subnets` connected. `answers` configures proxy ARP and proxy NDP on the bridge. */
-  keep(subnets: readonly Prefix[], answers: BridgeAnswers): void {
+  keep(subnets: readonly Prefix[], answers: NeighbourProxyConfig): void {
     this.#kept = subnets
     this.bridge.serve({ subnets: this.#served, kept: subnets })
     this.bridge.answerFor(answers)
@@ -139,8 +148,8 @@ export class HostResources {
     this.#mayHaveContainers = remainingLeases > 0
   }
 
-  readiness(path: Path, candidate: Candidate): Readiness {
-    return readinessOf(path, candidate, this.#deps.router, this.reconciler)
+  readiness(path: Path, candidate: PathCandidate): ProbeReadiness {
+    return checkProbeReadiness(path, candidate, this.#deps.router, this.reconciler)
   }
 
   checkForwarding(): void {
@@ -148,7 +157,7 @@ export class HostResources {
     const hasPrefixes = claimant.confirmed.length > 0 || own.extras.length > 0
     if (this.withholdsAddresses || !hasPrefixes) return
     staleness.settle('forwarding')
-    this.#forwarding.links = router.passages
+    this.#forwarding.links = router.forwardingInterfaces
     this.reconciler.markDirty('forwarding')
   }
 

@@ -8,16 +8,22 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { isVolatile } from './rib.ts'
-import type { Drift } from './route-writer.ts'
+import { isRouteVolatile } from './rib.ts'
+import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
-import { type Belief, causesOf, concerns, type Situation, type Staleness } from './staleness.ts'
+import {
+  classifyKernelChange,
+  isRelevantAddress,
+  type KernelAssumption,
+  type StalenessDeps,
+  type StalenessTracker,
+} from './staleness.ts'
 
-export class KernelFollower {
+export class KernelEventHandler {
   readonly #context: Context
   readonly #router: Router
-  readonly #staleness: Staleness
-  readonly #situation: Situation = {
+  readonly #staleness: StalenessTracker
+  readonly #situation: StalenessDeps = {
     link: (ifindex) => this.#router.host.link(ifindex),
     matters: (link) => this.#matters(link),
     seeksLinks: () => this.#router.nextHops.anyOffLink(),
@@ -26,7 +32,7 @@ export class KernelFollower {
   /** True if a link or an address has changed since all prefixes were last evaluated. */
   #isOutdated = false
 
-  constructor(context: Context, router: Router, staleness: Staleness) {
+  constructor(context: Context, router: Router, staleness: StalenessTracker) {
     this.#context = context
     this.#router = router
     this.#staleness = staleness
@@ -38,7 +44,7 @@ export class KernelFollower {
   }
 
   /** Schedules a refresh of the cached kernel state that `belief` names. Ignores state that other components own. */
-  ask(belief: Belief): void {
+  ask(belief: KernelAssumption): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (belief === 'fib') kernel.needDump()
     if (belief === 'next-hops') {
@@ -68,7 +74,8 @@ export class KernelFollower {
     this.#router.markUnannounced()
     if (which === 'first') this.#router.reselect(rib.prefixes())
     else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
-    else this.#router.reselectSoon(rib.prefixes((selected) => isVolatile(selected, paths.here)))
+    else
+      this.#router.reselectSoon(rib.prefixes((selected) => isRouteVolatile(selected, paths.here)))
     kernel.giveUpBlocked((key) => wanted.isSelected(key))
   }
 
@@ -77,10 +84,10 @@ export class KernelFollower {
   }
 
   changed(changes: readonly KernelChange[]): void {
-    const drifted: Drift[] = []
+    const drifted: RouteDrift[] = []
     for (const change of changes) this.#change(change, drifted)
     const isConcerned = changes.some(
-      (change) => 'address' in change && concerns(change.address, this.#situation),
+      (change) => 'address' in change && isRelevantAddress(change.address, this.#situation),
     )
     if (isConcerned) {
       this.#findSubnets()
@@ -142,7 +149,7 @@ export class KernelFollower {
     )
   }
 
-  #change(change: KernelChange, drifted: Drift[]): void {
+  #change(change: KernelChange, drifted: RouteDrift[]): void {
     const { rib, writer, host, locals } = this.#router
     this.#raise(change)
     switch (change.type) {
@@ -166,7 +173,7 @@ export class KernelFollower {
 
   #raise(change: KernelChange): void {
     const count = change.type === 'foreign-routes-changed' ? change.count : 1
-    for (const cause of causesOf(change, this.#situation)) {
+    for (const cause of classifyKernelChange(change, this.#situation)) {
       this.#staleness.raise(cause, count)
       this.#isOutdated ||= /^(link|address)-/.test(cause)
     }

@@ -11,9 +11,9 @@ import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
 import { ExclusionUpdates } from './exclusion-updates.ts'
 import { HostResources, type HostResourcesDeps } from './host-resources.ts'
-import { KernelFollower } from './kernel-follower.ts'
+import { KernelEventHandler } from './kernel-follower.ts'
 import { Router } from './router.ts'
-import { Staleness } from './staleness.ts'
+import { StalenessTracker } from './staleness.ts'
 
 const writeBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 /** The number of changes to assume when notifications were lost. It is high enough to count as heavy churn. */
@@ -26,28 +26,28 @@ export class HostKernel {
   readonly resources: HostResources
   readonly exclusions: ExclusionUpdates
   readonly #context: Context
-  readonly #world: HostKernelDeps
-  readonly #staleness: Staleness
-  readonly #follower: KernelFollower
+  readonly #deps: HostKernelDeps
+  readonly #staleness: StalenessTracker
+  readonly #follower: KernelEventHandler
   readonly #resyncTimer: Timer
   /** The revision of `reachable` that the firewall knows. */
   #reachableRevision = 0
   #failedWrites = 0
 
-  constructor(context: Context, world: HostKernelDeps) {
+  constructor(context: Context, deps: HostKernelDeps) {
     this.#context = context
-    this.#world = world
-    this.#staleness = new Staleness(context)
-    this.router = new Router(context, world, this.#staleness, () => [
+    this.#deps = deps
+    this.#staleness = new StalenessTracker(context)
+    this.router = new Router(context, deps, this.#staleness, () => [
       ...this.resources.served,
-      ...world.own.extras,
+      ...deps.own.extras,
     ])
     const { router } = this
-    this.#follower = new KernelFollower(context, router, this.#staleness)
+    this.#follower = new KernelEventHandler(context, router, this.#staleness)
     this.#resyncTimer = context.timer('kernel', () => this.resync())
-    this.exclusions = new ExclusionUpdates(context, router, world.claimant)
+    this.exclusions = new ExclusionUpdates(context, router, deps.claimant)
     this.resources = new HostResources(context, {
-      ...world,
+      ...deps,
       router,
       staleness: this.#staleness,
       wake: () => this.wake(),
@@ -57,7 +57,7 @@ export class HostKernel {
 
   /** True if the kernel has and uses exactly the wanted routes. A confirmed subnet counts only once it is served. */
   get isEqual(): boolean {
-    const isServed = this.resources.served.length === this.#world.claimant.confirmed.length
+    const isServed = this.resources.served.length === this.#deps.claimant.confirmed.length
     const isSearching = this.resources.bridge.searched.length > 0
     return (
       isServed &&
@@ -75,7 +75,7 @@ export class HostKernel {
 
   /** True until the kernel is settled and has a gateway in each claimed subnet, unless that has failed. */
   get isBusy(): boolean {
-    return !this.isSettled || this.resources.served.length < this.#world.claimant.claims.length
+    return !this.isSettled || this.resources.served.length < this.#deps.claimant.claims.length
   }
 
   get #isKnown(): boolean {
@@ -155,7 +155,7 @@ export class HostKernel {
   }
 
   locateUplink(): void {
-    const subnets = this.#world.claimant.claims.map(({ prefix }) => prefix)
+    const subnets = this.#deps.claimant.claims.map(({ prefix }) => prefix)
     this.#context.emit({ type: 'locate-uplink', subnets })
   }
 
@@ -204,7 +204,7 @@ export class HostKernel {
     this.router.flush()
     const { reachableRevision } = this.router
     const { firewall, encryption } = this.#context.config
-    const followsNodes = encryption || this.#world.own.extras.length > 0
+    const followsNodes = encryption || this.#deps.own.extras.length > 0
     if (!followsNodes && (!firewall || reachableRevision === this.#reachableRevision)) return
     this.#reachableRevision = reachableRevision
     this.#context.wake('host')

@@ -1,18 +1,18 @@
 /** The resource for the rules that drop plaintext. Routes vanish with the WireGuard device, but these rules stay. */
 
 import { gatewayOf } from '../ip/pool.ts'
-import { contains, outermost, type Prefix } from '../ip/prefix.ts'
+import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { type KillSwitch, killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import { endpointsOf, holdsEndpoint } from '../paths/candidates.ts'
+import { containsEndpoint, endpointsOf } from '../paths/candidates.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { areApart } from '../records/sites.ts'
+import { areSeparatedByNat } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
-import { type FirewallWorld, follower, tableResource } from './firewall.ts'
-import type { Resource } from './reconciler.ts'
-import { isPermitted } from './rib.ts'
+import { createThrottledCache, type FirewallDeps, tableResource } from './firewall.ts'
+import type { KernelResource } from './reconciler.ts'
+import { isRoutePermitted } from './rib.ts'
 
-interface KillSwitchWorld extends FirewallWorld {
+interface KillSwitchDeps extends FirewallDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
   mayHaveContainers(): boolean
@@ -23,26 +23,26 @@ interface KillSwitchWorld extends FirewallWorld {
  */
 const followMs = 250
 
-export function killSwitchResource(context: Context, world: KillSwitchWorld): Resource {
-  const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = world
+export function killSwitchResource(context: Context, deps: KillSwitchDeps): KernelResource {
+  const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = deps
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
-  const follow = follower<KillSwitch>(context, recheck, followMs)
+  const follow = createThrottledCache<KillSwitch>(context, recheck, followMs)
   let deliveries: KillSwitch['deliveries'] = []
   const resource = tableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
-    const { isRequired } = world.own.wireguard
+    const { isRequired } = deps.own.wireguard
     const pools = isRequired ? context.config.pools.map(({ prefix }) => prefix) : []
     // Keep the rules after a purge if encryption is required. Without our routes, containers' packets would take the
     // default route in plaintext.
     if (router.mode === 'purged') return isRequired && mayHaveContainers() ? 'undecided' : undefined
     const { here } = router.paths
     // Do not wait for sync: the stored records suffice to install the rules before the first peer answers.
-    const sources = outermost([...subnets(), ...router.paths.subnets])
+    const sources = outermostPrefixes([...subnets(), ...router.paths.subnets])
     const gateways =
       bridge === '' ? [] : (context.isInSync ? served() : router.paths.subnets).map(gatewayOf)
     const announced = extras()
     const locals = router.locals.all
-    const aliens = outermost(
+    const aliens = outermostPrefixes(
       pools
         .flatMap((pool) => router.locals.inside(pool))
         .filter((one) => router.locals.isInPools(one)),
@@ -69,18 +69,18 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
         const record = records.record(origin)
         if (
           !record ||
-          !isPermitted(selected) ||
+          !isRoutePermitted(selected) ||
           'onBridge' in outcome ||
-          holdsEndpoint(prefix, record)
+          containsEndpoint(prefix, record)
         )
           return []
         return isRequired || record.wireguard ? { prefix, record } : []
       })
-      const covered = outermost(secret.map(({ prefix }) => prefix))
+      const covered = outermostPrefixes(secret.map(({ prefix }) => prefix))
       const isInside = (own: Prefix) =>
         covered.some((one) => one.length < own.length && contains(one, own))
       const hosts = [...new Set(secret.map(({ record }) => record))]
-        .filter((record) => !record.nat || (here && !areApart(here, record)))
+        .filter((record) => !record.nat || (here && !areSeparatedByNat(here, record)))
         .flatMap(endpointsOf)
         .filter((address) => !router.host.has(address))
       return {
@@ -95,9 +95,9 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
         device,
         bridge,
         probePort,
-        own: outermost([...sources, ...announced]),
-        spared: outermost([...locals, ...announced].filter(isInside)),
-        inside: outermost([...sources, ...announced, ...router.reachable]),
+        own: outermostPrefixes([...sources, ...announced]),
+        spared: outermostPrefixes([...locals, ...announced].filter(isInside)),
+        inside: outermostPrefixes([...sources, ...announced, ...router.reachable]),
       }
     }
     const revision = router.selections
@@ -109,5 +109,5 @@ export function killSwitchResource(context: Context, world: KillSwitchWorld): Re
       compute,
     )
   })
-  return { ...resource, withholdsAddresses: world.own.wireguard.isRequired }
+  return { ...resource, withholdsAddresses: deps.own.wireguard.isRequired }
 }

@@ -3,12 +3,12 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
-import type { UsageAnswer, UsageQuestion } from '../kernel/route.ts'
+import type { RouteUsageQuery, RouteUsageResult } from '../kernel/route.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
-import { samplesOf } from './usage.ts'
+import { sampleAddresses } from './usage.ts'
 
-export interface OwnRoutesWorld {
+export interface LocalRouteChecksDeps {
   readonly locals: LocalNetworks
   /** Returns this host's subnets and announced prefixes. */
   prefixes(): readonly Prefix[]
@@ -20,42 +20,43 @@ export interface OwnRoutesWorld {
 /** A marker that distinguishes these lookups from lookups of starling's routes. No real route has this metric. */
 const metric = -1
 
-export class OwnRoutes {
+export class LocalRouteChecks {
   readonly #context: Context
-  readonly #world: OwnRoutesWorld
-  #asked = new Set<string>()
+  readonly #deps: LocalRouteChecksDeps
+  #queried = new Set<string>()
   /** Set when the prefixes or the kernel have changed. */
   isStale = false
 
-  constructor(context: Context, world: OwnRoutesWorld) {
+  constructor(context: Context, deps: LocalRouteChecksDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
   }
 
   /**
    * Returns the route lookups to perform. Skips prefixes behind a router, because only the operator knows the right
    * route to them.
    */
-  ask(): UsageQuestion[] {
+  ask(): RouteUsageQuery[] {
     if (!this.isStale) return []
     this.isStale = false
-    const { locals, prefixes, isApart } = this.#world
+    const { locals, prefixes, isApart } = this.#deps
     const questions = prefixes().flatMap((prefix) => {
-      const destination = [...samplesOf(prefix)].find((sample) => !isApart(sample))
+      const destination = [...sampleAddresses(prefix)].find((sample) => !isApart(sample))
       const isAttached = locals.linksOf(prefix).some(({ up }) => up)
       return destination && isAttached ? { key: { prefix, metric }, destination } : []
     })
-    const asked = new Set(questions.map(({ key }) => key.prefix.text))
-    for (const text of this.#asked) if (!asked.has(text)) this.#context.report(`own-route/${text}`)
-    this.#asked = asked
+    const queried = new Set(questions.map(({ key }) => key.prefix.text))
+    for (const text of this.#queried)
+      if (!queried.has(text)) this.#context.report(`own-route/${text}`)
+    this.#queried = queried
     return questions
   }
 
   /** Handles a lookup result. Returns false if the lookup was not requested by this class. */
-  take(answer: UsageAnswer): boolean {
+  take(answer: RouteUsageResult): boolean {
     const { key } = answer.question
     if (key.metric !== metric) return false
-    if (this.#asked.has(key.prefix.text))
+    if (this.#queried.has(key.prefix.text))
       this.#context.report(`own-route/${key.prefix.text}`, this.#problemOf(answer))
     return true
   }
@@ -64,9 +65,9 @@ export class OwnRoutes {
    * Returns the problem that a lookup shows, if any. Tolerates that the kernel may skip the route of an interface
    * without a carrier, such as an empty bridge.
    */
-  #problemOf({ question, use }: UsageAnswer): Problem | undefined {
+  #problemOf({ question, use }: RouteUsageResult): Problem | undefined {
     const { prefix } = question.key
-    const { locals, poolOf } = this.#world
+    const { locals, poolOf } = this.#deps
     const pool = poolOf(prefix)
     const links = locals.linksOf(prefix)
     const note = (by: string, isInPool: boolean): Problem => ({

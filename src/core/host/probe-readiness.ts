@@ -2,23 +2,23 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, type Prefix } from '../ip/prefix.ts'
-import { sameTarget } from '../kernel/kernel-routes.ts'
-import { guardTable } from '../kernel/tables/guard.ts'
+import { sameRouteTarget } from '../kernel/kernel-routes.ts'
+import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import { type Candidate, isEncrypted } from '../paths/candidates.ts'
+import { isEncrypted, type PathCandidate } from '../paths/candidates.ts'
 import type { Path } from '../paths/path.ts'
-import type { Paths } from '../paths/paths.ts'
-import type { Readiness } from '../paths/probe.ts'
+import type { PathTable } from '../paths/paths.ts'
+import type { ProbeReadiness } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
 import type { Router } from './router.ts'
 import { peerKeyOf } from './wireguard-device.ts'
 
-export function readinessOf(
+export function checkProbeReadiness(
   path: Path,
-  candidate: Candidate,
+  candidate: PathCandidate,
   router: Router,
   reconciler: Reconciler,
-): Readiness {
+): ProbeReadiness {
   const { subnet, testRoute, family } = path
   const { paths, host, rib, kernel, checks } = router
   const { keyOf, of: wantedAt } = router.wanted
@@ -33,15 +33,15 @@ export function readinessOf(
   const wanted = wantedAt(key)
   const owned = kernel.fib.owned(key)
   const isRouted =
-    wanted && owned && sameTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
+    wanted && owned && sameRouteTarget(wanted.target, owned.target) && !kernel.isInFlight(key)
   if (!isRouted || !host.has(path.probeAddressIn(own))) return 'unready'
   return passesProbes(path, candidate, paths, reconciler) ? 'ready' : 'unready'
 }
 
 function passesProbes(
   path: Path,
-  candidate: Candidate,
-  paths: Paths,
+  candidate: PathCandidate,
+  paths: PathTable,
   reconciler: Reconciler,
 ): boolean {
   const covers = (prefix: Prefix) => path.subnet && contains(prefix, path.subnet)
@@ -57,7 +57,7 @@ function passesProbes(
     return candidate.ifindex !== 0 && hasPeer
   }
   if (reconciler.observed(killSwitchTable)?.covered.some(covers)) return false
-  const guard = reconciler.observed(guardTable)
+  const guard = reconciler.observed(tunnelGuardTable)
   if (candidate.kind === 'direct' || !guard) return true
   return guard.senders.some(
     ({ address, prefix }) => address.text === candidate.far.text && covers(prefix),

@@ -9,13 +9,13 @@
  */
 
 import type {
+  DesiredResources,
   ResourceFailure,
   ResourceName,
   ResourceOutcome,
   ResourceRequest,
-  Resources,
 } from '../kernel/resources.ts'
-import type { Table } from '../kernel/tables/table.ts'
+import type { TableDefinition } from '../kernel/tables/table.ts'
 import type { Problem } from '../note.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
@@ -24,14 +24,14 @@ import { invariant } from '../step/invariant.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
-export type Observed<T> =
+export type ObservedResourceState<T> =
   | { readonly state: 'present'; readonly value: T }
   | { readonly state: 'absent' }
   | { readonly state: 'unknown' }
 
-export interface Resource<T = unknown> {
+export interface KernelResource<T = unknown> {
   /** Set if the resource is an nftables table. */
-  readonly table?: Table
+  readonly table?: TableDefinition
   readonly backoff: Backoff
   /**
    * The resources that this resource depends on. They are created before it and removed after it. If a dependency is
@@ -53,7 +53,7 @@ export interface Resource<T = unknown> {
    * Compares the desired state with the latest kernel dump. Without this method, the last applied state is assumed to
    * hold.
    */
-  isInKernel?(desired: T, observed: Observed<T>): boolean
+  isInKernel?(desired: T, observed: ObservedResourceState<T>): boolean
   /** True if the known kernel state already matches `desired`, so that no dump is needed after a write. */
   isShown?(desired: T): boolean
   /**
@@ -66,9 +66,9 @@ export interface Resource<T = unknown> {
 
 interface Slot {
   readonly name: string
-  resource: Resource
+  resource: KernelResource
   desired: unknown
-  observed: Observed<unknown>
+  observed: ObservedResourceState<unknown>
   /** The request in progress. If `outcome` is set, the request has finished and awaits a kernel dump. */
   pending?: { readonly desired: unknown; outcome?: ResourceOutcome } | undefined
   /** When to reapply the resource even if no difference is known. */
@@ -90,7 +90,7 @@ export class Reconciler {
   readonly #slots: readonly Slot[]
 
   /** `timer` must trigger another `flush` when it fires. */
-  constructor(context: Context, timer: Timer, resources: Readonly<Record<string, Resource>>) {
+  constructor(context: Context, timer: Timer, resources: Readonly<Record<string, KernelResource>>) {
     this.#context = context
     this.#timer = timer
     this.#slots = Object.entries(resources).map(([name, resource]) => ({
@@ -114,7 +114,7 @@ export class Reconciler {
     return this.#slots.every((slot) => !slot.pending && isDone(slot))
   }
 
-  replace(name: string, resource: Resource): void {
+  replace(name: string, resource: KernelResource): void {
     this.#slot(name).resource = resource
   }
 
@@ -124,9 +124,9 @@ export class Reconciler {
   }
 
   /** The state that was last applied. Undefined if it is absent or unknown. */
-  observed<Name extends ResourceName>(name: Name): Resources[Name] | undefined
-  observed<State>(table: Table<State>): State | undefined
-  observed(resource: string | Table): unknown {
+  observed<Name extends ResourceName>(name: Name): DesiredResources[Name] | undefined
+  observed<State>(table: TableDefinition<State>): State | undefined
+  observed(resource: string | TableDefinition): unknown {
     const { observed } = this.#slot(typeof resource === 'string' ? resource : resource.name)
     return observed.state === 'present' ? observed.value : undefined
   }
@@ -256,9 +256,9 @@ export class Reconciler {
 }
 
 const matches = ({ resource, observed }: Slot, desired: unknown): boolean =>
-  resource.isInKernel?.(desired, observed) ?? isObserved(desired, observed)
+  resource.isInKernel?.(desired, observed) ?? matchesObservedState(desired, observed)
 
-export const isObserved = <T>(desired: T, observed: Observed<T>): boolean =>
+export const matchesObservedState = <T>(desired: T, observed: ObservedResourceState<T>): boolean =>
   observed.state === 'present'
     ? isEqual(observed.value, desired)
     : observed.state === 'absent' && !desired

@@ -2,46 +2,51 @@
  * The routes that this host should have: for each prefix of another node the next hop, or the reason for having none.
  */
 
-import type { Announcements } from '../claims/cluster.ts'
-import { type ExtraFault, extraFault, isAccepted, ownerText } from '../claims/extras.ts'
-import type { Refusal } from '../codes/refusal.ts'
+import type { PrefixAnnouncements } from '../claims/cluster.ts'
+import {
+  type ExtraPrefixFault,
+  findExtraPrefixFault,
+  formatPrefixOwner,
+  isPrefixAccepted,
+} from '../claims/extras.ts'
+import type { RouteRefusal } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
 import { type Address, address, isLinkLocal } from '../ip/address.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
-import { contains, holds, hostPrefix, type Prefix } from '../ip/prefix.ts'
+import { contains, containsAddress, hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Wanted } from '../kernel/kernel-routes.ts'
-import type { Host } from '../kernel/networks.ts'
+import type { WantedRoute } from '../kernel/kernel-routes.ts'
+import type { HostInterfaces } from '../kernel/networks.ts'
 import type { RouteKey } from '../kernel/route.ts'
 import type { Note } from '../note.ts'
-import { offLinkOf } from '../paths/diagnosis.ts'
-import type { OffLink } from '../paths/findings.ts'
-import { type Hop, hopsOf } from '../paths/next-hops.ts'
-import type { Paths } from '../paths/paths.ts'
+import { diagnoseOffLink } from '../paths/diagnosis.ts'
+import type { OffLinkNextHop } from '../paths/findings.ts'
+import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
+import type { PathTable } from '../paths/paths.ts'
 import type { NodeId, NodeRecord, Underlay } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 
 /** The parts of the route policy that depend on this host. */
-export type RibSurroundings = Pick<
+export type RibDeps = Pick<
   RoutePolicy,
   'guards' | 'isLocal' | 'isInNetwork' | 'isOwnAddress' | 'isGone' | 'hasBridge'
 >
 
 export class Rib {
-  readonly #announced: (prefix: Prefix) => Announcements
+  readonly #announced: (prefix: Prefix) => PrefixAnnouncements
   readonly #policy: RoutePolicy
   /** Limit on the routes of each kind except claims. */
   readonly #routedMax: number
-  readonly #selected = new Map<string, Selected>()
+  readonly #selected = new Map<string, SelectedRoute>()
   readonly #routed = { extra: 0, kept: 0 }
   /** Routes beyond the limit, in order of arrival. */
-  readonly #leftOut = new Map<string, Selected>()
+  readonly #leftOut = new Map<string, SelectedRoute>()
   readonly #trie = new PrefixTrie<Prefix>()
 
   constructor(
     { self, pools, accept, limits, tunnel, encryption }: CoreConfig,
-    announced: (prefix: Prefix) => Announcements,
-    surroundings: RibSurroundings,
+    announced: (prefix: Prefix) => PrefixAnnouncements,
+    surroundings: RibDeps,
   ) {
     this.#announced = announced
     this.#routedMax = limits.routes
@@ -59,10 +64,10 @@ export class Rib {
   select(prefix: Prefix): boolean {
     const before = limitedKind(this.#selected.get(prefix.text))
     if (before) this.#routed[before] -= 1
-    const selected = this.#within(select(this.#announced(prefix), this.#policy))
+    const selected = this.#within(selectRoute(this.#announced(prefix), this.#policy))
     const after = limitedKind(selected)
     if (after) this.#routed[after] += 1
-    if (selected && isLeftOut(selected)) this.#leftOut.set(prefix.text, selected)
+    if (selected && isOverRouteLimit(selected)) this.#leftOut.set(prefix.text, selected)
     else this.#leftOut.delete(prefix.text)
     if (selected) {
       this.#selected.set(prefix.text, selected)
@@ -75,22 +80,22 @@ export class Rib {
   }
 
   /** Applies the limit. Routes beyond it are considered again at the next dump. */
-  #within(selected: Selected | undefined): Selected | undefined {
+  #within(selected: SelectedRoute | undefined): SelectedRoute | undefined {
     const kind = limitedKind(selected)
     return selected && kind && this.#routed[kind] >= this.#routedMax
       ? { ...selected, outcome: { refusal: 'no-room' } }
       : selected
   }
 
-  get(prefix: Pick<Prefix, 'text'>): Selected | undefined {
+  get(prefix: Pick<Prefix, 'text'>): SelectedRoute | undefined {
     return this.#selected.get(prefix.text)
   }
 
-  all(): Selected[] {
+  all(): SelectedRoute[] {
     return [...this.#selected.values()]
   }
 
-  prefixes(which: (selected: Selected) => boolean = () => true): Prefix[] {
+  prefixes(which: (selected: SelectedRoute) => boolean = () => true): Prefix[] {
     return this.all()
       .filter(which)
       .map(({ prefix }) => prefix)
@@ -114,14 +119,14 @@ export class Rib {
 }
 
 /** Returns the route's kind if it counts towards the route limit. Claimed subnets do not count. */
-const limitedKind = (selected: Selected | undefined): 'extra' | 'kept' | undefined =>
+const limitedKind = (selected: SelectedRoute | undefined): 'extra' | 'kept' | undefined =>
   selected && selected.kind !== 'claim' && 'hop' in selected.outcome ? selected.kind : undefined
 
-export const isLeftOut = ({ outcome }: Selected): boolean =>
+export const isOverRouteLimit = ({ outcome }: SelectedRoute): boolean =>
   'refusal' in outcome && outcome.refusal === 'no-room'
 
 /** True if policy allows the route, even if its node has no usable next hop. */
-export const isPermitted = (selected: Selected | undefined): boolean =>
+export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =>
   selected !== undefined &&
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
@@ -129,18 +134,18 @@ export const isPermitted = (selected: Selected | undefined): boolean =>
  * True if the outcome can change even though the records and interfaces have not. A refusal depends on other routes,
  * and a path across NAT depends on connections.
  */
-export const isVolatile = ({ outcome }: Selected, here: Underlay | undefined): boolean =>
+export const isRouteVolatile = ({ outcome }: SelectedRoute, here: Underlay | undefined): boolean =>
   !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
 
 interface Reached {
-  readonly hop: Hop
+  readonly hop: AnnouncedNextHop
   /** The host behind the next hop is gone. Senders get an error at once. */
   readonly isGone: boolean
   readonly record: NodeRecord
 }
 
 /** A prefix of another node, with its next hop or the reason for having none. */
-export interface Selected {
+export interface SelectedRoute {
   readonly prefix: Prefix
   /** `kept`: an address that a container still uses although its node lost the subnet. */
   readonly kind: 'claim' | 'extra' | 'kept'
@@ -151,7 +156,7 @@ export interface Selected {
     /** A container of this host has the address. */
     | { readonly onBridge: true }
     /** `by`: the prefix and node that it conflicts with, as text. */
-    | { readonly refusal: Refusal; readonly by?: string }
+    | { readonly refusal: RouteRefusal; readonly by?: string }
 }
 
 /** Decides which routes this host accepts. */
@@ -173,7 +178,10 @@ export interface RoutePolicy {
   readonly encrypts?: boolean
 }
 
-export function select(announced: Announcements, policy: RoutePolicy): Selected | undefined {
+export function selectRoute(
+  announced: PrefixAnnouncements,
+  policy: RoutePolicy,
+): SelectedRoute | undefined {
   const holder = holderOf(announced, policy)
   if (!holder) return undefined
   const isOwn = holder.origin === policy.self
@@ -184,22 +192,22 @@ export function select(announced: Announcements, policy: RoutePolicy): Selected 
   const { kind, origin, fault } = holder
   if (isOwn) return { prefix, kind, origin, name: record.name, outcome: { onBridge: true } }
   const outcome = fault
-    ? { refusal: fault.why, by: ownerText(fault, (node) => announced.record(node)?.name) }
-    : judge({ prefix, kind, record }, policy)
+    ? { refusal: fault.why, by: formatPrefixOwner(fault, (node) => announced.record(node)?.name) }
+    : evaluateRoute({ prefix, kind, record }, policy)
   return { prefix, kind, origin, name: record.name, outcome }
 }
 
 interface Holder {
-  readonly kind: Selected['kind']
+  readonly kind: SelectedRoute['kind']
   readonly origin: NodeId
-  readonly fault?: ExtraFault
+  readonly fault?: ExtraPrefixFault
 }
 
 /**
  * Returns the node to route the prefix to. A confirmed claim comes first, then an address kept from a lost subnet, then
  * an extra prefix. Among several valid announcers of an extra prefix, the live node with the lowest id wins.
  */
-function holderOf(announced: Announcements, policy: RoutePolicy): Holder | undefined {
+function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced
   // There are no routes to tentative claims.
   if (winner?.claim.state === 'confirmed') return { kind: 'claim', origin: winner.origin }
@@ -213,23 +221,23 @@ function holderOf(announced: Announcements, policy: RoutePolicy): Holder | undef
   ]
   let refused: Holder | undefined
   for (const origin of inOrder) {
-    const fault = extraFault(prefix, origin, policy, world)
+    const fault = findExtraPrefixFault(prefix, origin, policy, world)
     if (!fault) return { kind: 'extra', origin }
     if (origin !== policy.self) refused ??= { kind: 'extra', origin, fault }
   }
   return refused
 }
 
-function judge(
-  route: { prefix: Prefix; kind: Selected['kind']; record: NodeRecord },
+function evaluateRoute(
+  route: { prefix: Prefix; kind: SelectedRoute['kind']; record: NodeRecord },
   policy: RoutePolicy,
-): Selected['outcome'] {
+): SelectedRoute['outcome'] {
   const { prefix, kind, record } = route
   const fault = faultOf(prefix, kind, policy)
   if (fault) return { refusal: fault }
   if (policy.isLocal(prefix)) return { refusal: 'local-network' }
   if (kind === 'extra' && policy.isInNetwork(prefix)) return { refusal: 'inside-network' }
-  const hops = hopsOf(record.nextHops)
+  const hops = announcedNextHops(record.nextHops)
   const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
@@ -246,11 +254,15 @@ function judge(
 }
 
 /** Returns a refusal if the prefix is not permitted, or would capture addresses that this host uses. */
-function faultOf(prefix: Prefix, kind: Selected['kind'], policy: RoutePolicy): Refusal | undefined {
+function faultOf(
+  prefix: Prefix,
+  kind: SelectedRoute['kind'],
+  policy: RoutePolicy,
+): RouteRefusal | undefined {
   const { pools, accept } = policy
   switch (kind) {
     case 'claim': {
-      if (!pools.some((pool) => isSubnet(pool, prefix)) && !isAccepted(prefix, accept))
+      if (!pools.some((pool) => isSubnet(pool, prefix)) && !isPrefixAccepted(prefix, accept))
         return 'other-pool'
       return policy.guards(prefix) ? 'own-address' : undefined
     }
@@ -260,7 +272,7 @@ function faultOf(prefix: Prefix, kind: Selected['kind'], policy: RoutePolicy): R
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
-      if (!isAccepted(prefix, accept)) return 'accept-list'
+      if (!isPrefixAccepted(prefix, accept)) return 'accept-list'
       return policy.guards(prefix) ? 'own-address' : undefined
     default:
       return unreachable(kind)
@@ -274,10 +286,10 @@ export type RouterMode = 'held' | 'active' | 'purged'
 const refusalMetric = 0xff00_0000
 const reservedMetric = refusalMetric - 1
 
-export interface WantedFibSources {
+export interface WantedFibDeps {
   readonly rib: Rib
-  readonly host: Host
-  readonly paths: Paths
+  readonly host: HostInterfaces
+  readonly paths: PathTable
 }
 
 export class WantedFib {
@@ -287,9 +299,9 @@ export class WantedFib {
   /** While true, the last run's reserved routes stay, because the feature has not named its prefixes yet. */
   awaitsReserved = false
   readonly #config: CoreConfig
-  readonly #sources: WantedFibSources
+  readonly #sources: WantedFibDeps
 
-  constructor(config: CoreConfig, sources: WantedFibSources) {
+  constructor(config: CoreConfig, sources: WantedFibDeps) {
     this.#config = config
     this.#sources = sources
   }
@@ -319,7 +331,7 @@ export class WantedFib {
     return isThere && this.#isCurrent(key)
   }
 
-  of = (key: RouteKey): Wanted | undefined => {
+  of = (key: RouteKey): WantedRoute | undefined => {
     const { rib, paths } = this.#sources
     if (this.mode === 'purged') return undefined
     if (this.isFallback(key))
@@ -336,13 +348,13 @@ export class WantedFib {
     return 'onBridge' in outcome ? this.#toBridge(key) : { ...key, target: { type: 'unreachable' } }
   }
 
-  #toBridge(key: RouteKey): Wanted | undefined {
+  #toBridge(key: RouteKey): WantedRoute | undefined {
     const bridge = this.#sources.host.linkNamed(this.#config.bridge)
     return bridge && { ...key, target: { type: 'on-link', ifindex: bridge.ifindex } }
   }
 
   /** Explains why a prefix is unreachable, if its next hop is behind a router and no tunnel to it works. */
-  offLink = (prefix: Prefix): OffLink | undefined => {
+  offLink = (prefix: Prefix): OffLinkNextHop | undefined => {
     const { rib, paths } = this.#sources
     const outcome = rib.get(prefix)?.outcome
     const path = paths.of(prefix)
@@ -350,8 +362,9 @@ export class WantedFib {
       return undefined
     const nextHop = outcome.hop.address.text
     // The tunnel endpoint must not lie inside the prefix, or encapsulated packets would loop.
-    if (path.current && holds(prefix, path.current.far)) return { nextHop, lack: 'no-address' }
-    const found = offLinkOf(path, paths.here)
+    if (path.current && containsAddress(prefix, path.current.far))
+      return { nextHop, lack: 'no-address' }
+    const found = diagnoseOffLink(path, paths.here)
     return found && { nextHop, ...found }
   }
 

@@ -1,51 +1,51 @@
 /** Determines the state of each wanted route, for the operator. */
 
-import type { Cluster } from '../claims/cluster.ts'
+import type { ClusterState } from '../claims/cluster.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import { type KernelRoutes, sameTarget } from '../kernel/kernel-routes.ts'
+import { type KernelRoutes, sameRouteTarget } from '../kernel/kernel-routes.ts'
 import type { LocalNetworks } from '../kernel/networks.ts'
 import type { KernelRoute, RouteKey } from '../kernel/route.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { Problem } from '../note.ts'
 import { pathView } from '../paths/diagnosis.ts'
-import type { OffLink } from '../paths/findings.ts'
-import type { Paths } from '../paths/paths.ts'
+import type { OffLinkNextHop } from '../paths/findings.ts'
+import type { PathTable } from '../paths/paths.ts'
 import type { Peers } from '../records/peers.ts'
 import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
-import { isLeftOut, type Rib, type Selected, type WantedFib } from './rib.ts'
-import type { Bypass } from './usage.ts'
-import type { UsageChecks } from './usage-checks.ts'
+import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
+import type { RouteBypass } from './usage.ts'
+import type { RouteUsageChecks } from './usage-checks.ts'
 
-interface Routes {
+interface RouteStatesDeps {
   readonly rib: Rib
   readonly wanted: WantedFib
   readonly kernel: KernelRoutes
-  readonly paths: Paths
+  readonly paths: PathTable
   readonly locals: LocalNetworks
-  readonly checks: UsageChecks
+  readonly checks: RouteUsageChecks
 }
 
-export interface Nodes {
-  readonly cluster: Cluster
-  readonly liveness: LivenessJudge
+export interface NodeLookupDeps {
+  readonly cluster: ClusterState
+  readonly liveness: LivenessTracker
   readonly peers: Peers
 }
 
 export class RouteStates {
   readonly #context: Context
-  readonly #router: Routes
-  readonly #world: Nodes
+  readonly #router: RouteStatesDeps
+  readonly #deps: NodeLookupDeps
   readonly #reported = new Map<string, RouteState>()
   readonly #changed = new Set<string>()
   /** The routes that were not known to be in use after their last change. */
   readonly #unused = new Set<string>()
   #isFull = false
 
-  constructor(context: Context, router: Routes, world: Nodes) {
+  constructor(context: Context, router: RouteStatesDeps, deps: NodeLookupDeps) {
     this.#context = context
     this.#router = router
-    this.#world = world
+    this.#deps = deps
   }
 
   /** Our routes in the kernel that nobody announces, or that have an outdated metric. */
@@ -71,7 +71,7 @@ export class RouteStates {
   }
 
   /** The routes that may have a problem, so that a status query can skip the thousands of healthy routes. */
-  get #open(): Selected[] {
+  get #open(): SelectedRoute[] {
     const texts = new Set([...this.#unused, ...this.#changed])
     return [...texts].flatMap((text) => this.#router.rib.get({ text }) ?? [])
   }
@@ -116,14 +116,14 @@ export class RouteStates {
     this.#changed.clear()
   }
 
-  of({ prefix, outcome }: Selected): RouteState {
+  of({ prefix, outcome }: SelectedRoute): RouteState {
     const { kernel, wanted: wantedFib } = this.#router
     const key = wantedFib.keyOf(prefix)
     if ('refusal' in outcome) return 'refused'
     if (wantedFib.offLink(prefix)) return 'not-on-link'
     const wanted = wantedFib.of(key)
     const owned = kernel.fib.owned(key)
-    if (owned && wanted && sameTarget(owned.target, wanted.target)) {
+    if (owned && wanted && sameRouteTarget(owned.target, wanted.target)) {
       return this.#bypass(prefix)?.type ?? 'installed'
     }
     if (this.#alien(key)) return 'alien'
@@ -137,7 +137,7 @@ export class RouteStates {
     this.#reported.delete(prefix.text)
   }
 
-  #problem(selected: Selected): Problem | undefined {
+  #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
     // A node may keep thousands of single addresses from a lost subnet. Do not report each: the route to its subnet
@@ -145,10 +145,10 @@ export class RouteStates {
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {
-        if (!('refusal' in outcome) || isLeftOut(selected) || isOneOfMany) return undefined
+        if (!('refusal' in outcome) || isOverRouteLimit(selected) || isOneOfMany) return undefined
         const { kind, name } = selected
         const by = this.#refusedFor(selected)
-        const via = this.#world.peers.get(origin)?.address
+        const via = this.#deps.peers.get(origin)?.address
         return {
           code: 'route-refused',
           ...route,
@@ -178,10 +178,10 @@ export class RouteStates {
     }
   }
 
-  #view(selected: Selected): RouteView {
+  #view(selected: SelectedRoute): RouteView {
     const { prefix, origin, name, kind, outcome } = selected
     const { wanted, kernel, paths } = this.#router
-    const { liveness, cluster } = this.#world
+    const { liveness, cluster } = this.#deps
     const key = wanted.keyOf(prefix)
     const found = paths.of(prefix)
     const path =
@@ -205,18 +205,18 @@ export class RouteStates {
     }
   }
 
-  #refusedFor({ prefix, outcome }: Selected): string | undefined {
+  #refusedFor({ prefix, outcome }: SelectedRoute): string | undefined {
     if (!('refusal' in outcome)) return undefined
     const isLocal = outcome.refusal === 'own-address' || outcome.refusal === 'local-network'
     return isLocal ? this.#router.locals.overlapping(prefix) : outcome.by
   }
 
-  #offLink({ prefix, outcome }: Selected): OffLink | undefined {
+  #offLink({ prefix, outcome }: SelectedRoute): OffLinkNextHop | undefined {
     if (!('hop' in outcome)) return undefined
     return this.#router.wanted.offLink(prefix) ?? { nextHop: outcome.hop.address.text }
   }
 
-  #shadowNote({ prefix, name }: Selected): Problem | undefined {
+  #shadowNote({ prefix, name }: SelectedRoute): Problem | undefined {
     const bypass = this.#bypass(prefix)
     if (bypass?.type !== 'shadowed') return undefined
     const { type: _, ...shadow } = bypass
@@ -228,11 +228,11 @@ export class RouteStates {
     return locals.isLeaving(key.prefix) ? undefined : kernel.fib.alien(key)
   }
 
-  #isChecked({ prefix }: Selected): boolean {
+  #isChecked({ prefix }: SelectedRoute): boolean {
     return this.#router.checks.usage.isKnown(this.#router.wanted.keyOf(prefix))
   }
 
-  #bypass(prefix: Prefix): Bypass | undefined {
+  #bypass(prefix: Prefix): RouteBypass | undefined {
     return this.#router.checks.usage.bypass(this.#router.wanted.keyOf(prefix))
   }
 

@@ -3,21 +3,21 @@
 import type { Prefix } from '../ip/prefix.ts'
 import {
   type KernelRoutes,
-  keyText,
-  reconcileKey,
-  sameTarget,
-  withoutGap,
+  makeBeforeBreak,
+  reconcileRoute,
+  routeKeyString,
+  sameRouteTarget,
 } from '../kernel/kernel-routes.ts'
 import type { KernelRoute, RouteChange, RouteKey } from '../kernel/route.ts'
 import type { WantedFib } from './rib.ts'
 
 /** A change of our routes by another program. */
-export interface Drift {
+export interface RouteDrift {
   readonly prefix: Prefix
   readonly by: 'removed' | 'changed'
 }
 
-export class RouteWriter {
+export class RouteChangePlanner {
   readonly #kernel: KernelRoutes
   readonly #wanted: WantedFib
   readonly #marked: (prefix: Prefix) => void
@@ -31,11 +31,11 @@ export class RouteWriter {
 
   /** Every route is as it should be, or is known to be impossible. */
   get isSettled(): boolean {
-    return this.#dirty.size === 0 && this.#kernel.still
+    return this.#dirty.size === 0 && this.#kernel.isIdle
   }
 
   mark(key: RouteKey): void {
-    this.#dirty.set(keyText(key), { prefix: key.prefix, metric: key.metric })
+    this.#dirty.set(routeKeyString(key), { prefix: key.prefix, metric: key.metric })
     this.#marked(key.prefix)
   }
 
@@ -53,9 +53,9 @@ export class RouteWriter {
       if (removals === 'allowed' && this.#isServing(key)) continue
       this.#dirty.delete(text)
       const wanted = this.#wanted.of(key)
-      if (this.#kernel.isHopeless(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
-      const needed = reconcileKey(key, wanted, this.#kernel.fib, { removals })
-      for (const change of withoutGap(needed, this.#kernel.fib.owned(key)?.target)) {
+      if (this.#kernel.isKnownToFail(key, wanted?.target) || this.#wanted.isAwaited(key)) continue
+      const needed = reconcileRoute(key, wanted, this.#kernel.fib, { removals })
+      for (const change of makeBeforeBreak(needed, this.#kernel.fib.owned(key)?.target)) {
         this.#kernel.sent(change.key)
         changes.push(change)
       }
@@ -72,10 +72,14 @@ export class RouteWriter {
     if (this.#wanted.isAwaited(current)) return true
     const wanted = this.#wanted.of(current)
     if (!wanted || fib.owned(current) || fib.alien(current)) return false
-    return !this.#kernel.isHopeless(current, wanted.target)
+    return !this.#kernel.isKnownToFail(current, wanted.target)
   }
 
-  routeChanged(route: KernelRoute, type: 'route-added' | 'route-removed', drifted: Drift[]): void {
+  routeChanged(
+    route: KernelRoute,
+    type: 'route-added' | 'route-removed',
+    drifted: RouteDrift[],
+  ): void {
     const before = this.#kernel.fib.owned(route)
     this.#kernel.changed(route, type)
     this.mark(route)
@@ -85,7 +89,7 @@ export class RouteWriter {
       // Another program may remove a route before the kernel's answer to our write arrives.
       if (!before && !this.#kernel.isInFlight(route)) return
       drifted.push({ prefix: route.prefix, by: 'removed' })
-    } else if (before && !sameTarget(route.target, wanted.target)) {
+    } else if (before && !sameRouteTarget(route.target, wanted.target)) {
       drifted.push({ prefix: route.prefix, by: 'changed' })
     }
   }

@@ -4,37 +4,37 @@ import type { CoreConfig } from '../config.ts'
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { KernelRoutes } from '../kernel/kernel-routes.ts'
-import { type Host, LocalNetworks } from '../kernel/networks.ts'
+import { type HostInterfaces, LocalNetworks } from '../kernel/networks.ts'
 import type { RouteTarget } from '../kernel/route.ts'
-import { isGone } from '../liveness/observations.ts'
-import { hopsOf, type NextHops } from '../paths/next-hops.ts'
+import { isHostGone } from '../liveness/observations.ts'
+import { announcedNextHops, type NextHopCache } from '../paths/next-hops.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
-import type { Paths } from '../paths/paths.ts'
+import type { PathTable } from '../paths/paths.ts'
 import type { Underlay } from '../records/record.ts'
 import { Backlog } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { isPermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
-import { type Nodes, RouteStates } from './route-states.ts'
-import { RouteWriter } from './route-writer.ts'
-import type { Staleness } from './staleness.ts'
-import { UsageChecks } from './usage-checks.ts'
+import { isRoutePermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
+import { type NodeLookupDeps, RouteStates } from './route-states.ts'
+import { RouteChangePlanner } from './route-writer.ts'
+import type { StalenessTracker } from './staleness.ts'
+import { RouteUsageChecks } from './usage-checks.ts'
 
-export interface RouterWorld extends Nodes {
-  readonly host: Host
+export interface RouterDeps extends NodeLookupDeps {
+  readonly host: HostInterfaces
   readonly finder: PathFinder
 }
 
 export class Router {
-  readonly host: Host
+  readonly host: HostInterfaces
   readonly locals: LocalNetworks
-  readonly paths: Paths
-  readonly checks: UsageChecks
+  readonly paths: PathTable
+  readonly checks: RouteUsageChecks
   readonly rib: Rib
   readonly kernel = new KernelRoutes()
-  readonly nextHops: NextHops
+  readonly nextHops: NextHopCache
   readonly wanted: WantedFib
-  readonly writer: RouteWriter
+  readonly writer: RouteChangePlanner
   readonly states: RouteStates
   /** Increases whenever a prefix is evaluated. */
   selections = 0
@@ -50,12 +50,12 @@ export class Router {
   /** `ownPrefixes` returns this host's subnets and announced prefixes. */
   constructor(
     context: Context,
-    world: RouterWorld,
-    staleness: Staleness,
+    deps: RouterDeps,
+    staleness: StalenessTracker,
     ownPrefixes: () => readonly Prefix[],
   ) {
     const { config } = context
-    const { cluster, liveness, host, finder } = world
+    const { cluster, liveness, host, finder } = deps
     this.#context = context
     this.#config = config
     this.#backlog = new Backlog(
@@ -72,18 +72,18 @@ export class Router {
     this.rib = new Rib(config, (prefix) => cluster.announced(prefix), {
       guards: (prefix) =>
         this.locals.isCutOffBy(prefix) ||
-        this.paths.swallows(prefix) ||
+        this.paths.capturesTunnelEndpoint(prefix) ||
         this.nextHops.anyInUse(prefix, (hop) => this.locals.isOnNetwork(hop)),
       isLocal: (prefix) => this.locals.surrounds(prefix),
       isInNetwork: (prefix) => this.locals.isInNetwork(prefix),
       isOwnAddress: (address) => this.host.has(address),
       hasBridge: config.bridge !== '',
-      isGone: (node) => isGone(liveness.of(node)),
+      isGone: (node) => isHostGone(liveness.of(node)),
     })
     this.wanted = new WantedFib(config, { rib: this.rib, host: this.host, paths: this.paths })
     const changed = (prefix: Prefix) => this.states.changed(prefix)
-    this.writer = new RouteWriter(this.kernel, this.wanted, changed)
-    this.checks = new UsageChecks(context, {
+    this.writer = new RouteChangePlanner(this.kernel, this.wanted, changed)
+    this.checks = new RouteUsageChecks(context, {
       host,
       staleness,
       ownPrefixes,
@@ -94,7 +94,7 @@ export class Router {
       wanted: this.wanted,
       kernel: this.kernel,
     })
-    this.states = new RouteStates(context, this, world)
+    this.states = new RouteStates(context, this, deps)
   }
 
   /** True if no work is pending: every route is either correct or known to be impossible to install. */
@@ -125,7 +125,7 @@ export class Router {
 
   /** Prefixes of other nodes that this node's policy lets it route to. */
   get reachable(): Prefix[] {
-    return this.rib.prefixes(isPermitted)
+    return this.rib.prefixes(isRoutePermitted)
   }
 
   /** Prefixes to which owned routes in the kernel lead, whether or not anybody announces them. */
@@ -145,7 +145,7 @@ export class Router {
   }
 
   /** Names of all interfaces that routed traffic passes through, including the container bridge, ascending. */
-  get passages(): string[] {
+  get forwardingInterfaces(): string[] {
     const names = this.nextHops.links().map((ifindex) => this.host.link(ifindex)?.name)
     if (this.#config.bridge && this.host.linkNamed(this.#config.bridge)) {
       names.push(this.#config.bridge)
@@ -185,8 +185,8 @@ export class Router {
    */
   nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1
-    for (const hop of hopsOf(change.after)) this.nextHops.use(hop)
-    for (const hop of hopsOf(change.before)) this.nextHops.release(hop)
+    for (const hop of announcedNextHops(change.after)) this.nextHops.use(hop)
+    for (const hop of announcedNextHops(change.before)) this.nextHops.release(hop)
     for (const address of [...change.before, ...change.after]) {
       for (const prefix of this.rib.covering(address)) this.#reselect(prefix)
     }
@@ -215,13 +215,13 @@ export class Router {
   #reselect(prefix: Prefix): void {
     const key = this.wanted.keyOf(prefix)
     this.selections += 1
-    const wasPermitted = isPermitted(this.rib.get(prefix))
+    const wasPermitted = isRoutePermitted(this.rib.get(prefix))
     if (this.rib.select(prefix)) this.checks.selected(key)
     else {
       this.states.forget(prefix)
       this.checks.forget(key)
     }
-    if (isPermitted(this.rib.get(prefix)) !== wasPermitted) this.#reachableRevision += 1
+    if (isRoutePermitted(this.rib.get(prefix)) !== wasPermitted) this.#reachableRevision += 1
     this.kernel.retry(key)
     this.#touch(prefix)
   }

@@ -8,7 +8,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /** A piece of cached kernel state, which can be refreshed with one request. */
-export type Belief =
+export type KernelAssumption =
   | 'fib'
   /** The link that leads to each next hop. Checked by looking up all of them. */
   | 'next-hops'
@@ -20,7 +20,7 @@ export type Belief =
   | 'forwarding'
 
 /** Classifies a kernel change by the cached state that it invalidates. */
-export type Cause =
+export type StalenessCause =
   | Exclude<KernelChange['type'], `route-${string}` | `link-${string}` | `address-${string}`>
   /** One of our routes changed. The notification has enough information to reconcile it. */
   | 'owned-route'
@@ -54,9 +54,11 @@ export type Cause =
 /**
  * The cached state that each cause invalidates. Removals require a dump, because the kernel silently drops dependent
  * routes: IPv4 routes when their link goes down or loses its last address, and routes whose nexthop object is deleted.
- * `causesOf` maps changes to causes. The netlink monitor subscribes to everything listed here.
+ * `classifyKernelChange` maps changes to causes. The netlink monitor subscribes to everything listed here.
  */
-export const staleBeliefs: Readonly<Record<Cause, readonly Belief[]>> = {
+export const staleAssumptionsByCause: Readonly<
+  Record<StalenessCause, readonly KernelAssumption[]>
+> = {
   'owned-route': ['usage'],
   'alien-route': ['next-hops', 'usage'],
   'port-left': [],
@@ -90,11 +92,11 @@ interface StaleBelief {
   since: Millis
 }
 
-export class Staleness {
+export class StalenessTracker {
   readonly #context: Context
   readonly #timer: Timer
-  readonly #standing = new Map<Belief, StaleBelief>()
-  readonly #askedAt = new Map<Belief, Millis>()
+  readonly #stale = new Map<KernelAssumption, StaleBelief>()
+  readonly #checkedAt = new Map<KernelAssumption, Millis>()
 
   constructor(context: Context) {
     this.#context = context
@@ -102,46 +104,46 @@ export class Staleness {
   }
 
   /** Marks everything that depends on this cause as stale. `changes`: how many changes of this kind there were. */
-  raise(cause: Cause, changes = 1): void {
-    for (const belief of staleBeliefs[cause]) {
-      const stale = this.#standing.get(belief)
+  raise(cause: StalenessCause, changes = 1): void {
+    for (const belief of staleAssumptionsByCause[cause]) {
+      const stale = this.#stale.get(belief)
       if (stale) stale.changes += changes
-      else this.#standing.set(belief, { changes, since: this.#context.now })
+      else this.#stale.set(belief, { changes, since: this.#context.now })
     }
     this.#schedule()
   }
 
   /** Returns the assumptions to check now, and marks them as checked. */
-  take(): Belief[] {
+  take(): KernelAssumption[] {
     const { now } = this.#context
-    const due = [...this.#standing.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()
+    const due = [...this.#stale.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()
     for (const belief of due) this.settle(belief)
     return due
   }
 
   /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
-  settle(belief: Belief): void {
-    this.#standing.delete(belief)
-    this.#askedAt.set(belief, this.#context.now)
+  settle(belief: KernelAssumption): void {
+    this.#stale.delete(belief)
+    this.#checkedAt.set(belief, this.#context.now)
     this.#schedule()
   }
 
   #schedule(): void {
     let next = Number.POSITIVE_INFINITY
-    for (const belief of this.#standing.keys()) next = Math.min(next, this.#dueAt(belief))
+    for (const belief of this.#stale.keys()) next = Math.min(next, this.#dueAt(belief))
     this.#timer.dueAt(next)
   }
 
-  #dueAt(belief: Belief): Millis {
-    const stale = this.#standing.get(belief)
+  #dueAt(belief: KernelAssumption): Millis {
+    const stale = this.#stale.get(belief)
     if (!stale) return Number.POSITIVE_INFINITY
     const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
-    const askedAt = this.#askedAt.get(belief) ?? Number.NEGATIVE_INFINITY
+    const askedAt = this.#checkedAt.get(belief) ?? Number.NEGATIVE_INFINITY
     return Math.max(stale.since + coalesceMs, askedAt + spacing)
   }
 }
 
-export interface Situation {
+export interface StalenessDeps {
   link(ifindex: number): Link | undefined
   /** True for the container bridge, and for links that carry next hops or other programs' routes. */
   matters(link: Link): boolean
@@ -151,7 +153,10 @@ export interface Situation {
   anyObstacle(): boolean
 }
 
-export function causesOf(change: KernelChange, situation: Situation): Cause[] {
+export function classifyKernelChange(
+  change: KernelChange,
+  situation: StalenessDeps,
+): StalenessCause[] {
   switch (change.type) {
     case 'route-added':
     case 'route-removed':
@@ -166,9 +171,9 @@ export function causesOf(change: KernelChange, situation: Situation): Cause[] {
       return link && situation.matters(link) ? ['link-went'] : []
     }
     case 'address-added':
-      return concerns(change.address, situation) ? ['address-came'] : []
+      return isRelevantAddress(change.address, situation) ? ['address-came'] : []
     case 'address-removed':
-      return concerns(change.address, situation) ? ['address-went'] : []
+      return isRelevantAddress(change.address, situation) ? ['address-went'] : []
     default:
       return [change.type]
   }
@@ -178,7 +183,10 @@ export function causesOf(change: KernelChange, situation: Situation): Cause[] {
  * True if the address can affect routing. Ignores link-local addresses on irrelevant links, since every container's
  * link has one.
  */
-export function concerns({ address, ifindex }: HostAddress, situation: Situation): boolean {
+export function isRelevantAddress(
+  { address, ifindex }: HostAddress,
+  situation: StalenessDeps,
+): boolean {
   const link = situation.link(ifindex)
   return !isLinkLocal(address) || (link !== undefined && situation.matters(link))
 }
@@ -187,7 +195,7 @@ export function concerns({ address, ifindex }: HostAddress, situation: Situation
  * Classifies a link change. Most links belong to containers, so a link is ignored unless it has, or may get, next hops
  * or routes.
  */
-function causesOfLink(link: Link, situation: Situation): Cause[] {
+function causesOfLink(link: Link, situation: StalenessDeps): StalenessCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
   // A link that went down has lost its IPv4 routes, even if it is up again.

@@ -1,24 +1,29 @@
 /** The resource that stops a Docker host from forwarding unrelated traffic after starling has enabled IP forwarding. */
 
-import { hostPrefix, outermost, type Prefix } from '../ip/prefix.ts'
-import type { Transit } from '../kernel/resources.ts'
+import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
+import type { TransitPolicy } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
-import { type FirewallWorld, firewallResource, follower, relayOf } from './firewall.ts'
+import {
+  createThrottledCache,
+  type FirewallDeps,
+  firewallResource,
+  relayDeviceOf,
+} from './firewall.ts'
 import type { ForwardingSwitch } from './forwarding.ts'
-import type { Resource } from './reconciler.ts'
+import type { KernelResource } from './reconciler.ts'
 
 export function transitResource(
   context: Context,
-  { router, recheck, records, subnets, extras }: FirewallWorld & { readonly records: RecordMap },
+  { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
   forwarding: ForwardingSwitch,
-): Resource<Transit> {
+): KernelResource<TransitPolicy> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
-  const relay = relayOf(context)
+  const relay = relayDeviceOf(context)
   const opens = firewall?.opens === true
-  const follow = follower<Prefix[]>(context, recheck)
+  const follow = createThrottledCache<Prefix[]>(context, recheck)
   const followCluster = (): Prefix[] => {
     const { isInSync } = context
     const revision = router.reachableRevision + router.nextHopsRevision
@@ -28,7 +33,7 @@ export function transitResource(
       return clusterPrefixes([...pools, ...router.reachable, ...routed], others)
     })
   }
-  return firewallResource<Transit>(context, 'transit', () => {
+  return firewallResource<TransitPolicy>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }
@@ -43,4 +48,5 @@ export function transitResource(
 export const clusterPrefixes = (
   routed: readonly Prefix[],
   others: readonly NodeRecord[],
-): Prefix[] => outermost([...routed, ...others.flatMap(({ nextHops }) => nextHops.map(hostPrefix))])
+): Prefix[] =>
+  outermostPrefixes([...routed, ...others.flatMap(({ nextHops }) => nextHops.map(hostPrefix))])

@@ -1,22 +1,22 @@
 /** The resource for the single tunnel interface, which encapsulates packets for hosts behind routers. */
 
 import { gatewayOf } from '../ip/pool.ts'
-import type { Resources, TunnelState } from '../kernel/resources.ts'
-import { guardTable } from '../kernel/tables/guard.ts'
+import type { DesiredResources, TunnelState } from '../kernel/resources.ts'
+import { tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { mtuMin } from '../paths/candidates.ts'
 import { trialAddressOf } from '../paths/path.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import type { FirewallWorld } from './firewall.ts'
-import { isObserved, type Resource } from './reconciler.ts'
+import type { FirewallDeps } from './firewall.ts'
+import { type KernelResource, matchesObservedState } from './reconciler.ts'
 
 /** How long an unused device is kept, so that a flapping host does not cause it to be recreated repeatedly. */
 const lingerMs = 5_000
 
 export function tunnelResource(
   context: Context,
-  { router, recheck }: FirewallWorld,
-): Resource<Resources['tunnel']> {
+  { router, recheck }: FirewallDeps,
+): KernelResource<DesiredResources['tunnel']> {
   const { tunnel } = context.config
   const { paths, host } = router
   let unusedSince: Millis | undefined
@@ -27,7 +27,7 @@ export function tunnelResource(
   }
   return {
     backoff: { minMs: 1_000, maxMs: 60_000 },
-    needs: [guardTable.name],
+    needs: [tunnelGuardTable.name],
     desired() {
       if (!tunnel || router.mode === 'purged') return undefined
       if (paths.needsDevice || !paths.device) unusedSince = undefined
@@ -52,7 +52,7 @@ export function tunnelResource(
     // With tunnels off, only the adapter knows the name of a device that an earlier run left.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
-        desired ? isConfigured(desired) && isObserved(desired, observed) : !paths.device,
+        desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,
     }),
     problem: ({ error }) => ({ code: 'tunnel-failed', error }),
   }

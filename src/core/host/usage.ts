@@ -1,13 +1,13 @@
 /** Caches lookup results that show which route the kernel uses for each routed prefix. */
 
 import { type Address, address } from '../ip/address.ts'
-import { contains, holds, type Prefix } from '../ip/prefix.ts'
-import { keyText } from '../kernel/kernel-routes.ts'
-import type { RouteKey, UsageAnswer, UsageQuestion } from '../kernel/route.ts'
+import { contains, containsAddress, type Prefix } from '../ip/prefix.ts'
+import { routeKeyString } from '../kernel/kernel-routes.ts'
+import type { RouteKey, RouteUsageQuery, RouteUsageResult } from '../kernel/route.ts'
 import { batchSize } from '../step/backlog.ts'
 
 /** Why some packets to a prefix do not take our route. */
-export type Bypass =
+export type RouteBypass =
   | { readonly type: 'dead' }
   /** Another route overrides ours. `part` is whether it captures all or only some of the tested addresses. */
   | {
@@ -22,16 +22,16 @@ export type Bypass =
       readonly table?: number
     }
 
-interface Insider {
+interface InnerRoute {
   readonly prefix: Prefix
   /** As `ip route` prints it. */
   readonly text: string
 }
 
-interface UsageSurroundings {
+interface RouteUsageDeps {
   readonly table: number | undefined
   /** Returns the known routes of other programs inside a prefix. */
-  aliensWithin(prefix: Prefix): Iterable<Insider>
+  aliensWithin(prefix: Prefix): Iterable<InnerRoute>
   isApart(address: Address): boolean
   /** Called when the lookup results for a route have changed. */
   changed(prefix: Prefix): void
@@ -42,24 +42,24 @@ interface UsageSurroundings {
 /** Limit on the routes inside one prefix that are checked individually. */
 const insidersMax = 4
 
-export class Usage {
-  readonly #surroundings: UsageSurroundings
+export class RouteUsage {
+  readonly #surroundings: RouteUsageDeps
   /** The latest lookup results by route key and destination. Undefined while the first lookup is pending. */
-  readonly #answers = new Map<string, Map<string, UsageAnswer['use'] | undefined>>()
+  readonly #answers = new Map<string, Map<string, RouteUsageResult['use'] | undefined>>()
   readonly #due = new Map<string, RouteKey>()
 
-  constructor(surroundings: UsageSurroundings) {
+  constructor(surroundings: RouteUsageDeps) {
     this.#surroundings = surroundings
   }
 
   /** Marks the route to be checked again. The old answer counts until then. */
   markStale(key: RouteKey): void {
-    this.#due.set(keyText(key), key)
+    this.#due.set(routeKeyString(key), key)
   }
 
   /** Returns the next batch of lookups to request, and marks them as requested. */
-  ask(isThere: (key: RouteKey) => boolean): UsageQuestion[] {
-    const questions: UsageQuestion[] = []
+  ask(isThere: (key: RouteKey) => boolean): RouteUsageQuery[] {
+    const questions: RouteUsageQuery[] = []
     for (const [text, key] of this.#due) {
       if (questions.length >= batchSize) break
       this.#due.delete(text)
@@ -80,24 +80,24 @@ export class Usage {
     return questions
   }
 
-  answer({ question, use }: UsageAnswer): void {
-    const answers = this.#answers.get(keyText(question.key))
+  answer({ question, use }: RouteUsageResult): void {
+    const answers = this.#answers.get(routeKeyString(question.key))
     const { text } = question.destination
     if (!answers?.has(text)) return
     const before = answers.get(text)
-    if (before && useText(before) === useText(use)) return
+    if (before && formatRouteUse(before) === formatRouteUse(use)) return
     answers.set(text, use)
     this.#surroundings.changed(question.key.prefix)
   }
 
   /** True if the kernel has answered for all of the route's addresses. */
   isKnown(key: RouteKey): boolean {
-    const answers = this.#answers.get(keyText(key))
+    const answers = this.#answers.get(routeKeyString(key))
     return answers !== undefined && ![...answers.values()].includes(undefined)
   }
 
-  bypass(key: RouteKey): Bypass | undefined {
-    const answers = [...(this.#answers.get(keyText(key)) ?? [])]
+  bypass(key: RouteKey): RouteBypass | undefined {
+    const answers = [...(this.#answers.get(routeKeyString(key)) ?? [])]
     if (answers.some(([, use]) => use?.type === 'dead')) return { type: 'dead' }
     const taken = answers.filter(([, use]) => use?.type === 'other' || use?.type === 'none')
     const [first] = taken
@@ -121,8 +121,8 @@ export class Usage {
       insiders.push(alien.prefix)
     }
     const found: Address[] = []
-    for (const sample of samplesOf(prefix)) {
-      if (insiders.some((inside) => holds(inside, sample))) continue
+    for (const sample of sampleAddresses(prefix)) {
+      if (insiders.some((inside) => containsAddress(inside, sample))) continue
       if (prefix.first !== prefix.last && isApart(sample)) continue
       found.push(sample)
       // Inside a pool one sample is enough. Elsewhere other programs' routes are unknown, so several addresses are
@@ -143,7 +143,7 @@ export class Usage {
    */
   #takerOf(
     prefix: Prefix,
-    [destination, use]: [string, UsageAnswer['use'] | undefined],
+    [destination, use]: [string, RouteUsageResult['use'] | undefined],
   ): { by: string; isInPool: boolean } {
     const { aliensWithin, poolOf } = this.#surroundings
     if (use?.type === 'other') return { by: use.route, isInPool: !!poolOf(use.prefix) }
@@ -159,7 +159,7 @@ export class Usage {
  * True if the lookup suggests that our route is missing. The kernel silently drops routes when their link or address is
  * removed.
  */
-export const isMissing = ({ question, use }: UsageAnswer): boolean => {
+export const isRouteMissing = ({ question, use }: RouteUsageResult): boolean => {
   if (use.type === 'none') return true
   const { prefix } = question.key
   return (
@@ -171,7 +171,7 @@ export const isMissing = ({ question, use }: UsageAnswer): boolean => {
 }
 
 /** Yields addresses to test: the first usable one, and others far away from it. */
-export function* samplesOf(prefix: Prefix): Generator<Address> {
+export function* sampleAddresses(prefix: Prefix): Generator<Address> {
   const { family, first, last } = prefix
   yield firstSample(prefix)
   if (last - first < 2n) return
@@ -184,5 +184,5 @@ export function* samplesOf(prefix: Prefix): Generator<Address> {
 const firstSample = ({ family, first, last }: Prefix): Address =>
   address(family, last - first < 2n ? first : first + 1n)
 
-const useText = (use: UsageAnswer['use']): string =>
+const formatRouteUse = (use: RouteUsageResult['use']): string =>
   use.type === 'other' ? use.route : use.type === 'none' ? `none ${use.error}` : use.type

@@ -2,18 +2,18 @@
 
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { holds, type Prefix } from '../ip/prefix.ts'
-import type { Resources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
-import { type Candidate, isEncrypted, mtuMin, wireguardOverhead } from '../paths/candidates.ts'
-import type { Handshakes } from '../paths/encryption/handshakes.ts'
+import { containsAddress, type Prefix } from '../ip/prefix.ts'
+import type { DesiredResources, WireguardPeer, WireguardState } from '../kernel/resources.ts'
+import { isEncrypted, mtuMin, type PathCandidate, wireguardOverhead } from '../paths/candidates.ts'
+import type { WireguardHandshakeMonitor } from '../paths/encryption/handshakes.ts'
 import { type Path, trialAddressOf } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
-import type { Paths } from '../paths/paths.ts'
+import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
-import { type FirewallWorld, follower } from './firewall.ts'
-import { isObserved, type Resource } from './reconciler.ts'
+import { createThrottledCache, type FirewallDeps } from './firewall.ts'
+import { type KernelResource, matchesObservedState } from './reconciler.ts'
 import type { Router } from './router.ts'
 
 /** Below the 30 s for which NAT commonly remembers a UDP flow. */
@@ -21,19 +21,19 @@ const keepaliveSeconds = 25
 const followMs = 50
 const recheckMs = 30_000
 
-interface WireguardWorld extends FirewallWorld {
+interface WireguardResourceDeps extends FirewallDeps {
   readonly finder: PathFinder
   readonly own: OwnRecord
 }
 
 export function wireguardResource(
   context: Context,
-  { router, recheck, finder, own }: WireguardWorld,
-): Resource<Resources['wireguard']> {
+  { router, recheck, finder, own }: WireguardResourceDeps,
+): KernelResource<DesiredResources['wireguard']> {
   const { encryption, wireguardDevice = '' } = context.config
   const { paths, host } = router
   const { handshakes } = finder
-  const follow = follower<WireguardState>(context, recheck, followMs)
+  const follow = createThrottledCache<WireguardState>(context, recheck, followMs)
   let wasUserspace = false
   const isShown = (desired: WireguardState | undefined): boolean => {
     const device = host.linkNamed(wireguardDevice)
@@ -66,7 +66,7 @@ export function wireguardResource(
     },
     isShown,
     isInKernel: (desired, observed) =>
-      isShown(desired) && (!desired || isObserved(desired, observed)),
+      isShown(desired) && (!desired || matchesObservedState(desired, observed)),
     applied(desired, { error, isUserspace = false, counters = [] }) {
       if (!error) handshakes.counted(counters)
       if (!desired || error) return
@@ -87,8 +87,8 @@ export function wireguardResource(
 /** The public key of the peer that carries the candidate's packets. */
 export function peerKeyOf(
   { record }: Path,
-  candidate: Candidate,
-  paths: Paths,
+  candidate: PathCandidate,
+  paths: PathTable,
 ): string | undefined {
   if (candidate.kind !== 'relay') return record.wireguard?.publicKey
   return paths.to(candidate.relay).find((leg) => leg.current?.kind === 'wireguard')?.record
@@ -101,7 +101,7 @@ export function peerKeyOf(
  */
 function peersOf(
   { paths, announced }: Router,
-  handshakes: Handshakes,
+  handshakes: WireguardHandshakeMonitor,
   here: Underlay,
 ): WireguardPeer[] {
   // Outer packets must not be routed into the device.
@@ -124,7 +124,8 @@ function peersOf(
     const { candidates: [best] = [], record } = own[0] ?? {}
     if (best?.kind !== 'wireguard' || !record?.wireguard) return []
     const { publicKey, port } = record.wireguard
-    const isKeptAlive = (here.nat && !record.nat) || own.some((path) => handshakes.isJudged(path))
+    const isKeptAlive =
+      (here.nat && !record.nat) || own.some((path) => handshakes.isMonitored(path))
     return {
       publicKey,
       allowed: carried.get(publicKey)?.flatMap(({ prefixes }) => prefixes) ?? [],
@@ -136,4 +137,6 @@ function peersOf(
 }
 
 const routedBy = ({ prefixes, current }: Path): Prefix[] =>
-  [...prefixes.values()].filter((prefix) => isEncrypted(current) && !holds(prefix, current.far))
+  [...prefixes.values()].filter(
+    (prefix) => isEncrypted(current) && !containsAddress(prefix, current.far),
+  )

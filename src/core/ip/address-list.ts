@@ -38,13 +38,15 @@ export function* addressesIn({ prefix, packed }: AddressList): Generator<Address
 }
 
 /** True if the list is ascending, without duplicates, inside its prefix and in the shortest encoding. */
-export function isWellFormed({ prefix, packed }: AddressList): boolean {
+export function isAddressListWellFormed({ prefix, packed }: AddressList): boolean {
   for (const value of valuesIn(prefix, packed)) if (value === undefined) return false
   return true
 }
 
-export const sameLists = (a: readonly AddressList[], b: readonly AddressList[]): boolean =>
-  a.length === b.length && a.every((list, at) => textOf(list) === textOf(b[at]))
+export const areAddressListsEqual = (
+  a: readonly AddressList[],
+  b: readonly AddressList[],
+): boolean => a.length === b.length && a.every((list, at) => textOf(list) === textOf(b[at]))
 
 const textOf = (list: AddressList | undefined): string =>
   list ? `${list.prefix.text} ${list.packed.join()}` : ''

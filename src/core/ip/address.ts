@@ -15,7 +15,7 @@ export interface Address {
   readonly text: string
 }
 
-export const bitsOf = (family: Family): number => (family === 4 ? 32 : 128)
+export const addressBits = (family: Family): number => (family === 4 ? 32 : 128)
 
 /** The address written as `text`, or undefined: no zones, no leading zeros, no surrounding space. */
 export function parseAddress(text: string): Address | undefined {
@@ -46,7 +46,7 @@ export function compareAddresses(a: Address, b: Address): number {
   return a.value < b.value ? -1 : a.value > b.value ? 1 : 0
 }
 
-export const isAmong = (all: readonly Address[], { text }: Address): boolean =>
+export const includesAddress = (all: readonly Address[], { text }: Address): boolean =>
   all.some((one) => one.text === text)
 
 export const isLoopback = (a: Address): boolean =>

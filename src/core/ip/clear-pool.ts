@@ -17,15 +17,15 @@ const candidates: readonly Prefix[] = [
  * True if `used` overlaps the pool. Ignores prefixes broader than /8, which are default routes or a VPN's split default
  * routes.
  */
-export const clashesWith = (pool: Prefix, used: Prefix): boolean =>
+export const poolClashesWith = (pool: Prefix, used: Prefix): boolean =>
   used.length >= 8 && overlaps(used, pool)
 
 /** Returns the first candidate pool that overlaps no `used` prefix, or undefined. */
-export const clearPool = (
+export const findUnusedPool = (
   used: readonly Prefix[],
   preferred: readonly Prefix[] = [],
 ): Prefix | undefined =>
-  [...preferred, ...candidates].find((pool) => !used.some((each) => clashesWith(pool, each)))
+  [...preferred, ...candidates].find((pool) => !used.some((each) => poolClashesWith(pool, each)))
 
 /** Returns the pool of twice the size, unless that is too broad for a pool or would hide public addresses. */
 export function widerPool({ family, first, length }: Prefix): Prefix | undefined {

@@ -1,6 +1,6 @@
 /** A pool and its division into equal subnets, numbered from 0. */
 
-import { type Address, address, bitsOf } from './address.ts'
+import { type Address, address, addressBits } from './address.ts'
 import { contains, type Prefix, prefix } from './prefix.ts'
 
 export interface Pool {
@@ -13,13 +13,13 @@ export const subnetCount = (pool: Pool): bigint =>
   1n << BigInt(pool.subnetLength - pool.prefix.length)
 
 export function subnetAt(pool: Pool, index: bigint): Prefix {
-  const size = BigInt(bitsOf(pool.prefix.family) - pool.subnetLength)
+  const size = BigInt(addressBits(pool.prefix.family) - pool.subnetLength)
   return prefix(pool.prefix.family, pool.prefix.first + (index << size), pool.subnetLength)
 }
 
 /** Returns the number of the subnet that contains the address `value`, which must be inside the pool. */
 export function subnetIndex(pool: Pool, value: bigint): bigint {
-  return (value - pool.prefix.first) >> BigInt(bitsOf(pool.prefix.family) - pool.subnetLength)
+  return (value - pool.prefix.first) >> BigInt(addressBits(pool.prefix.family) - pool.subnetLength)
 }
 
 export const isSubnet = (pool: Pool, candidate: Prefix): boolean =>
@@ -32,8 +32,8 @@ export const gatewayOf = (subnet: Prefix): Address => address(subnet.family, sub
  * Counts the addresses that the gateway and containers can have: all but the network address and, for IPv4, the
  * broadcast address.
  */
-export const usableAddresses = (subnet: Prefix): bigint =>
+export const countUsableAddresses = (subnet: Prefix): bigint =>
   subnet.last - subnet.first - (subnet.family === 4 ? 1n : 0n)
 
-export const poolText = (pool: Pool): string =>
+export const formatPool = (pool: Pool): string =>
   `${pool.prefix.text} divided into /${pool.subnetLength}`

@@ -1,10 +1,10 @@
 /** A path-compressed binary trie: a map keyed by prefix that finds the prefixes around and inside a given one. */
 
-import { bitsOf, type Family } from './address.ts'
-import { contains, type Prefix, type Range, range } from './prefix.ts'
+import { addressBits, type Family } from './address.ts'
+import { contains, type Prefix, type PrefixRange, prefixRange } from './prefix.ts'
 
 interface Node<V> {
-  readonly prefix: Range
+  readonly prefix: PrefixRange
   /** Undefined in nodes that only branch. */
   value: V | undefined
   zero: Node<V> | undefined
@@ -92,14 +92,14 @@ function insert<V>(node: Node<V> | undefined, key: Prefix, value: V): Node<V> {
   const top =
     node?.prefix.length === shared
       ? node
-      : branch(shared === key.length ? key : range(key.family, key.first, shared), node)
+      : branch(shared === key.length ? key : prefixRange(key.family, key.first, shared), node)
   if (shared === key.length) top.value = value
   else if (bitAt(key, shared)) top.one = insert(top.one, key, value)
   else top.zero = insert(top.zero, key, value)
   return top
 }
 
-function branch<V>(prefix: Range, below: Node<V> | undefined): Node<V> {
+function branch<V>(prefix: PrefixRange, below: Node<V> | undefined): Node<V> {
   const isOne = below !== undefined && bitAt(below.prefix, prefix.length)
   const [zero, one] = isOne ? [undefined, below] : [below, undefined]
   return { prefix, value: undefined, zero, one }
@@ -114,18 +114,18 @@ function remove<V>(node: Node<V>, key: Prefix): Node<V> | undefined {
   return node.zero ?? node.one
 }
 
-function bitAt(key: Range, index: number): boolean {
-  const shift = bitsOf(key.family) - 1 - index
+function bitAt(key: PrefixRange, index: number): boolean {
+  const shift = addressBits(key.family) - 1 - index
   // Shifting a number instead of a bigint avoids one allocation per step.
   if (key.family === 4) return ((Number(key.first) >>> shift) & 1) === 1
   return ((key.first >> BigInt(shift)) & 1n) === 1n
 }
 
-function sharedLength(a: Range, b: Range): number {
+function sharedLength(a: PrefixRange, b: PrefixRange): number {
   const most = Math.min(a.length, b.length)
   const difference = a.first ^ b.first
   if (difference === 0n) return most
-  return Math.min(most, bitsOf(a.family) - bitLength(difference))
+  return Math.min(most, addressBits(a.family) - bitLength(difference))
 }
 
 function bitLength(value: bigint): number {

@@ -1,10 +1,10 @@
 /** Parses, prints and compares canonical CIDR prefixes. */
 
 import { Validator } from 'ip-num/dist/src/Validator.js'
-import { type Address, address, bitsOf, type Family, parseAddress } from './address.ts'
+import { type Address, address, addressBits, type Family, parseAddress } from './address.ts'
 
 /** A prefix without its string form, which takes more memory than all other fields. */
-export interface Range {
+export interface PrefixRange {
   readonly family: Family
   readonly first: bigint
   readonly last: bigint
@@ -12,31 +12,33 @@ export interface Range {
   readonly length: number
 }
 
-export interface Prefix extends Range {
+export interface Prefix extends PrefixRange {
   /** Canonical text; equal prefixes have equal text, so it serves as the key in maps. */
   readonly text: string
 }
 
 /** Returns the prefix of `length` bits that contains `value`, with the host bits cleared. */
 export function prefix(family: Family, value: bigint, length: number): Prefix {
-  const { first, last } = range(family, value, length)
+  const { first, last } = prefixRange(family, value, length)
   return { family, first, last, length, text: `${address(family, first).text}/${length}` }
 }
 
-export function range(family: Family, value: bigint, length: number): Range {
-  const hostBits = BigInt(bitsOf(family) - length)
+export function prefixRange(family: Family, value: bigint, length: number): PrefixRange {
+  const hostBits = BigInt(addressBits(family) - length)
   const first = (value >> hostBits) << hostBits
   return { family, first, last: first | ((1n << hostBits) - 1n), length }
 }
 
 /** Parses a prefix, or returns undefined. Host bits must be zero: `10.1.2.3/24` is an error. */
 export function parsePrefix(text: string): Prefix | undefined {
-  const parsed = parseInterface(text)
+  const parsed = parseInterfaceAddress(text)
   return parsed && parsed.address.value === parsed.prefix.first ? parsed.prefix : undefined
 }
 
 /** Parses an address with a prefix length, as `ip address` prints it: `10.0.1.70/24`. */
-export function parseInterface(text: string): { address: Address; prefix: Prefix } | undefined {
+export function parseInterfaceAddress(
+  text: string,
+): { address: Address; prefix: Prefix } | undefined {
   const slash = text.indexOf('/')
   if (slash < 0) return undefined
   const parsed = parseAddress(text.slice(0, slash))
@@ -55,17 +57,17 @@ export function parseInterface(text: string): { address: Address; prefix: Prefix
 }
 
 export function hostPrefix({ family, value, text }: Address): Prefix {
-  const length = bitsOf(family)
+  const length = addressBits(family)
   return { family, first: value, last: value, length, text: `${text}/${length}` }
 }
 
-export const contains = (outer: Range, inner: Range): boolean =>
+export const contains = (outer: PrefixRange, inner: PrefixRange): boolean =>
   outer.family === inner.family && outer.first <= inner.first && inner.last <= outer.last
 
 export const overlaps = (a: Prefix, b: Prefix): boolean =>
   a.family === b.family && a.first <= b.last && b.first <= a.last
 
-export const holds = (p: Prefix, a: Address): boolean =>
+export const containsAddress = (p: Prefix, a: Address): boolean =>
   p.family === a.family && p.first <= a.value && a.value <= p.last
 
 /** Sorts by family, first address and length, so that a prefix comes before the ones inside it. */
@@ -76,7 +78,7 @@ export function comparePrefixes(a: Prefix, b: Prefix): number {
 }
 
 /** Returns the prefixes that lie in no other one, in ascending order. */
-export function outermost(prefixes: readonly Prefix[]): Prefix[] {
+export function outermostPrefixes(prefixes: readonly Prefix[]): Prefix[] {
   const kept: Prefix[] = []
   for (const prefix of [...prefixes].sort(comparePrefixes)) {
     const last = kept.at(-1)

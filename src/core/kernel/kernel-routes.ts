@@ -10,7 +10,7 @@ import { unreachable } from '../step/invariant.ts'
 import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } from './route.ts'
 
 /** A failed route write. `alien` means that a route with the same key exists, which only a dump can identify. */
-export interface Failure {
+export interface RouteWriteFailure {
   readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
   readonly error: string | undefined
@@ -27,7 +27,7 @@ const blockedTriesMax = 3
 export class KernelRoutes {
   #fib = new FibView()
   readonly #inFlight = new Set<string>()
-  readonly #failures = new Map<string, Failure>()
+  readonly #failures = new Map<string, RouteWriteFailure>()
   readonly #blockedTries = new Map<string, { readonly key: RouteKey; readonly tries: number }>()
   /** `outdated`: a dump is in progress, but something has happened since that requires another one. */
   #dump: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
@@ -36,16 +36,16 @@ export class KernelRoutes {
     return this.#fib
   }
 
-  get still(): boolean {
+  get isIdle(): boolean {
     return this.#inFlight.size === 0 && this.#dump === 'idle'
   }
 
   isInFlight(key: RouteKey): boolean {
-    return this.#inFlight.has(keyText(key))
+    return this.#inFlight.has(routeKeyString(key))
   }
 
-  failure(key: RouteKey): Failure | undefined {
-    return this.#failures.get(keyText(key))
+  failure(key: RouteKey): RouteWriteFailure | undefined {
+    return this.#failures.get(routeKeyString(key))
   }
 
   /** A route was refused or is blocked. The cause may disappear without a notification. */
@@ -54,7 +54,7 @@ export class KernelRoutes {
   }
 
   sent(key: RouteKey): void {
-    this.#inFlight.add(keyText(key))
+    this.#inFlight.add(routeKeyString(key))
   }
 
   /** Requests a dump. If a dump is in progress, the next one starts after it. */
@@ -81,7 +81,7 @@ export class KernelRoutes {
     for (const route of before.allOwned()) if (!after.owned(route)) keys.push(route)
     for (const route of after.allOwned()) {
       const known = before.owned(route)
-      if (!known || !sameTarget(known.target, route.target)) keys.push(route)
+      if (!known || !sameRouteTarget(known.target, route.target)) keys.push(route)
     }
     this.dumpEnded()
     this.#fib = after
@@ -99,22 +99,22 @@ export class KernelRoutes {
   }
 
   /** True if writing `wanted` is known to fail. An earlier failure with another target does not count. */
-  isHopeless(key: RouteKey, wanted: RouteTarget | undefined): boolean {
+  isKnownToFail(key: RouteKey, wanted: RouteTarget | undefined): boolean {
     const failure = this.failure(key)
     if (!failure) return false
-    return !(wanted && failure.target) || sameTarget(failure.target, wanted)
+    return !(wanted && failure.target) || sameRouteTarget(failure.target, wanted)
   }
 
   retry(key: RouteKey): void {
-    this.#failures.delete(keyText(key))
+    this.#failures.delete(routeKeyString(key))
   }
 
-  get failures(): Failure[] {
+  get failures(): RouteWriteFailure[] {
     return [...this.#failures.values()]
   }
 
   changed(route: KernelRoute, type: 'route-added' | 'route-removed'): void {
-    const text = keyText(route)
+    const text = routeKeyString(route)
     const before = this.#fib.owned(route)
     if (type === 'route-removed') this.#fib.drop(route)
     else {
@@ -133,7 +133,7 @@ export class KernelRoutes {
   }
 
   applied({ change, outcome, error }: RouteResult): void {
-    const key = keyText(change.key)
+    const key = routeKeyString(change.key)
     const target = change.type === 'add' ? change.target : undefined
     this.#inFlight.delete(key)
     switch (outcome) {
@@ -195,7 +195,7 @@ export class FibView {
 
   put(route: KernelRoute): void {
     if (route.owned) {
-      this.#owned.set(keyText(route), route)
+      this.#owned.set(routeKeyString(route), route)
       return
     }
     const aliens = this.#aliens.get(route.prefix) ?? new Map<string, KernelRoute>()
@@ -215,11 +215,11 @@ export class FibView {
   }
 
   dropOwned(key: RouteKey): void {
-    this.#owned.delete(keyText(key))
+    this.#owned.delete(routeKeyString(key))
   }
 
   owned(key: RouteKey): KernelRoute | undefined {
-    return this.#owned.get(keyText(key))
+    return this.#owned.get(routeKeyString(key))
   }
 
   allOwned(): Iterable<KernelRoute> {
@@ -244,13 +244,13 @@ export class FibView {
  * Returns a map key for the route. The default metric is omitted, because building and hashing a new string costs more
  * than the lookup.
  */
-export const keyText = ({ prefix, metric }: RouteKey): string =>
+export const routeKeyString = ({ prefix, metric }: RouteKey): string =>
   metric === (prefix.family === 4 ? 0 : 1_024) ? prefix.text : `${prefix.text}#${metric}`
 
 const alienText = ({ otherTable, metric }: Pick<KernelRoute, 'otherTable' | 'metric'>): string =>
   `${otherTable ?? ''}#${metric}`
 
-export interface Wanted extends RouteKey {
+export interface WantedRoute extends RouteKey {
   readonly target: RouteTarget
 }
 
@@ -260,15 +260,15 @@ export interface ReconcileOptions {
 }
 
 /** Returns the changes that reconcile one route key. If `wanted` is undefined, our route is removed. */
-export function reconcileKey(
+export function reconcileRoute(
   key: RouteKey,
-  wanted: Wanted | undefined,
+  wanted: WantedRoute | undefined,
   fib: FibView,
   options: ReconcileOptions,
 ): RouteChange[] {
   const owned = fib.owned(key)
   const changes: RouteChange[] = []
-  if (owned && !(wanted && sameTarget(owned.target, wanted.target))) {
+  if (owned && !(wanted && sameRouteTarget(owned.target, wanted.target))) {
     if (options.removals === 'held') return []
     // Removals first: the kernel refuses a second route with the same key.
     changes.push(...removals(owned))
@@ -288,7 +288,10 @@ export function reconcileKey(
 /**
  * Adds a temporary route with the next higher metric while a route is removed and re-added, so that no packet is lost.
  */
-export function withoutGap(changes: RouteChange[], before: RouteTarget | undefined): RouteChange[] {
+export function makeBeforeBreak(
+  changes: RouteChange[],
+  before: RouteTarget | undefined,
+): RouteChange[] {
   const add = changes.at(-1)
   if (add?.type !== 'add' || !before) return changes
   const targets = [before, add.target]
@@ -313,7 +316,7 @@ function removals({ prefix, metric, target }: KernelRoute): RouteChange[] {
   return hops.map((nextHop) => ({ type: 'remove', key, nextHop }))
 }
 
-export function sameTarget(a: RouteTarget, b: RouteTarget): boolean {
+export function sameRouteTarget(a: RouteTarget, b: RouteTarget): boolean {
   switch (a.type) {
     case 'via':
       return (

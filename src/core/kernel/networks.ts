@@ -3,7 +3,14 @@
 import type { CoreConfig } from '../config.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { contains, holds, hostPrefix, overlaps, type Prefix, prefix } from '../ip/prefix.ts'
+import {
+  contains,
+  containsAddress,
+  hostPrefix,
+  overlaps,
+  type Prefix,
+  prefix,
+} from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import { isEqual } from '../step/equal.ts'
 import type { FibView } from './kernel-routes.ts'
@@ -15,9 +22,9 @@ import {
   mainTable,
   type RouteTarget,
 } from './route.ts'
-import { routeText } from './route-text.ts'
+import { formatIpRoute } from './route-text.ts'
 
-export class Host {
+export class HostInterfaces {
   readonly #links = new Map<number, Link>()
   readonly #byName = new Map<string, Link>()
   /** By address, then by interface, since several interfaces may have the same address. */
@@ -146,10 +153,10 @@ const isRoutable = ({ address }: HostAddress): boolean =>
 
 export class LocalNetworks {
   readonly #config: CoreConfig
-  readonly #host: Host
+  readonly #host: HostInterfaces
   readonly #fib: () => FibView
 
-  constructor(config: CoreConfig, host: Host, fib: () => FibView) {
+  constructor(config: CoreConfig, host: HostInterfaces, fib: () => FibView) {
     this.#config = config
     this.#host = host
     this.#fib = fib
@@ -203,7 +210,7 @@ export class LocalNetworks {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length } of this.#host.addresses()) {
       if (length > route.length) continue
-      if (holds(route, address)) return true
+      if (containsAddress(route, address)) return true
       if (ifindex !== bridge || !this.isInPools(route)) continue
       if (overlaps(networkOf(address, length), route)) return true
     }
@@ -216,7 +223,7 @@ export class LocalNetworks {
       ({ prefix, target, otherTable }) =>
         !otherTable && this.isInPools(prefix) && !this.#isOverBridge(target),
     )
-    return found && routeText(found, this.#host.nameOf)
+    return found && formatIpRoute(found, this.#host.nameOf)
   }
 
   /**
@@ -227,7 +234,7 @@ export class LocalNetworks {
     const bridge = this.#bridge()?.ifindex
     for (const { ifindex, address, length, owned } of this.#host.addresses()) {
       if (!owned || ifindex !== bridge || length !== candidate.length) continue
-      if (holds(candidate, address)) return true
+      if (containsAddress(candidate, address)) return true
     }
     return false
   }

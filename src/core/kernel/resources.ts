@@ -2,31 +2,33 @@
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { BridgeAnswers, HostAddress, LinkAddress } from './route.ts'
-import type { Table } from './tables/table.ts'
+import type { HostAddress, LinkAddress, NeighbourProxyConfig } from './route.ts'
+import type { TableDefinition } from './tables/table.ts'
 
 /** The desired state of each resource other than nftables tables. Undefined means that the resource must not exist. */
-export interface Resources {
+export interface DesiredResources {
   readonly bridge: BridgeState
-  readonly forwarding: Forwarding
-  readonly opening: Opening | undefined
-  readonly survey: Survey | undefined
-  readonly transit: Transit
+  readonly forwarding: ForwardingState
+  readonly opening: ForwardOpening | undefined
+  readonly survey: FirewallSurveyRequest | undefined
+  readonly transit: TransitPolicy
   readonly tunnel: TunnelState | undefined
   readonly wireguard: WireguardState | undefined
 }
 
-export type ResourceName = keyof Resources
+export type ResourceName = keyof DesiredResources
 
 /** Asks an adapter to read a resource and to write what differs. */
 export type ResourceRequest<Names extends ResourceName = ResourceName> =
-  | { [Name in Names]: Request<Name, Resources[Name]> & { readonly table?: undefined } }[Names]
+  | {
+      [Name in Names]: Request<Name, DesiredResources[Name]> & { readonly table?: undefined }
+    }[Names]
   | TableRequest
 
 export type FirewallRequest = ResourceRequest<'opening' | 'survey' | 'transit'>
 
 interface TableRequest extends Request<string, unknown> {
-  readonly table: Table
+  readonly table: TableDefinition
   /** Asks to write everything, even if no change of the table is known. */
   readonly isResync?: true
 }
@@ -47,17 +49,17 @@ export interface ResourceOutcome {
   readonly restored?: readonly string[]
   /** Set if the adapter removed a table that filtered bridge traffic. */
   readonly wasRemoved?: true
-  readonly findings?: SurveyFindings
+  readonly findings?: FirewallSurveyFindings
   /** The WireGuard device belongs to wireguard-go. */
   readonly isUserspace?: boolean
   /** Counters for the WireGuard peers that have a keepalive. */
-  readonly counters?: readonly PeerCounter[]
+  readonly counters?: readonly WireguardPeerCounter[]
 }
 
 export type ResourceFailure = ResourceOutcome & { readonly error: string }
 
 /** How many bytes have arrived from a WireGuard peer. */
-export interface PeerCounter {
+export interface WireguardPeerCounter {
   readonly publicKey: string
   readonly bytes: number
 }
@@ -71,7 +73,7 @@ export interface BridgeState {
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** Addresses that this agent added to any link, and that must be removed. */
   readonly former: readonly LinkAddress[]
-  readonly answers: BridgeAnswers
+  readonly answers: NeighbourProxyConfig
   /** Indexes of the ports that are known to have left the bridge. All such ports are put back. */
   readonly strays?: readonly number[]
   /**
@@ -81,7 +83,7 @@ export interface BridgeState {
 }
 
 /** Requests IP forwarding, both globally and on the interfaces in `links`. */
-export interface Forwarding {
+export interface ForwardingState {
   readonly families: readonly (4 | 6)[]
   readonly links: readonly string[]
 }
@@ -90,16 +92,16 @@ export interface Forwarding {
  * Restricts forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without
  * starling.
  */
-export interface Transit {
+export interface TransitPolicy {
   readonly pools: readonly Prefix[]
   /** The families in which this run of the agent has switched forwarding on. */
   readonly switchedOn: readonly (4 | 6)[]
   /** Undefined if the host forwards nothing for the cluster. */
-  readonly traffic: OwnTraffic | undefined
+  readonly traffic: ClusterTraffic | undefined
 }
 
 /** The packets that this host forwards for the cluster. */
-export interface OwnTraffic {
+export interface ClusterTraffic {
   readonly bridge: string
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay: string | undefined
@@ -141,7 +143,7 @@ export interface WireguardPeer {
 }
 
 /** The traffic to check against other programs' firewall rules. */
-export interface Survey {
+export interface FirewallSurveyRequest {
   readonly pools: readonly Prefix[]
   readonly bridge: string
   /** The interfaces that carry the bridge's packets to other hosts. */
@@ -149,11 +151,11 @@ export interface Survey {
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
   readonly outer: readonly OuterPackets[]
-  readonly inbound?: readonly Inbound[]
+  readonly inbound?: readonly InboundTraffic[]
 }
 
 /** TCP and UDP from a network of containers to a port of this host. */
-export interface Inbound {
+export interface InboundTraffic {
   readonly bridge: string
   readonly from: Prefix
   readonly to: Address
@@ -166,15 +168,15 @@ export interface OuterPackets {
   readonly family: 4 | 6
 }
 
-export interface SurveyFindings {
-  readonly blockage: Blockage | undefined
+export interface FirewallSurveyFindings {
+  readonly blockage: FirewallBlockage | undefined
   /** The outer packets that the host's rules are known to pass without connection tracking. */
   readonly untracked: readonly OuterPackets[]
-  readonly inboundBlockage?: Required<Pick<Blockage, 'family' | 'bridge' | 'rule'>>
+  readonly inboundBlockage?: Required<Pick<FirewallBlockage, 'family' | 'bridge' | 'rule'>>
 }
 
 /** A rule or policy that drops all connections from the bridge to `link`, or back. */
-export interface Blockage {
+export interface FirewallBlockage {
   readonly family: 4 | 6
   /** Set if the packets come from another interface than the bridge. */
   readonly bridge?: string
@@ -185,7 +187,7 @@ export interface Blockage {
 }
 
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
-export interface Opening {
+export interface ForwardOpening {
   /** Packets that enter and leave by this device pass too. */
   readonly relay?: string
   readonly bridge: string

@@ -3,7 +3,7 @@
 import { unreachable } from '../step/invariant.ts'
 import { type KernelRoute, type RouteTarget, tunnelTtl } from './route.ts'
 
-export function routeText(
+export function formatIpRoute(
   { prefix, target, metric, otherTable }: KernelRoute,
   nameOf: (ifindex: number) => string,
 ): string {

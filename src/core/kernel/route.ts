@@ -56,10 +56,10 @@ export type RouteTarget =
       readonly nextHops?: readonly Address[]
     }
 
-export const isWrapping = (target: RouteTarget | undefined): boolean =>
+export const isEncapsulating = (target: RouteTarget | undefined): boolean =>
   target?.type === 'tunnel' || target?.type === 'encrypted'
 
-export type WrapReason =
+export type EncapsulationReason =
   | 'behind-router'
   /** The host has no next hop of the prefix's family. */
   | 'other-family'
@@ -161,13 +161,13 @@ export interface KernelDump {
 }
 
 /** Asks where a next hop is. `ifindex` is the link of a link-local address, otherwise 0. */
-export interface NextHopQuestion {
+export interface NextHopQuery {
   readonly nextHop: Address
   readonly ifindex: number
 }
 
 export interface NextHopAnswer {
-  readonly question: NextHopQuestion
+  readonly question: NextHopQuery
   /** The interface that leads to the next hop. Undefined if the next hop is not on-link. */
   readonly ifindex: number | undefined
 }
@@ -175,13 +175,13 @@ export interface NextHopAnswer {
 /** The id of the kernel's main routing table. */
 export const mainTable = 254
 
-export interface UsageQuestion {
+export interface RouteUsageQuery {
   readonly key: RouteKey
   readonly destination: Address
 }
 
-export interface UsageAnswer {
-  readonly question: UsageQuestion
+export interface RouteUsageResult {
+  readonly question: RouteUsageQuery
   readonly use: /** The kernel uses our route. */
     | { readonly type: 'ours' }
     | { readonly type: 'dead' }
@@ -206,7 +206,7 @@ export interface ForwardingAnswer {
 }
 
 /** Asks whether any neighbour answers for `address`. `from` is this host's address on that link. */
-export interface NeighbourQuestion {
+export interface NeighbourQuery {
   readonly address: Address
   readonly from: Address
 }
@@ -224,7 +224,7 @@ export interface BridgeScan {
 }
 
 /** The bridge's proxy ARP and proxy NDP settings, for addresses that are routed through this host. */
-export interface BridgeAnswers {
+export interface NeighbourProxyConfig {
   /** Answer ARP for everything that is routed over another link. */
   readonly arp: boolean
   /** The IPv6 addresses to proxy, in ascending order. */
@@ -233,4 +233,4 @@ export interface BridgeAnswers {
   readonly afresh?: boolean
 }
 
-export const noAnswers: BridgeAnswers = { arp: false, neighbours: [] }
+export const noNeighbourProxy: NeighbourProxyConfig = { arp: false, neighbours: [] }

@@ -11,10 +11,10 @@ export interface Uplink {
   /** Other addresses at which a tunnel may reach this host. */
   readonly alternates?: readonly Address[]
   readonly mtu?: number
-  readonly lack?: UplinkLack
+  readonly lack?: MissingUplinkReason
 }
 
-export type UplinkLack =
+export type MissingUplinkReason =
   /** No route leads to peers, and no interface has a usable address. */
   | { readonly type: 'none' }
   /** Several interfaces are possible, and the settings do not choose one. */

@@ -11,8 +11,8 @@ import type { StoredLists, StoredState } from '../effect.ts'
 import type { Problem } from '../note.ts'
 import type { Peers } from '../records/peers.ts'
 import {
-  type Extension,
   isListChange,
+  type LegacyListField,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -26,10 +26,10 @@ import { ListCache } from './list-cache.ts'
 import { hasList, type ListKind } from './list-kind.ts'
 import type { OwnList } from './own-list.ts'
 import { OwnLists } from './own-lists.ts'
-import { costOf, Pacing, spacingMsMax } from './pacing.ts'
+import { ListPacing, publishSpacingMsMax, recordCost } from './pacing.ts'
 import { PageExchange } from './page-exchange.ts'
 import { changedSize, emptyList, type PagedList } from './pages.ts'
-import { type MissingList, Replicas } from './replicas.ts'
+import { ListReplicas, type MissingList } from './replicas.ts'
 
 export interface ListChange {
   readonly node: NodeId
@@ -68,13 +68,13 @@ const awaitedMs = 5_000
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
-export class Lists {
+export class ListReplication {
   readonly #context: Context
   readonly #deps: ListsDeps
   readonly #kinds = new Map<string, ListKind>()
-  readonly #pacing: Pacing
+  readonly #pacing: ListPacing
   readonly #own: OwnLists
-  readonly #replicas: Replicas
+  readonly #replicas: ListReplicas
   readonly #exchange: PageExchange
   readonly #cache: ListCache
   readonly #followers: Follower[] = []
@@ -92,14 +92,14 @@ export class Lists {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('lists', () => context.wake('lists'))
-    this.#pacing = new Pacing(context.rng)
+    this.#pacing = new ListPacing(context.rng)
     const published = () => this.#cache.changed(self)
     this.#own = new OwnLists(context, restored, { records, pacing: this.#pacing, published })
     let isRestored = false
     const changed = (node: NodeId, name: string) => {
       if (isRestored) this.#replicaChanged(node, name)
     }
-    const replicas = new Replicas(context, { records, kinds: this.#kinds, changed })
+    const replicas = new ListReplicas(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
     // Skip the stored pages if the last run was an older agent without page support. The strings in its stored records
     // are newer.
@@ -126,7 +126,7 @@ export class Lists {
 
   /** The longest that rate limiting can delay the announcement of a stopped container, however busy the cluster is. */
   get stopDelayMsMax(): Millis {
-    return spacingMsMax(this.#deps.records.size)
+    return publishSpacingMsMax(this.#deps.records.size)
   }
 
   /** Returns this node's list. The first call for a kind must come while the agent is created. */
@@ -147,7 +147,7 @@ export class Lists {
   }
 
   /** True if the node publishes the list, and the features have its present version. */
-  has(record: NodeRecord, list: Extension): boolean {
+  has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
     return hasList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
   }
@@ -182,7 +182,7 @@ export class Lists {
     const { config, from, now } = this.#context
     this.#own.recordChanged(change)
     if (node === config.self) return
-    if (after && isListChange(change)) this.#pacing.received(node, costOf(after.envelope), now)
+    if (after && isListChange(change)) this.#pacing.received(node, recordCost(after.envelope), now)
     if (!recordIn(after)) this.#pacing.forget(node)
     // Do not prefer the sender while joining. All records then come from one peer, which should not have to serve all
     // pages too.
@@ -306,7 +306,7 @@ export class Lists {
     const waitMs = this.#exchange.sources.length > 0 ? textAfterMs : 0
     for (const missing of this.#replicas.missing) {
       const dueAt = Math.max(missing.since, this.#startedAt ?? 0) + waitMs
-      if (dueAt <= this.#context.now) this.#replicas.useText(missing)
+      if (dueAt <= this.#context.now) this.#replicas.useLegacyText(missing)
       else this.#timer.dueBy(dueAt)
     }
   }

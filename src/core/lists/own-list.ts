@@ -1,24 +1,24 @@
 /** One list of this node: the lines that a feature has set, and the version that was last published. */
 
-import type { ExtensionValue, ListHead } from '../records/record.ts'
+import type { LegacyListValue, ListHead } from '../records/record.ts'
 import { difference } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
-import { type ListKind, type ListText, withoutChange } from './list-kind.ts'
-import type { Urgency } from './pacing.ts'
+import { headWithoutDelta, type LegacyListText, type ListKind } from './list-kind.ts'
+import type { ListChangeUrgency } from './pacing.ts'
 import {
   allLines,
-  bytesOf,
+  applyLineChange,
   changedLines,
   changedPages,
-  fittingLines,
-  type HashText,
-  keyOf,
   type LineChange,
+  lineKey,
   linesOf,
+  linesWithinLimit,
   listLimits,
   type PagedList,
-  withChange,
-  withLines,
+  replaceLines,
+  type StringHasher,
+  utf8LengthBound,
 } from './pages.ts'
 
 /** How long a change is repeated in later records, so that a node that missed a record need not fetch pages. */
@@ -33,14 +33,14 @@ interface Recent {
 
 export class OwnList {
   readonly kind: ListKind
-  readonly #hash: HashText
-  readonly #changed: (urgency: Urgency) => void
+  readonly #hash: StringHasher
+  readonly #changed: (urgency: ListChangeUrgency) => void
   #current: PagedList
   #published: PagedList
   #lines: readonly string[]
   /** The number of lines that the pages have no room for. */
   #overflow = 0
-  #text: ListText | undefined
+  #text: LegacyListText | undefined
   /** Recent changes by key, oldest first. */
   readonly #recent = new Map<string, Recent>()
   /** The number of items that did not fit into the legacy string for older agents. 0 if no node needs that string. */
@@ -52,7 +52,7 @@ export class OwnList {
   constructor(
     kind: ListKind,
     stored: PagedList,
-    { hash, changed }: { hash: HashText; changed: (urgency: Urgency) => void },
+    { hash, changed }: { hash: StringHasher; changed: (urgency: ListChangeUrgency) => void },
   ) {
     this.kind = kind
     this.#hash = hash
@@ -95,8 +95,8 @@ export class OwnList {
     this.#text = undefined
     const after =
       this.#overflow > 0
-        ? withLines(before, lines, this.#hash)
-        : withChange(before, change, this.#hash)
+        ? replaceLines(before, lines, this.#hash)
+        : applyLineChange(before, change, this.#hash)
     const growth = countChange(before, after)
     this.#overflow += change.added.length - change.removed.length - growth
     this.#current = after
@@ -104,7 +104,7 @@ export class OwnList {
   }
 
   /** Requests a new record if the list has unpublished changes. */
-  publish(urgency: Urgency): void {
+  publish(urgency: ListChangeUrgency): void {
     if (this.isPending) this.#changed(urgency)
   }
 
@@ -112,15 +112,15 @@ export class OwnList {
   takeHead(now: Millis): ListHead {
     const { added, removed } = changedLines(this.#published, this.#current)
     const newest = new Map<string, string | undefined>([
-      ...removed.map((line) => [keyOf(line), undefined] as const),
-      ...added.map((line) => [keyOf(line), line] as const),
+      ...removed.map((line) => [lineKey(line), undefined] as const),
+      ...added.map((line) => [lineKey(line), line] as const),
     ])
     this.#published = this.#current
     for (const [key, { at }] of this.#recent)
       if (at + repeatedMs < now || newest.has(key)) this.#recent.delete(key)
     const earlier = [...this.#recent].reverse()
     const texts = earlier.map(([key, { line }]) => line ?? key)
-    const repeated = earlier.slice(0, fittingLines(texts, repeatedBytesMax).length)
+    const repeated = earlier.slice(0, linesWithinLimit(texts, repeatedBytesMax).length)
     for (const [key] of earlier.slice(repeated.length)) this.#recent.delete(key)
     for (const [key, line] of newest) this.#recent.set(key, { line, at: now })
     const head = {
@@ -129,17 +129,18 @@ export class OwnList {
       added: [...this.#recent.values()].flatMap(({ line }) => line ?? []).join('\n'),
       removed: [...this.#recent].flatMap(([key, { line }]) => (line ? [] : key)).join('\n'),
     }
-    if (bytesOf(head.added) + bytesOf(head.removed) <= listLimits.changeBytes) return head
+    if (utf8LengthBound(head.added) + utf8LengthBound(head.removed) <= listLimits.changeBytes)
+      return head
     this.#recent.clear()
-    return withoutChange(head)
+    return headWithoutDelta(head)
   }
 
-  get text(): ListText {
+  get text(): LegacyListText {
     this.#text ??= this.kind.toText(this.#lines)
     return this.#text
   }
 
-  get extension(): ExtensionValue {
+  get extension(): LegacyListValue {
     return [this.kind.name, this.text.text]
   }
 

@@ -3,7 +3,7 @@
 import type { StoredState } from '../effect.ts'
 import {
   type Entry,
-  extensionOf,
+  legacyListOf,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -12,18 +12,18 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type ListKind, withoutChange } from './list-kind.ts'
+import { headWithoutDelta, type ListKind } from './list-kind.ts'
 import { OwnList } from './own-list.ts'
-import { costOf, type Pacing, type Urgency } from './pacing.ts'
-import { emptyList, linesOf, type PagedList, withChange, withLines } from './pages.ts'
-import { headOf } from './replicas.ts'
+import { type ListChangeUrgency, type ListPacing, recordCost } from './pacing.ts'
+import { applyLineChange, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
+import { listHeadOf } from './replicas.ts'
 
 /** Changes are batched for this long, because one container often causes several in a row. */
 const gatherMs = 10
 
 export interface OwnListsDeps {
   readonly records: RecordMap
-  readonly pacing: Pacing
+  readonly pacing: ListPacing
   /** Called when a record with changed lists has been signed. */
   published(): void
 }
@@ -92,16 +92,16 @@ export class OwnLists {
     }
     const fits = ({ envelope }: Entry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
-    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutChange) })
+    if (!fits(entry)) entry = sealed({ lists: lists.map(headWithoutDelta) })
     while (!fits(entry) && withText.length > 0) {
       withText = withText.slice(0, -1)
-      entry = sealed({ lists: lists.map(withoutChange) })
+      entry = sealed({ lists: lists.map(headWithoutDelta) })
     }
     this.#reportTexts(withText)
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
     if (!isChanged) return entry
     const { pacing, records, published } = this.#deps
-    pacing.published({ cost: costOf(entry.envelope), nodes: records.size }, now)
+    pacing.published({ cost: recordCost(entry.envelope), nodes: records.size }, now)
     published()
     return entry
   }
@@ -115,7 +115,7 @@ export class OwnLists {
     }
   }
 
-  #changed(urgency: Urgency): void {
+  #changed(urgency: ListChangeUrgency): void {
     const { now, isReady } = this.#context
     // A node publishes its record anyway once it is ready.
     if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))
@@ -132,13 +132,13 @@ export class OwnLists {
   #restored(kind: ListKind): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#former
-    const head = headOf(record, kind.name)
+    const head = listHeadOf(record, kind.name)
     const stored = lists.get(kind.name) ?? emptyList
     if (head?.root === stored.root) return stored
     const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }
-    const changed = change ? withChange(stored, change, hash) : emptyList
-    const text = extensionOf(record, kind)
+    const changed = change ? applyLineChange(stored, change, hash) : emptyList
+    const text = legacyListOf(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
-    return isTextBetter ? withLines(emptyList, kind.fromText(text), hash) : changed
+    return isTextBetter ? replaceLines(emptyList, kind.fromText(text), hash) : changed
   }
 }

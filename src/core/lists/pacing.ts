@@ -7,17 +7,17 @@
  */
 
 import type { NodeId } from '../records/record.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
 /**
  * How urgent a list change is. `stop`: connections from other hosts fail until they learn of it. `start`: other hosts
  * are missing something new. `cleanup`: other hosts have harmless stale data.
  */
-export type Urgency = 'stop' | 'start' | 'cleanup'
+export type ListChangeUrgency = 'stop' | 'start' | 'cleanup'
 
 /** The burst size for each urgency: how many changes may be published without delay. */
-const bursts: Readonly<Record<Urgency, number>> = { stop: 8, start: 5, cleanup: 2 }
+const bursts: Readonly<Record<ListChangeUrgency, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
 /** Cluster-wide load thresholds, in records per second. The limit on forwarding is somewhat above `most`. */
 const load = { calm: 25, most: 50 }
@@ -28,19 +28,19 @@ const bytesPerRecord = 6_000
 /** Per-node limit on the changes that are forwarded and counted as load. Correct agents stay below it. */
 const allowance = { burst: 48, perMinute: 16 * 60 }
 
-export const costOf = (envelope: Uint8Array): number =>
+export const recordCost = (envelope: Uint8Array): number =>
   Math.max(1, envelope.length / bytesPerRecord)
 
 /**
  * The interval between a node's publications at full load, for records of normal size. It keeps each node slightly
  * below its share of the limit.
  */
-export const spacingMsMax = (nodes: number): Millis =>
+export const publishSpacingMsMax = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)
 
-export class Pacing {
+export class ListPacing {
   readonly #rng: Rng
-  readonly #origins = new Map<NodeId, { readonly bucket: Bucket; isExcessive: boolean }>()
+  readonly #origins = new Map<NodeId, { readonly bucket: TokenBucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
@@ -56,7 +56,10 @@ export class Pacing {
 
   /** Called for each record of another node in which only lists have changed. */
   received(node: NodeId, cost: number, now: Millis): void {
-    const origin = this.#origins.get(node) ?? { bucket: new Bucket(allowance), isExcessive: false }
+    const origin = this.#origins.get(node) ?? {
+      bucket: new TokenBucket(allowance),
+      isExcessive: false,
+    }
     this.#origins.set(node, origin)
     origin.isExcessive = !origin.bucket.use(cost, now)
     if (!origin.isExcessive) this.#addLoad(cost, now)
@@ -71,7 +74,7 @@ export class Pacing {
     this.#origins.delete(node)
   }
 
-  dueAt(urgency: Urgency): Millis {
+  dueAt(urgency: ListChangeUrgency): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
     // Wait for at most two tokens, so that a long run of stops cannot starve other changes. At half the rate, the
@@ -86,13 +89,13 @@ export class Pacing {
     const perSecond = this.#addLoad(cost, now)
     const pressure = Math.min(1, Math.max(0, (perSecond - load.calm) / (load.most - load.calm)))
     const calmMs = spacingMsMin * Math.max(1, cost / 2)
-    const shareMs = spacingMsMax(nodes) * cost
+    const shareMs = publishSpacingMsMax(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
     // Never go below zero, or stops that exceed the rate would build up unbounded debt.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
-    this.#stopWaitMsMax = Math.max(calmMs, spacingMsMax(nodes))
+    this.#stopWaitMsMax = Math.max(calmMs, publishSpacingMsMax(nodes))
   }
 
   #addLoad(cost: number, now: Millis): number {

@@ -9,13 +9,13 @@ import type { Peers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { backoffMs } from '../step/backoff.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type ListMessage, syncLimits } from '../sync-message.ts'
-import { bytesOf, listLimits, type Page, type PagedList } from './pages.ts'
-import type { MissingList, Replicas } from './replicas.ts'
+import { type ListPage, listLimits, type PagedList, utf8LengthBound } from './pages.ts'
+import type { ListReplicas, MissingList } from './replicas.ts'
 
 type Request = Extract<ListMessage, { type: 'want-pages' }>
 type Answer = Extract<ListMessage, { type: 'pages' }>
@@ -34,8 +34,8 @@ const rates = {
 const overheadBytes = { list: 128, page: 8 }
 
 interface Partner {
-  readonly asking: Bucket
-  readonly answering: Bucket
+  readonly asking: TokenBucket
+  readonly answering: TokenBucket
   /** The earliest time for the next request to this peer. */
   restsUntil: Millis
   /** The number of consecutive requests to this peer that timed out. */
@@ -48,7 +48,7 @@ interface Partner {
 export interface PageExchangeDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly replicas: Replicas
+  readonly replicas: ListReplicas
   /** Returns the list of any node, including this node, if our copy matches the root hash in that node's record. */
   whole(node: NodeId, name: string): PagedList | undefined
 }
@@ -196,8 +196,8 @@ export class PageExchange {
 
   #partnerOf(peer: NodeId): Partner {
     const partner = this.#partners.get(peer) ?? {
-      asking: new Bucket(rates.asking),
-      answering: new Bucket(rates.answering),
+      asking: new TokenBucket(rates.asking),
+      answering: new TokenBucket(rates.answering),
       restsUntil: 0,
       timeouts: 0,
     }
@@ -211,16 +211,16 @@ export function answerPages(
   { id, lists: wanted }: Request,
   whole: PageExchangeDeps['whole'],
 ): Answer {
-  const lists: Page[][] = []
+  const lists: ListPage[][] = []
   let bytes = 0
   for (const { node, name, hashes } of wanted) {
     const list = whole(node, name)
-    const pages: Page[] = []
+    const pages: ListPage[] = []
     lists.push(pages)
     bytes += overheadBytes.list
     for (const [index, text] of list?.pages.entries() ?? []) {
       if (list?.hashes[index] === (hashes[index] ?? '')) continue
-      bytes += bytesOf(text) + overheadBytes.page
+      bytes += utf8LengthBound(text) + overheadBytes.page
       if (bytes > syncLimits.targetBytes) return { type: 'pages', id, lists, isCut: true }
       pages.push([index, text])
     }
@@ -232,7 +232,7 @@ const bytesIn = ({ lists }: Answer): number =>
   lists
     .flat()
     .reduce(
-      (sum, [, text]) => sum + bytesOf(text) + overheadBytes.page,
+      (sum, [, text]) => sum + utf8LengthBound(text) + overheadBytes.page,
       lists.length * overheadBytes.list,
     )
 

@@ -8,7 +8,7 @@
 import { mixedHash } from '../text/fnv1a.ts'
 
 /** A cryptographic hash. */
-export type HashText = (text: string) => string
+export type StringHasher = (text: string) => string
 
 export const listLimits = {
   lists: 8,
@@ -32,7 +32,7 @@ export interface PagedList {
   readonly size: number
 }
 
-export type Page = readonly [index: number, text: string]
+export type ListPage = readonly [index: number, text: string]
 
 export interface LineChange {
   /** Lines to add. Each replaces any existing line with the same key. */
@@ -45,7 +45,7 @@ const blank: readonly string[] = Array.from({ length: listLimits.pages }, () => 
 
 export const emptyList: PagedList = { root: '', pages: blank, hashes: blank, size: 0 }
 
-export function keyOf(line: string): string {
+export function lineKey(line: string): string {
   const end = line.indexOf(' ')
   return end < 0 ? line : line.slice(0, end)
 }
@@ -55,7 +55,11 @@ export const linesOf = (text: string): string[] => (text === '' ? [] : text.spli
 export const allLines = ({ pages }: PagedList): string[] => pages.flatMap(linesOf)
 
 /** Replaces pages of a list. Returns the same object if no page differs. */
-export function withPages(list: PagedList, replaced: Iterable<Page>, hash: HashText): PagedList {
+export function replacePages(
+  list: PagedList,
+  replaced: Iterable<ListPage>,
+  hash: StringHasher,
+): PagedList {
   const pages = [...list.pages]
   const hashes = [...list.hashes]
   let { size } = list
@@ -73,7 +77,11 @@ export function withPages(list: PagedList, replaced: Iterable<Page>, hash: HashT
 }
 
 /** Applies a change to a list. If a page overflows, its last lines are dropped. */
-export function withChange(list: PagedList, change: LineChange, hash: HashText): PagedList {
+export function applyLineChange(
+  list: PagedList,
+  change: LineChange,
+  hash: StringHasher,
+): PagedList {
   const touched = new Map<number, Map<string, string>>()
   const pageFor = (key: string): Map<string, string> => {
     const index = pageOf(key)
@@ -81,19 +89,23 @@ export function withChange(list: PagedList, change: LineChange, hash: HashText):
     touched.set(index, lines)
     return lines
   }
-  for (const key of change.removed.map(keyOf)) pageFor(key).delete(key)
-  for (const line of change.added) pageFor(keyOf(line)).set(keyOf(line), line)
-  const pages = [...touched].map(([index, lines]): Page => [index, pageText(lines.values())])
-  return withPages(list, pages, hash)
+  for (const key of change.removed.map(lineKey)) pageFor(key).delete(key)
+  for (const line of change.added) pageFor(lineKey(line)).set(lineKey(line), line)
+  const pages = [...touched].map(([index, lines]): ListPage => [index, pageText(lines.values())])
+  return replacePages(list, pages, hash)
 }
 
 /** Replaces all lines. Only the pages that differ are hashed again. */
-export function withLines(list: PagedList, lines: readonly string[], hash: HashText): PagedList {
+export function replaceLines(
+  list: PagedList,
+  lines: readonly string[],
+  hash: StringHasher,
+): PagedList {
   const byPage = Map.groupBy(byKey(lines), ([key]) => pageOf(key))
   const pages = blank.map(
-    (_, index): Page => [index, pageText(byPage.get(index)?.map(([, line]) => line) ?? [])],
+    (_, index): ListPage => [index, pageText(byPage.get(index)?.map(([, line]) => line) ?? [])],
   )
-  return withPages(list, pages, hash)
+  return replacePages(list, pages, hash)
 }
 
 /** Returns the indexes of the pages that differ. */
@@ -128,25 +140,25 @@ export function changedLines(before: PagedList, after: PagedList): LineChange {
 }
 
 /** Returns as many of the first lines as fit into `bytesMax`, with a line feed between them. */
-export function fittingLines(lines: readonly string[], bytesMax: number): readonly string[] {
+export function linesWithinLimit(lines: readonly string[], bytesMax: number): readonly string[] {
   let bytes = -1
   const end = lines.findIndex((line) => {
-    bytes += bytesOf(line) + 1
+    bytes += utf8LengthBound(line) + 1
     return bytes > bytesMax
   })
   return end < 0 ? lines : lines.slice(0, end)
 }
 
 /** An upper bound on the length in UTF-8, where no UTF-16 code unit takes more than three bytes. */
-export const bytesOf = (text: string): number =>
+export const utf8LengthBound = (text: string): number =>
   text.length + 2 * text.replace(/\p{ASCII}+/gu, '').length
 
 const pageOf = (key: string): number => mixedHash(key) % listLimits.pages
 
 const byKey = (lines: readonly string[]): Map<string, string> =>
-  new Map(lines.map((line) => [keyOf(line), line]))
+  new Map(lines.map((line) => [lineKey(line), line]))
 
 function pageText(lines: Iterable<string>): string {
   const sorted = [...lines].sort().slice(0, listLimits.pageLines)
-  return fittingLines(sorted, listLimits.pageBytes).join('\n')
+  return linesWithinLimit(sorted, listLimits.pageBytes).join('\n')
 }

@@ -6,21 +6,21 @@
  * only once it matches the signed root, so a partly fetched list is never used.
  */
 
-import { extensionOf, type ListHead, type NodeId, type NodeRecord } from '../records/record.ts'
+import { type ListHead, legacyListOf, type NodeId, type NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { type ListKind, withoutChange } from './list-kind.ts'
+import { headWithoutDelta, type ListKind } from './list-kind.ts'
 import {
+  applyLineChange,
   changedSize,
   emptyList,
+  type ListPage,
   linesOf,
-  type Page,
   type PagedList,
-  withChange,
-  withLines,
-  withPages,
+  replaceLines,
+  replacePages,
 } from './pages.ts'
 
 /**
@@ -39,7 +39,7 @@ const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 const touchedShare = 1 / 16
 const draftsMax = 32
 
-export interface Replica {
+export interface ListReplica {
   readonly list: PagedList
   /** The legacy string from which the list was parsed, if its pages were not available. */
   readonly text?: string
@@ -61,32 +61,32 @@ export interface MissingList {
 }
 
 interface NodeLists {
-  readonly replicas: Map<string, Replica>
+  readonly replicas: Map<string, ListReplica>
   readonly missing: Map<string, MissingList>
-  readonly fetched: Bucket
-  readonly applied: Bucket
+  readonly fetched: TokenBucket
+  readonly applied: TokenBucket
   /** No pages are requested before then. */
   restsUntil: Millis
 }
 
-export interface ReplicasDeps {
+export interface ListReplicasDeps {
   readonly records: RecordMap
   readonly kinds: ReadonlyMap<string, ListKind>
   /** Called after a replica was added, replaced or removed. */
   changed(node: NodeId, name: string): void
 }
 
-export class Replicas {
+export class ListReplicas {
   /** Oldest first. */
   readonly missing = new Set<MissingList>()
   readonly #context: Context
-  readonly #deps: ReplicasDeps
+  readonly #deps: ListReplicasDeps
   readonly #byNode = new Map<NodeId, NodeLists>()
   /** Least recently used first. */
   readonly #drafts = new Map<MissingList, PagedList>()
   #size = 0
 
-  constructor(context: Context, deps: ReplicasDeps) {
+  constructor(context: Context, deps: ListReplicasDeps) {
     this.#context = context
     this.#deps = deps
   }
@@ -95,14 +95,14 @@ export class Replicas {
     return this.#byNode.keys()
   }
 
-  of(node: NodeId): ReadonlyMap<string, Replica> {
+  of(node: NodeId): ReadonlyMap<string, ListReplica> {
     return this.#byNode.get(node)?.replicas ?? none
   }
 
   /** Returns the list only if it matches the root hash in the node's record. */
   whole(node: NodeId, name: string): PagedList | undefined {
     const list = this.of(node).get(name)?.list
-    return list && list.root === headOf(this.#deps.records.record(node), name)?.root
+    return list && list.root === listHeadOf(this.#deps.records.record(node), name)?.root
       ? list
       : undefined
   }
@@ -125,7 +125,7 @@ export class Replicas {
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => extensionOf(record, kind) !== undefined,
+      (kind) => legacyListOf(record, kind) !== undefined,
     )
     const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
     const known = this.#byNode.get(node)
@@ -150,41 +150,41 @@ export class Replicas {
     return this.#byNode.get(node)?.restsUntil ?? 0
   }
 
-  addPages(missing: MissingList, pages: readonly Page[]): void {
+  addPages(missing: MissingList, pages: readonly ListPage[]): void {
     if (!this.missing.has(missing) || pages.length === 0) return
-    const draft = withPages(this.draftOf(missing), pages, this.#context.config.hash)
+    const draft = replacePages(this.draftOf(missing), pages, this.#context.config.hash)
     this.#drafts.delete(missing)
     this.#drafts.set(missing, draft)
     const [oldest] = this.#drafts.keys()
     if (oldest && this.#drafts.size > draftsMax) this.#drafts.delete(oldest)
-    const head = headOf(this.#deps.records.record(missing.node), missing.name)
+    const head = listHeadOf(this.#deps.records.record(missing.node), missing.name)
     if (head) this.#completeDraft(missing, head)
   }
 
   /** Replaces the replica with the record's legacy string, which is newer but may be truncated. */
-  useText({ node, name }: Pick<MissingList, 'node' | 'name'>): void {
+  useLegacyText({ node, name }: Pick<MissingList, 'node' | 'name'>): void {
     const text = this.#textOf(node, name)
     const kind = this.#deps.kinds.get(name)
     const replica = this.of(node).get(name)
     if (!kind || text === undefined || text === replica?.text) return
     const lines = kind.fromText(text)
-    const list = withLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
-    const isWhole = list.root === headOf(this.#deps.records.record(node), name)?.root
+    const list = replaceLines(replica?.list ?? emptyList, lines, this.#context.config.hash)
+    const isWhole = list.root === listHeadOf(this.#deps.records.record(node), name)?.root
     if (isWhole) this.#take(node, name, list)
     else if (this.#hasRoom(node, name, list)) this.#replace(node, name, { list, text })
   }
 
   #reviewList(node: NodeId, name: string, source: NodeId | undefined): void {
-    const head = headOf(this.#deps.records.record(node), name)
+    const head = listHeadOf(this.#deps.records.record(node), name)
     if (!head) {
       this.#found(node, name)
-      return this.useText({ node, name })
+      return this.useLegacyText({ node, name })
     }
     const replica = this.of(node).get(name)
     const { missing: byName, applied } = this.#listsOf(node)
     const { now } = this.#context
     // If the node exceeds its rate limit, ignore the changes in its record. Its pages are fetched later.
-    const usable = applied.owe(0, now) > 0 ? withoutChange(head) : head
+    const usable = applied.owe(0, now) > 0 ? headWithoutDelta(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)
     const known = byName.get(name)
@@ -197,7 +197,7 @@ export class Replicas {
     const missing = known ?? this.#miss(node, name)
     missing.source = source
     missing.isRefused ||= list !== undefined
-    if (!replica || replica.text !== undefined) this.useText(missing)
+    if (!replica || replica.text !== undefined) this.useLegacyText(missing)
     // Keep the backoff. If the node is reachable only through an older agent, requests fail however often the record
     // changes.
     if (this.isStandingIn(missing) || missing.isRefused) return
@@ -213,7 +213,7 @@ export class Replicas {
     if (head.root === emptyList.root) return emptyList
     if (list.root === head.root) return list
     const change = { added: linesOf(head.added), removed: linesOf(head.removed) }
-    const changed = withChange(list, change, this.#context.config.hash)
+    const changed = applyLineChange(list, change, this.#context.config.hash)
     return changed.root === head.root ? changed : undefined
   }
 
@@ -274,7 +274,7 @@ export class Replicas {
     this.#drafts.delete(missing)
   }
 
-  #replace(node: NodeId, name: string, after: Replica | undefined): void {
+  #replace(node: NodeId, name: string, after: ListReplica | undefined): void {
     const { replicas } = this.#listsOf(node)
     this.#size += (after?.list.size ?? 0) - (replicas.get(name)?.list.size ?? 0)
     if (after) replicas.set(name, after)
@@ -286,8 +286,8 @@ export class Replicas {
     const lists = this.#byNode.get(node) ?? {
       replicas: new Map(),
       missing: new Map(),
-      fetched: new Bucket(fetchedRate),
-      applied: new Bucket(appliedRate),
+      fetched: new TokenBucket(fetchedRate),
+      applied: new TokenBucket(appliedRate),
       restsUntil: 0,
     }
     this.#byNode.set(node, lists)
@@ -296,11 +296,11 @@ export class Replicas {
 
   #textOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
-    return kind && extensionOf(this.#deps.records.record(node), kind)
+    return kind && legacyListOf(this.#deps.records.record(node), kind)
   }
 }
 
-const none: ReadonlyMap<string, Replica> = new Map()
+const none: ReadonlyMap<string, ListReplica> = new Map()
 
-export const headOf = (record: NodeRecord | undefined, name: string): ListHead | undefined =>
+export const listHeadOf = (record: NodeRecord | undefined, name: string): ListHead | undefined =>
   record?.lists?.find((head) => head.name === name)

@@ -8,9 +8,9 @@ import { fnv1a } from '../text/fnv1a.ts'
 import { changedPages, emptyList, listLimits, type PagedList } from './pages.ts'
 
 /** Identifies a page. Packs the node's slot and the page index into one integer, which V8 stores unboxed. */
-export type Place = number
+export type PageId = number
 
-export interface PlacedPage {
+export interface NodePage {
   readonly node: NodeId
   readonly text: string
 }
@@ -26,7 +26,7 @@ export class WordIndex {
   /**
    * Keyed by the word's hash. The word itself is a slice of its page, and as a key would keep outdated pages in memory.
    */
-  readonly #shards: Map<number, Place | Place[]>[] = []
+  readonly #shards: Map<number, PageId | PageId[]>[] = []
 
   constructor(wordsIn: (page: string) => readonly string[]) {
     this.#wordsIn = wordsIn
@@ -44,7 +44,7 @@ export class WordIndex {
    * Updates a node's list; an empty list removes the node. Returns the ids of the changed pages, which may later be
    * reused for another node.
    */
-  update(node: NodeId, after: PagedList): Place[] {
+  update(node: NodeId, after: PagedList): PageId[] {
     const before = this.listOf(node)
     if (after.root === before.root) return []
     const slot = this.#slots.get(node) ?? this.#freeSlots.pop() ?? this.#lists.length
@@ -62,18 +62,18 @@ export class WordIndex {
   }
 
   /** Returns every page that contains the word, plus rare false positives from hash collisions. */
-  placesOf(word: string): readonly Place[] {
+  placesOf(word: string): readonly PageId[] {
     const hash = hashOf(word)
     const found = this.#shardOf(hash).get(hash) ?? []
     return typeof found === 'number' ? [found] : found
   }
 
-  placesOfNode(node: NodeId): Place[] {
+  placesOfNode(node: NodeId): PageId[] {
     const first = (this.#slots.get(node) ?? 0) * listLimits.pages
     return this.listOf(node).pages.flatMap((text, index) => (text === '' ? [] : first + index))
   }
 
-  at(place: Place): PlacedPage | undefined {
+  at(place: PageId): NodePage | undefined {
     const found = this.#lists[Math.floor(place / listLimits.pages)]
     return found && { node: found.node, text: found.list.pages[place % listLimits.pages] ?? '' }
   }
@@ -82,20 +82,20 @@ export class WordIndex {
     return new Set(page === '' ? [] : this.#wordsIn(page).map(hashOf))
   }
 
-  #shardOf(hash: number): Map<number, Place | Place[]> {
+  #shardOf(hash: number): Map<number, PageId | PageId[]> {
     const shard = this.#shards[(hash >>> 0) % shardCount] ?? new Map()
     this.#shards[(hash >>> 0) % shardCount] = shard
     return shard
   }
 
-  #add(hash: number, place: Place): void {
+  #add(hash: number, place: PageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object') found.push(place)
     else shard.set(hash, found === undefined ? place : [found, place])
   }
 
-  #remove(hash: number, place: Place): void {
+  #remove(hash: number, place: PageId): void {
     const shard = this.#shardOf(hash)
     const found = shard.get(hash)
     if (typeof found === 'object' && found.length > 1) found.splice(found.indexOf(place), 1)

@@ -16,18 +16,18 @@ import type { Timer } from '../step/timer.ts'
  */
 const returnMs = 120_000
 
-export class Doubts {
+export class StaleReportTracker {
   readonly #context: Context
-  readonly #judge: (node: NodeId) => void
+  readonly #reevaluate: (node: NodeId) => void
   readonly #timer: Timer
   /** The nodes that were known when this node reconnected, and that have not failed a dial since. */
   #known = new Set<NodeId>()
   /** For nodes in `#known`, the incarnation that has a failure report of unknown age. */
   readonly #reported = new Map<NodeId, number>()
 
-  constructor(context: Context, judge: (node: NodeId) => void) {
+  constructor(context: Context, reevaluate: (node: NodeId) => void) {
     this.#context = context
-    this.#judge = judge
+    this.#reevaluate = reevaluate
     this.#timer = context.timer('doubts', () => {
       for (const node of this.#known) this.end(node)
     })
@@ -44,7 +44,7 @@ export class Doubts {
 
   end(node: NodeId): void {
     this.#known.delete(node)
-    if (this.#reported.delete(node)) this.#judge(node)
+    if (this.#reported.delete(node)) this.#reevaluate(node)
   }
 
   changed({ before, after }: RecordChange): void {

@@ -7,7 +7,7 @@
  * eviction is never applied to a responsive peer.
  */
 
-import type { Trust } from '../admission/trust.ts'
+import type { TrustStore } from '../admission/trust.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
@@ -20,14 +20,14 @@ import {
   tombstoneOf,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
-import { placeOf, type RecordMap } from '../records/record-map.ts'
+import { type RecordMap, sortedIndexOf } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Carried } from '../sync-message.ts'
-import type { Inventory } from './inventory.ts'
-import type { LivenessJudge, Missed } from './liveness.ts'
-import { isDown } from './observations.ts'
+import type { EntryWithTtl } from '../sync-message.ts'
+import type { HostInventory } from './inventory.ts'
+import type { LivenessTracker, NodeOutage } from './liveness.ts'
+import { isNodeDown } from './observations.ts'
 
 /**
  * How long to postpone the eviction of a node that is not reported as down. The nodes that monitor it find out within
@@ -41,36 +41,36 @@ const answerShare = 1 / 6
 /** Interval at which overdue evictions are reconsidered, for example while this node is in a minority. */
 const againMs = 10_000
 
-export interface EndingsWorld {
+export interface EvictionsDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly trust: Trust
-  readonly liveness: LivenessJudge
-  readonly inventory: Inventory
+  readonly trust: TrustStore
+  readonly liveness: LivenessTracker
+  readonly inventory: HostInventory
   readonly cache: RecordCache
 }
 
 /** An eviction that the evicted node may still refute. */
 interface PendingEviction {
-  readonly carried: Carried
+  readonly carried: EntryWithTtl
   readonly from: NodeId | undefined
   readonly dueAt: Millis
 }
 
-export class Endings {
+export class Evictions {
   readonly #context: Context
-  readonly #world: EndingsWorld
+  readonly #deps: EvictionsDeps
   readonly #reclaimTimer: Timer
   readonly #evictionTimer: Timer
   readonly #pending = new Map<NodeId, PendingEviction>()
   /** Nodes that will be evicted unless they refute the eviction. */
   readonly pending: ReadonlyMap<NodeId, unknown> = this.#pending
 
-  constructor(context: Context, world: EndingsWorld) {
+  constructor(context: Context, deps: EvictionsDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#reclaimTimer = context.timer('reclaim', () => this.#reclaim())
-    this.#evictionTimer = context.timer('eviction', () => this.#endDue())
+    this.#evictionTimer = context.timer('eviction', () => this.#applyDueEvictions())
   }
 
   reclaimSoon(): void {
@@ -82,14 +82,14 @@ export class Endings {
    * 0 until this node is in sync, because its own knowledge may be outdated.
    */
   delayFor(node: NodeId): Millis {
-    const { records, peers, liveness } = this.#world
+    const { records, peers, liveness } = this.#deps
     const { config, now, isInSync } = this.#context
     if (!isInSync || !records.record(node)) return 0
     const { tenureMs } = config.timing
     const answerMs = tenureMs * answerShare
     // The host was reinstalled, so the old node cannot refute anything.
     if (this.#isReplaced(node)) return answerMs
-    const missedAt = isDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
+    const missedAt = isNodeDown(liveness.of(node)) ? liveness.missed.get(node)?.since : undefined
     // Without a full mesh, a connection may have been closed on purpose, so only failure reports show when contact was
     // lost.
     const lostAt = records.size <= fullMeshMax ? peers.lostAt(node) : missedAt
@@ -99,7 +99,7 @@ export class Endings {
   /** True for the eviction of a node that may be about to return. */
   mustWait({ body }: Entry): boolean {
     if (body.kind === 'record' || body.reason === 'left') return false
-    const known = this.#world.records.record(body.origin)
+    const known = this.#deps.records.record(body.origin)
     if (!known || compareVersions(body.version, known.version) < 0) return false
     return this.delayFor(body.origin) > 0
   }
@@ -107,8 +107,8 @@ export class Endings {
   /**
    * Holds back an eviction so that the node can refute it. Returns true if the eviction is new and must be forwarded.
    */
-  wait(carried: Carried, from: NodeId | undefined): boolean {
-    const { records, peers } = this.#world
+  wait(carried: EntryWithTtl, from: NodeId | undefined): boolean {
+    const { records, peers } = this.#deps
     const { now } = this.#context
     const { body, hash } = carried.entry
     const before = this.#pending.get(body.origin)
@@ -135,7 +135,7 @@ export class Endings {
       ...own,
     } as const
     // Do not report the eviction of a host that was reinstalled or deleted.
-    const isExpected = this.#isReplaced(node) || this.#world.inventory.deletedAt(node) !== undefined
+    const isExpected = this.#isReplaced(node) || this.#deps.inventory.deletedAt(node) !== undefined
     this.#context.report(`evicting/${node}`, !isExpected && problem)
     return true
   }
@@ -146,8 +146,8 @@ export class Endings {
   }
 
   /** Applies the evictions that were not refuted in time. */
-  #endDue(): void {
-    const { records, peers, trust } = this.#world
+  #applyDueEvictions(): void {
+    const { records, peers, trust } = this.#deps
     const { now, wallMs } = this.#context
     for (const [node, pending] of this.#pending) {
       const { carried, from, dueAt } = pending
@@ -171,8 +171,8 @@ export class Endings {
    * Sends the eviction to holders of subnets that the evicted node contested. A holder that missed it would lose its
    * subnet once other nodes withdraw their supporting reports.
    */
-  #sendToHolders(carried: Carried): void {
-    const { records, peers } = this.#world
+  #sendToHolders(carried: EntryWithTtl): void {
+    const { records, peers } = this.#deps
     const { claims = [] } = records.record(carried.entry.body.origin) ?? {}
     for (const { prefix, holder } of records.record(this.#context.config.self)?.witnessed ?? []) {
       if (peers.has(holder) && claims.some((claim) => claim.prefix.text === prefix.text))
@@ -185,9 +185,9 @@ export class Endings {
     const entry = config.seal(tombstone)
     const carried = { entry, remainMs: config.timing.tombstoneMs }
     if (this.delayFor(tombstone.origin) > 0) this.wait(carried, undefined)
-    else this.#world.records.merge(carried, now)
+    else this.#deps.records.merge(carried, now)
     this.#context.emit({ type: 'publish', entry })
-    this.#world.cache.storeSoon(0)
+    this.#deps.cache.storeSoon(0)
   }
 
   /**
@@ -195,7 +195,7 @@ export class Endings {
    * are alive. A host deleted from the orchestrator's inventory needs no majority.
    */
   #reclaim(): void {
-    const { peers, records, liveness, trust, inventory } = this.#world
+    const { peers, records, liveness, trust, inventory } = this.#deps
     const { config, isReady, phase } = this.#context
     const isCutOff = peers.size === 0 && records.size > 2
     const isBlind = isCutOff || liveness.observed.length >= recordLimits.observed
@@ -225,7 +225,7 @@ export class Endings {
 
   /** Returns the records of nodes that have been gone long enough. */
   #overdue(): Entry<NodeRecord>[] {
-    const { records, peers, liveness } = this.#world
+    const { records, peers, liveness } = this.#deps
     return [...liveness.missed]
       .filter((missed) => this.#leftMs(missed) <= 0)
       .filter(([node]) => !peers.has(node) && !this.#pending.has(node))
@@ -237,11 +237,11 @@ export class Endings {
    * Returns the time until a failed node may be evicted. Uses the monotonic clock, because a wall clock correction
    * could turn a minute into a day. A host that still responds may run containers, so only an operator can evict it.
    */
-  #leftMs([node, { state, since }]: readonly [NodeId, Missed]): Millis {
+  #leftMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
-    const deletedAt = this.#world.inventory.deletedAt(node)
-    if (deletedAt !== undefined && isDown(state)) {
+    const deletedAt = this.#deps.inventory.deletedAt(node)
+    if (deletedAt !== undefined && isNodeDown(state)) {
       // The nodes take turns, because the first in line may have been restarting and missed the deletion.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
     }
@@ -255,21 +255,21 @@ export class Endings {
 
   /** True if the host was reinstalled: a different node with the same name answers at its address. */
   #isReplaced(node: NodeId): boolean {
-    const { records, liveness } = this.#world
+    const { records, liveness } = this.#deps
     const record = liveness.of(node) === 'displaced' ? records.record(node) : undefined
     return record !== undefined && records.successorOf(record)?.record.name === record.name
   }
 
   /** Counts the live nodes on the ring between `node` and this node. */
   #turnAfter(node: NodeId): number {
-    const { records, liveness } = this.#world
+    const { records, liveness } = this.#deps
     const { members } = records
-    const place = placeOf(node, members)
+    const place = sortedIndexOf(node, members)
     let turn = 0
     for (let step = 1; step < members.length; step += 1) {
       const other = members[(place + step) % members.length]
       if (other === this.#context.config.self) break
-      if (other !== undefined && !isDown(liveness.of(other))) turn += 1
+      if (other !== undefined && !isNodeDown(liveness.of(other))) turn += 1
     }
     return turn
   }
@@ -278,10 +278,10 @@ export class Endings {
    * Counts live and known nodes for the majority check. Nodes whose address another node has taken over are excluded.
    */
   #census(): { readonly living: number; readonly known: number } {
-    const { records, liveness } = this.#world
+    const { records, liveness } = this.#deps
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
-    const standing = records.members.filter((node) => !isDown(liveness.of(node)))
+    const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
     // The state of other NAT sites is known only while some publicly reachable node is alive.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
@@ -294,11 +294,11 @@ export class Endings {
    * is in sync.
    */
   #isMissed(node: NodeId): boolean {
-    const { records, liveness } = this.#world
+    const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
     // Failure reports are withdrawn soon after an eviction, and a node behind NAT cannot be dialled to check.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
-    return isDown(liveness.of(node)) || liveness.misses(node)
+    return isNodeDown(liveness.of(node)) || liveness.misses(node)
   }
 
   #set(node: NodeId, pending: PendingEviction): void {

@@ -1,6 +1,6 @@
 /** The hosts that an orchestrator lists. They are only hints: membership and routes come from signed records. */
 
-import type { ListedHost, Neighbour } from '../event.ts'
+import type { DiscoveredHost, ListedHost } from '../event.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NodeId } from '../records/record.ts'
@@ -10,7 +10,7 @@ import type { Millis } from '../step/rng.ts'
 
 const seedsMax = 5
 
-export class Inventory {
+export class HostInventory {
   readonly #context: Context
   readonly #records: RecordMap
   /** Called when the orchestrator has deleted hosts. */
@@ -72,7 +72,7 @@ export class Inventory {
   /**
    * Returns the hosts to join through. In a new cluster all nodes choose the same hosts, so that they find each other.
    */
-  seeds(): Neighbour[] {
+  seeds(): DiscoveredHost[] {
     const serving = this.serving()
     if (serving.length > 0) return serving
     return this.#first([...this.#others('ready'), ...this.#others('unready')])
@@ -82,7 +82,7 @@ export class Inventory {
    * Returns a few hosts that already serve containers. To spread the load, each node picks the hosts that follow its
    * own name.
    */
-  serving(except: ReadonlySet<string> = new Set()): Neighbour[] {
+  serving(except: ReadonlySet<string> = new Set()): DiscoveredHost[] {
     const hosts = this.#others('serving').filter(({ name }) => !except.has(name))
     const before = hosts.filter(({ name }) => name < this.#context.config.name)
     return this.#first([...hosts.slice(before.length), ...before])
@@ -93,7 +93,7 @@ export class Inventory {
     return hosts.filter(({ name, state }) => state === wanted && name !== this.#context.config.name)
   }
 
-  #first(hosts: readonly ListedHost[]): Neighbour[] {
+  #first(hosts: readonly ListedHost[]): DiscoveredHost[] {
     const { port } = this.#context.config
     const addresses = hosts.flatMap((host) => host.addresses.slice(0, 1))
     return addresses.slice(0, seedsMax).map((address) => ({ address, port, isListed: true }))

@@ -14,24 +14,24 @@ import type { OwnRecord } from '../records/own-record.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   dialAddresses,
-  hasMoved,
+  type FailureReport,
+  hasUnderlayChanged,
   multiaddrOf,
   type NodeId,
   type NodeRecord,
-  type Observed,
   portOf,
   recordIn,
 } from '../records/record.ts'
 import type { RecordCache } from '../records/record-cache.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
-import { Sites } from '../records/sites.ts'
+import { NatSites } from '../records/sites.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { Doubts } from './doubts.ts'
-import { isDown, isGone, type Liveness, Observations } from './observations.ts'
-import { type ProbeAnswer, Watch } from './watch.ts'
+import { StaleReportTracker } from './doubts.ts'
+import { FailureReports, isHostGone, isNodeDown, type Liveness } from './observations.ts'
+import { type PeerProbeResult, RingWatcher } from './watch.ts'
 
 /** A deadline this late means that the process was not running. */
 const pauseMs = 1_000
@@ -52,7 +52,7 @@ const redrawMs = 100
 /** Backoff between refutations of failure reports about this node. */
 const refuteBackoff: Backoff = { minMs: 1_000, maxMs: 60_000 }
 
-export interface LivenessWorld {
+export interface LivenessTrackerDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly own: OwnRecord
@@ -73,24 +73,24 @@ export interface LivenessWorld {
 }
 
 /** The state of a node that is suspect or down, and when that state began. */
-export interface Missed {
+export interface NodeOutage {
   readonly state: Liveness
   readonly since: Millis
 }
 
-export class LivenessJudge {
-  readonly sites: Sites
+export class LivenessTracker {
+  readonly sites: NatSites
   readonly #context: Context
-  readonly #world: LivenessWorld
-  readonly #observations: Observations
-  readonly #watch: Watch
+  readonly #deps: LivenessTrackerDeps
+  readonly #observations: FailureReports
+  readonly #watch: RingWatcher
   readonly #watchTimer: Timer
   readonly #suspectTimer: Timer
   readonly #refuteTimer: Timer
-  readonly #missed = new Map<NodeId, Missed>()
+  readonly #missed = new Map<NodeId, NodeOutage>()
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
-  readonly #doubts: Doubts
+  readonly #doubts: StaleReportTracker
   /** Nodes that keep their routes only because the reports may be outdated. This node dials them itself. */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
@@ -98,15 +98,15 @@ export class LivenessJudge {
   /** The number of refutations since the last minute without any. */
   #answers = 0
 
-  constructor(context: Context, world: LivenessWorld) {
-    const { records, peers, own, ending, unreachable } = world
+  constructor(context: Context, deps: LivenessTrackerDeps) {
+    const { records, peers, own, ending, unreachable } = deps
     const { self } = context.config
     const incarnationOf = (node: NodeId) => records.record(node)?.version.incarnation
     this.#context = context
-    this.#world = world
-    this.sites = new Sites(self, records)
-    this.#observations = new Observations(incarnationOf, this.sites)
-    this.#watch = new Watch(
+    this.#deps = deps
+    this.sites = new NatSites(self, records)
+    this.#observations = new FailureReports(incarnationOf, this.sites)
+    this.#watch = new RingWatcher(
       {
         self,
         sites: this.sites,
@@ -125,9 +125,9 @@ export class LivenessJudge {
       },
       context.rng,
     )
-    this.#doubts = new Doubts(context, (node) => this.#judge(node))
+    this.#doubts = new StaleReportTracker(context, (node) => this.#evaluate(node))
     this.#watchTimer = context.timer('watch', () => context.wake('liveness'))
-    this.#suspectTimer = context.timer('suspects', () => this.#judgeSuspects())
+    this.#suspectTimer = context.timer('suspects', () => this.#reevaluateSuspects())
     this.#refuteTimer = context.timer('refute', () => this.#refute())
   }
 
@@ -136,11 +136,11 @@ export class LivenessJudge {
   }
 
   /** All nodes that are suspect or down. */
-  get missed(): ReadonlyMap<NodeId, Missed> {
+  get missed(): ReadonlyMap<NodeId, NodeOutage> {
     return this.#missed
   }
 
-  get observed(): Observed[] {
+  get observed(): FailureReport[] {
     return this.#watch.observed
   }
 
@@ -152,7 +152,7 @@ export class LivenessJudge {
    * True if the node is monitored with frequent heartbeats. A connected node is not dialled, so only heartbeats reveal
    * its failure.
    */
-  isAsked(node: NodeId): boolean {
+  needsHeartbeats(node: NodeId): boolean {
     return this.#watch.nearest.has(node) || this.#doubted.has(node)
   }
 
@@ -161,14 +161,14 @@ export class LivenessJudge {
   }
 
   /** Returns the sorted names of the nodes that report `node` as down. */
-  missersOf(node: NodeId): string[] {
+  reportersOf(node: NodeId): string[] {
     return this.#observations
       .about(node)
-      .map(({ author }) => this.#world.records.nameOf(author))
+      .map(({ author }) => this.#deps.records.nameOf(author))
       .sort()
   }
 
-  restored(observed: readonly Observed[]): void {
+  restored(observed: readonly FailureReport[]): void {
     this.#watch.restored(observed)
   }
 
@@ -182,7 +182,7 @@ export class LivenessJudge {
   /** Handles a change of an entry, and thereby of its author's reports. */
   changed(change: RecordChange): void {
     const { node, before, after } = change
-    const isMoved = hasMoved(change) && this.sites.moved(node)
+    const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
     const { observed = [] } = recordIn(after) ?? {}
     const { observed: publishedBefore = [] } = recordIn(before) ?? {}
     const isRestarted = before?.body.version.incarnation !== after?.body.version.incarnation
@@ -190,16 +190,16 @@ export class LivenessJudge {
     if (isSilent && !isRestarted && !isMoved && before?.body.kind === after?.body.kind) return
     if (isRestarted && this.#missed.has(node)) this.#watch.refuted(this.#context.now)
     this.#doubts.changed(change)
-    this.#judgeAll(this.#observations.update(node, observed))
+    this.#evaluateAll(this.#observations.update(node, observed))
     if (isMoved) {
-      this.#judgeAll(this.#observations.subjects)
-      this.#world.redrawIn(redrawMs)
+      this.#evaluateAll(this.#observations.subjects)
+      this.#deps.redrawIn(redrawMs)
     }
     this.#context.wake('liveness')
   }
 
   connected(peer: NodeId, address: string): void {
-    const { peers, records } = this.#world
+    const { peers, records } = this.#deps
     const { now } = this.#context
     if (peers.size === 0) this.#doubts.returned(records.members)
     peers.connected(peer, address, now)
@@ -207,32 +207,32 @@ export class LivenessJudge {
     // This node was cut off and reported others as down, so they will have reported it too. Refute without waiting for
     // their reports.
     if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
-    this.#companyChanged()
+    this.#connectionsChanged()
   }
 
   disconnected(peer: NodeId): void {
-    const { peers, records } = this.#world
+    const { peers, records } = this.#deps
     if (records.record(peer)) peers.lost(peer, this.#context.now)
     peers.disconnected(peer)
-    this.#companyChanged()
+    this.#connectionsChanged()
   }
 
   /** Handles any message from a peer. */
   received(peer: NodeId): void {
-    const { peers } = this.#world
+    const { peers } = this.#deps
     this.#watch.received()
     if (peers.received(peer, this.#context.now)) this.#context.wake('liveness', 'lists')
   }
 
   overdue(peer: NodeId): void {
-    this.#world.peers.overdue(peer)
+    this.#deps.peers.overdue(peer)
     this.#context.wake('liveness')
   }
 
-  probed(peer: NodeId, answer: ProbeAnswer): void {
+  probed(peer: NodeId, answer: PeerProbeResult): void {
     this.#watch.answered(
       peer,
-      this.#isStranger(peer, answer) ? { type: 'silent' } : answer,
+      this.#isUnrelatedNode(peer, answer) ? { type: 'silent' } : answer,
       this.#context.now,
     )
     if (answer.type === 'connected') this.received(peer)
@@ -255,16 +255,16 @@ export class LivenessJudge {
     const context = this.#context
     if (!this.#context.isReady) return
     this.#watch.review(context.now)
-    if (this.#watch.takeSpanChanged()) this.#world.redrawIn(0)
+    if (this.#watch.takeSpanChanged()) this.#deps.redrawIn(0)
     for (const peer of this.#watch.take(context.now)) {
-      const record = this.#world.records.record(peer)
+      const record = this.#deps.records.record(peer)
       context.emit({ type: 'probe-peer', peer, addresses: record ? this.#addressesOf(record) : [] })
     }
     const news = this.#watch.takeNews()
     if (news === 'reported') {
       context.wake('record')
-      this.#world.redrawIn(0)
-    } else if (news === 'retracted') this.#world.retractIn(retractMs * (1 + context.rng()))
+      this.#deps.redrawIn(0)
+    } else if (news === 'retracted') this.#deps.retractIn(retractMs * (1 + context.rng()))
     this.#watchTimer.dueAt(this.#watch.nextDeadline())
   }
 
@@ -274,15 +274,15 @@ export class LivenessJudge {
   }
 
   /** Re-evaluates the nodes that counted as alive only because they had just sent this node a message. */
-  #judgeSuspects(): void {
+  #reevaluateSuspects(): void {
     const nodes = [...this.#suspects]
     this.#suspects.clear()
-    this.#judgeAll(nodes)
+    this.#evaluateAll(nodes)
   }
 
   #addressesOf(record: NodeRecord): readonly string[] {
     const listed = this.sites.dialable(record.origin, dialAddresses(record))
-    const last = this.#world.peers.dialledAt(record)
+    const last = this.#deps.peers.dialledAt(record)
     return last ? [...new Set([...listed, multiaddrOf(last, portOf(record))])] : listed
   }
 
@@ -290,8 +290,8 @@ export class LivenessJudge {
    * Re-evaluates the nodes that we report as down after a connection change. A node without connections trusts only its
    * own observations.
    */
-  #companyChanged(): void {
-    this.#judgeAll(this.#watch.observed.map(({ node }) => node))
+  #connectionsChanged(): void {
+    this.#evaluateAll(this.#watch.observed.map(({ node }) => node))
     this.#context.wake('liveness')
   }
 
@@ -299,8 +299,8 @@ export class LivenessJudge {
    * True if the probe of a node behind NAT reached an unrelated node. Networks behind one public address may reuse
    * private addresses, so only a node with the same name counts as a replacement.
    */
-  #isStranger(node: NodeId, { type }: ProbeAnswer): boolean {
-    const { records } = this.#world
+  #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
+    const { records } = this.#deps
     const record = records.record(node)
     return (
       type === 'displaced' &&
@@ -317,44 +317,46 @@ export class LivenessJudge {
     this.#answeredAt = now
     this.#watch.probeAgain(now)
     this.#context.wake('liveness')
-    this.#world.refuteAbsence(this.missersOf(config.self))
+    this.#deps.refuteAbsence(this.reportersOf(config.self))
   }
 
-  #judgeAll(nodes: Iterable<NodeId>): void {
-    for (const node of nodes) this.#judge(node)
+  #evaluateAll(nodes: Iterable<NodeId>): void {
+    for (const node of nodes) this.#evaluate(node)
   }
 
-  #judge(node: NodeId): void {
+  #evaluate(node: NodeId): void {
     const context = this.#context
-    const { records, peers } = this.#world
+    const { records, peers } = this.#deps
     const { self } = context.config
-    if (node === self) return this.#judgeSelf()
+    if (node === self) return this.#scheduleRefutation()
     const record = records.record(node)
     const loner = peers.size === 0 ? self : undefined
     const found = record ? this.#observations.state(node, loner) : 'alive'
     const was = this.of(node)
-    const isDoubted = found === 'host-down' && !isGone(was) && !!record && this.#mayBeBack(record)
+    const isDoubted =
+      found === 'host-down' && !isHostGone(was) && !!record && this.#mayBeBack(record)
     if (!isDoubted) this.#doubted.delete(node)
     else if (!this.#doubted.has(node)) {
       this.#doubted.add(node)
-      this.#world.redrawIn(redrawMs)
+      this.#deps.redrawIn(redrawMs)
       context.wake('liveness')
     }
-    const isSpared = isDoubted || (isGone(found) && !isGone(was) && this.#isFresh(node))
+    const isSpared = isDoubted || (isHostGone(found) && !isHostGone(was) && this.#isFresh(node))
     const is = isSpared ? 'suspect' : found
     if (is === was) return
     if (is === 'alive') this.#missed.delete(node)
     else this.#missed.set(node, { state: is, since: context.now })
     if (is === 'alive' || was === 'alive') context.wake('features')
-    if (isDown(is) || isDown(was)) this.#world.reclaimSoon()
+    if (isNodeDown(is) || isNodeDown(was)) this.#deps.reclaimSoon()
     if (record) this.#report(record, is, was)
     else context.report(`missed/${node}`)
-    if (isDown(is) !== isDown(was)) this.#world.redrawIn(records.size <= fullMeshMax ? 0 : redrawMs)
-    if (record && isGone(is) !== isGone(was)) {
-      this.#world.cache.storeSoon(rememberMs)
+    if (isNodeDown(is) !== isNodeDown(was))
+      this.#deps.redrawIn(records.size <= fullMeshMax ? 0 : redrawMs)
+    if (record && isHostGone(is) !== isHostGone(was)) {
+      this.#deps.cache.storeSoon(rememberMs)
       const kept = record.kept.flatMap((list) => [...addressesIn(list)]).map(hostPrefix)
       const claimed = record.claims.map(({ prefix }) => prefix)
-      this.#world.reselect([...claimed, ...record.extras, ...kept])
+      this.#deps.reselect([...claimed, ...record.extras, ...kept])
     }
     context.wake('liveness')
   }
@@ -365,7 +367,7 @@ export class LivenessJudge {
    * refutation is on its way.
    */
   #isFresh(node: NodeId): boolean {
-    const { peers } = this.#world
+    const { peers } = this.#deps
     const { config, now } = this.#context
     const untilMs = peers.receivedAt(node) + freshShare * config.timing.watchMs
     if (!peers.isResponsive(node) || untilMs <= now) return false
@@ -383,7 +385,7 @@ export class LivenessJudge {
    * Schedules a refutation of reports about this node: promptly if there are several, and with backoff if there is only
    * one.
    */
-  #judgeSelf(): void {
+  #scheduleRefutation(): void {
     const { config, now } = this.#context
     const words = this.#observations.about(config.self).length
     if (words === 0) return
@@ -394,10 +396,10 @@ export class LivenessJudge {
 
   #report(record: NodeRecord, is: Liveness, was: Liveness): void {
     const { origin: node } = record
-    const { records } = this.#world
+    const { records } = this.#deps
     const key = `missed/${node}`
     if (is !== 'alive' && is !== 'suspect') {
-      const by = this.missersOf(node)
+      const by = this.reportersOf(node)
       const successor = is === 'displaced' ? records.successorOf(record) : undefined
       const name = successor ? record.name : records.nameOf(node)
       return this.#context.report(key, {
@@ -415,6 +417,6 @@ export class LivenessJudge {
       })
     }
     this.#context.report(key)
-    if (isDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
+    if (isNodeDown(was)) this.#context.note({ code: 'node-back', node, name: records.nameOf(node) })
   }
 }

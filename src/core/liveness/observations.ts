@@ -7,34 +7,35 @@
  * except that a node without connections trusts its own reports.
  */
 
-import type { Failing, NodeId, Observed } from '../records/record.ts'
-import type { Sites } from '../records/sites.ts'
+import type { FailureReport, NodeFailureState, NodeId } from '../records/record.ts'
+import type { NatSites } from '../records/sites.ts'
 
 /** `suspect` means that the node is reported as down, but the evidence is not sufficient yet. */
-export type Liveness = 'alive' | 'suspect' | Failing
+export type Liveness = 'alive' | 'suspect' | NodeFailureState
 
 /** True if the node's host is down or was replaced, so that its prefixes are unreachable. */
-export const isGone = (liveness: Liveness): boolean =>
+export const isHostGone = (liveness: Liveness): boolean =>
   liveness === 'host-down' || liveness === 'displaced'
 
 /** True if the node's agent does not respond, whether or not its host does. */
-export const isDown = (liveness: Liveness): boolean => isGone(liveness) || liveness === 'agent-down'
+export const isNodeDown = (liveness: Liveness): boolean =>
+  isHostGone(liveness) || liveness === 'agent-down'
 
 export interface LivenessReport {
   readonly author: NodeId
-  readonly observed: Observed
+  readonly observed: FailureReport
 }
 
 /** How many reports count as proof. A single reporter may itself be cut off. */
 const quorum = 2
 
-export type SiteFacts = Pick<Sites, 'canDial' | 'isHidden' | 'openCount'>
+export type SiteFacts = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>
 
-export class Observations {
+export class FailureReports {
   readonly #sites: SiteFacts
   readonly #incarnationOf: (node: NodeId) => number | undefined
-  readonly #about = new Map<NodeId, Map<NodeId, Observed>>()
-  readonly #by = new Map<NodeId, readonly Observed[]>()
+  readonly #about = new Map<NodeId, Map<NodeId, FailureReport>>()
+  readonly #by = new Map<NodeId, readonly FailureReport[]>()
 
   constructor(incarnationOf: (node: NodeId) => number | undefined, sites: SiteFacts) {
     this.#sites = sites
@@ -45,7 +46,7 @@ export class Observations {
    * Replaces the reports of `author`, and must be called whenever its entry changes. Returns the nodes whose state may
    * change: the author, the nodes that it reports, and the nodes that those report.
    */
-  update(author: NodeId, after: readonly Observed[]): Set<NodeId> {
+  update(author: NodeId, after: readonly FailureReport[]): Set<NodeId> {
     const touched = new Set([author])
     for (const { node } of this.#by.get(author) ?? []) {
       touched.add(node)
@@ -55,7 +56,7 @@ export class Observations {
     }
     for (const observed of after) {
       touched.add(observed.node)
-      const words = this.#about.get(observed.node) ?? new Map<NodeId, Observed>()
+      const words = this.#about.get(observed.node) ?? new Map<NodeId, FailureReport>()
       this.#about.set(observed.node, words.set(author, observed))
     }
     if (after.length > 0) this.#by.set(author, after)
@@ -107,7 +108,7 @@ export class Observations {
     if (!this.#isQuorum(node, votes)) return 'suspect'
     // Only reporters that can dial the host can distinguish a host failure from an agent failure.
     const dials = votes.filter(({ author }) => this.#sites.canDial(node, author))
-    const share = (...states: readonly Failing[]) =>
+    const share = (...states: readonly NodeFailureState[]) =>
       dials.filter(({ observed }) => states.includes(observed.state)).length /
       Math.max(1, dials.length)
     if (share('displaced') > 0.5) return 'displaced'

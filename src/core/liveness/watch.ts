@@ -8,14 +8,19 @@
  * this node has received something, so it does not blame others for its own outage.
  */
 
-import { type Failing, type NodeId, type Observed, recordLimits } from '../records/record.ts'
-import { spanOf } from '../records/ring.ts'
-import type { Sites } from '../records/sites.ts'
+import {
+  type FailureReport,
+  type NodeFailureState,
+  type NodeId,
+  recordLimits,
+} from '../records/record.ts'
+import { ringNeighbours } from '../records/ring.ts'
+import type { NatSites } from '../records/sites.ts'
 import { type Backoff, backoffMs, dialBackoff } from '../step/backoff.ts'
-import { Bucket } from '../step/bucket.ts'
+import { TokenBucket } from '../step/bucket.ts'
 import type { Millis, Rng } from '../step/rng.ts'
 
-export type ProbeAnswer =
+export type PeerProbeResult =
   | { readonly type: 'connected' }
   /** The host refused the connection, so no agent is listening. */
   | { readonly type: 'refused' }
@@ -28,9 +33,9 @@ export type ProbeAnswer =
   /** The attempt proves nothing: it could not be made, or this process was suspended meanwhile. */
   | { readonly type: 'unknown' }
 
-export interface WatchWorld {
+export interface RingWatcherDeps {
   readonly self: NodeId
-  readonly sites: Pick<Sites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
+  readonly sites: Pick<NatSites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
   /** True if the node is connected and not overdue. */
   isResponsive(node: NodeId): boolean
   /** True if the node was connected, and is now overdue or disconnected. */
@@ -58,14 +63,14 @@ interface Target {
   probing: boolean
   failures: number
   /** The failure that the latest probes showed. `evidence` counts how many in a row showed it. */
-  failing: Failing | undefined
+  failing: NodeFailureState | undefined
   evidence: number
   /** True if an existing connection fell silent, which counts as one failed probe towards `host-down`. */
   readonly wasSilent: boolean
   readonly canDial: boolean
 }
 
-interface Detour {
+interface ReportBackoff {
   readonly until: Millis
   readonly count: number
 }
@@ -75,11 +80,11 @@ const evidenceMin = 2
 /** Time for a node to connect before it is dialled from here. */
 const graceMs = 5_000
 /**
- * A shorter grace period for a node beyond lost ring neighbours, which may have failed with them. `haste` rate-limits
+ * A shorter grace period for a node beyond lost ring neighbours, which may have failed with them. `earlyProbeRate` rate-limits
  * these early probes, so that a thousand fake nodes cannot trigger a burst of dials.
  */
 const gapGraceMs = 500
-const haste = { burst: 8, perMinute: 12 }
+const earlyProbeRate = { burst: 8, perMinute: 12 }
 /**
  * Delay before an agent failure is confirmed by a second probe. A restarting agent is back by then, and its routes
  * remain either way.
@@ -99,38 +104,38 @@ const refutationMs = 10_000
  */
 const endedMs = 120_000
 /** Backoff before reporting a node again after it has refuted our report, which shows that other nodes can reach it. */
-const detourBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
+const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
 /** This node withdraws its report about a node outside its watched range once this many other nodes report it. */
 const successors = 3
 /**
  * Damps reports in an overloaded cluster, where every report and refutation slows further agents. Each refutation is
- * remembered for `eachMs`. While more than one is remembered, a hung agent is reported only after `patienceMs`.
+ * remembered for `eachMs`. While more than one is remembered, a hung agent is reported only after `hungTimeoutMs`.
  */
-const unrest = { eachMs: 10_000, patienceMs: 60_000 }
+const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
-export class Watch {
-  readonly #world: WatchWorld
+export class RingWatcher {
+  readonly #deps: RingWatcherDeps
   readonly #rng: Rng
   readonly #targets = new Map<NodeId, Target>()
-  readonly #observed = new Map<NodeId, Observed>()
-  readonly #detours = new Map<NodeId, Detour>()
+  readonly #observed = new Map<NodeId, FailureReport>()
+  readonly #reportBackoffs = new Map<NodeId, ReportBackoff>()
   /** When to withdraw the reports about nodes that have returned, left or been evicted. */
   readonly #retractAt = new Map<NodeId, Millis>()
   #span: ReadonlySet<NodeId> = new Set()
   #nearest: ReadonlySet<NodeId> = new Set()
-  readonly #haste = new Bucket(haste)
+  readonly #earlyProbes = new TokenBucket(earlyProbeRate)
   /** Nothing has been received since the process started or was suspended. Silence may then be this node's own fault. */
   #isDeaf = true
   #unrestUntil: Millis = 0
   #news: 'reported' | 'retracted' | undefined
   #spanChanged = false
 
-  constructor(world: WatchWorld, rng: Rng) {
-    this.#world = world
+  constructor(deps: RingWatcherDeps, rng: Rng) {
+    this.#deps = deps
     this.#rng = rng
   }
 
-  get observed(): Observed[] {
+  get observed(): FailureReport[] {
     return [...this.#observed.values()].sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
@@ -164,7 +169,7 @@ export class Watch {
     return news
   }
 
-  restored(observed: readonly Observed[]): void {
+  restored(observed: readonly FailureReport[]): void {
     for (const each of observed) this.#observed.set(each.node, each)
   }
 
@@ -174,8 +179,8 @@ export class Watch {
 
   /** Called when any node has refuted reports about itself. */
   refuted(now: Millis): void {
-    const until = Math.max(now, this.#unrestUntil) + unrest.eachMs
-    this.#unrestUntil = Math.min(until, now + unrest.patienceMs)
+    const until = Math.max(now, this.#unrestUntil) + reportDamping.eachMs
+    this.#unrestUntil = Math.min(until, now + reportDamping.hungTimeoutMs)
   }
 
   /**
@@ -185,7 +190,7 @@ export class Watch {
   starved(now: Millis): void {
     this.paused(now)
     for (const [node, target] of this.#targets)
-      if (!this.#world.isLost(node)) target.dueAt = Math.max(target.dueAt, now + graceMs)
+      if (!this.#deps.isLost(node)) target.dueAt = Math.max(target.dueAt, now + graceMs)
   }
 
   /**
@@ -195,7 +200,7 @@ export class Watch {
   paused(now: Millis): void {
     this.#isDeaf = true
     for (const [node, target] of this.#targets) {
-      if (!this.#world.sites.canDial(node)) target.dueAt = now + hiddenMs
+      if (!this.#deps.sites.canDial(node)) target.dueAt = now + hiddenMs
       target.evidence = 0
       target.failing = undefined
     }
@@ -216,33 +221,33 @@ export class Watch {
 
   /** Must be called when members, connections or other nodes' reports changed. */
   review(now: Millis): void {
-    for (const node of this.#detours.keys()) {
-      const isGone = this.#world.incarnationOf(node) === undefined
-      if (isGone || this.#world.isResponsive(node)) this.#detours.delete(node)
+    for (const node of this.#reportBackoffs.keys()) {
+      const isGone = this.#deps.incarnationOf(node) === undefined
+      if (isGone || this.#deps.isResponsive(node)) this.#reportBackoffs.delete(node)
     }
     for (const { node, incarnation } of this.#observed.values())
       this.#reconsider(node, incarnation, now)
-    const { sites } = this.#world
-    const stands = (node: NodeId) => this.#stands(node)
+    const { sites } = this.#deps
+    const stands = (node: NodeId) => this.#seemsAlive(node)
     const span = this.#spanOf(stands)
     const nearest = this.#spanOf(stands, 1)
     this.#spanChanged ||= !isSame(span, this.#span) || !isSame(nearest, this.#nearest)
     this.#span = span
     this.#nearest = nearest
-    const asked = new Set([
+    const queried = new Set([
       ...span,
-      ...[...this.#world.ending()].filter((node) => sites.canDial(node)),
+      ...[...this.#deps.ending()].filter((node) => sites.canDial(node)),
     ])
     for (const [node, { canDial }] of this.#targets) {
-      if (!asked.has(node) || canDial !== sites.canDial(node) || this.#world.isResponsive(node))
+      if (!queried.has(node) || canDial !== sites.canDial(node) || this.#deps.isResponsive(node))
         this.#targets.delete(node)
     }
-    const fresh = [...asked].filter(
-      (node) => !this.#targets.has(node) && !this.#world.isResponsive(node),
+    const fresh = [...queried].filter(
+      (node) => !this.#targets.has(node) && !this.#deps.isResponsive(node),
     )
     if (fresh.length === 0) return
     const ring = this.#spanOf(() => true)
-    const isRingLost = [...ring].some((node) => this.#world.isLost(node))
+    const isRingLost = [...ring].some((node) => this.#deps.isLost(node))
     for (const node of fresh) {
       this.#targets.set(node, {
         since: now,
@@ -253,7 +258,7 @@ export class Watch {
         failing: undefined,
         evidence: 0,
         canDial: sites.canDial(node),
-        wasSilent: this.#world.isOverdue(node),
+        wasSilent: this.#deps.isOverdue(node),
       })
     }
   }
@@ -263,19 +268,19 @@ export class Watch {
    * neighbours.
    */
   #spanOf(stands: (node: NodeId) => boolean, reach?: number): Set<NodeId> {
-    const { self, sites } = this.#world
+    const { self, sites } = this.#deps
     const counts = (node: NodeId) => (sites.isHidden(self) || !sites.isHidden(node)) && stands(node)
-    return new Set(sites.rings.flatMap((ring) => [...spanOf(self, ring, counts, reach)]))
+    return new Set(sites.rings.flatMap((ring) => [...ringNeighbours(self, ring, counts, reach)]))
   }
 
   #waitMs(node: NodeId): Millis {
-    return this.#world.sites.canDial(node) ? 0 : hiddenMs
+    return this.#deps.sites.canDial(node) ? 0 : hiddenMs
   }
 
   #delayMs(node: NodeId, isBehindGap: boolean, now: Millis): Millis {
-    if (this.#world.isLost(node)) return 0
-    if (this.#world.missedBy(node) > 0) return 1_000 * this.#rng()
-    const base = isBehindGap && this.#haste.use(1, now) ? gapGraceMs : graceMs
+    if (this.#deps.isLost(node)) return 0
+    if (this.#deps.missedBy(node) > 0) return 1_000 * this.#rng()
+    const base = isBehindGap && this.#earlyProbes.use(1, now) ? gapGraceMs : graceMs
     return base * (1 + this.#rng())
   }
 
@@ -295,7 +300,7 @@ export class Watch {
     return due
   }
 
-  answered(node: NodeId, answer: ProbeAnswer, now: Millis): void {
+  answered(node: NodeId, answer: PeerProbeResult, now: Millis): void {
     const target = this.#targets.get(node)
     if (!target?.probing) return
     target.probing = false
@@ -305,7 +310,7 @@ export class Watch {
       this.#isDeaf = false
     // A node that has lost its uplink publishes no address. Treat it as silent, since it would connect to us if it were
     // alive.
-    const { isDialable, isLost, hasNextHop } = this.#world
+    const { isDialable, isLost, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type
     if (type === 'connected' || type === 'unknown' || this.#isDeaf) return
@@ -324,8 +329,10 @@ export class Watch {
   }
 
   #isSpared({ canDial, failing, since }: Target, now: Millis): boolean {
-    const isUnrest = this.#unrestUntil > now + unrest.eachMs
-    return isUnrest && canDial && failing !== 'host-down' && now < since + unrest.patienceMs
+    const isUnrest = this.#unrestUntil > now + reportDamping.eachMs
+    return (
+      isUnrest && canDial && failing !== 'host-down' && now < since + reportDamping.hungTimeoutMs
+    )
   }
 
   nextDeadline(): Millis {
@@ -339,29 +346,29 @@ export class Watch {
     return Math.min(next, ...this.#retractAt.values())
   }
 
-  #stands(node: NodeId): boolean {
-    if (this.#world.isResponsive(node)) return true
+  #seemsAlive(node: NodeId): boolean {
+    if (this.#deps.isResponsive(node)) return true
     // Treat an overdue node as failed, so that the nodes beyond it are probed in parallel. Otherwise the loss of a
     // whole rack would be detected slowly.
-    if (this.#world.isOverdue(node)) return false
+    if (this.#deps.isOverdue(node)) return false
     const failing = this.#targets.get(node)?.failing
     return (
-      failing === undefined && !this.#observed.has(node) && this.#world.missedBy(node) < evidenceMin
+      failing === undefined && !this.#observed.has(node) && this.#deps.missedBy(node) < evidenceMin
     )
   }
 
-  #observe(node: NodeId, state: Failing, now: Millis): void {
-    const incarnation = this.#world.incarnationOf(node)
+  #observe(node: NodeId, state: NodeFailureState, now: Millis): void {
+    const incarnation = this.#deps.incarnationOf(node)
     const before = this.#observed.get(node)
     if (incarnation === undefined) return
-    const observer = this.#world.incarnation()
+    const observer = this.#deps.incarnation()
     const isSame = before?.state === state && before.incarnation === incarnation
     if (isSame && before.observer === observer) return
     // The node is outside our watched range, and enough other nodes already report it.
-    if (!before && !this.#span.has(node) && this.#world.missedBy(node) >= successors) return
+    if (!before && !this.#span.has(node) && this.#deps.missedBy(node) >= successors) return
     if (!before && this.#observed.size >= recordLimits.observed) return
-    const detour = this.#detours.get(node)
-    if (detour && detour.until > now && this.#world.missedBy(node) === 0) return
+    const detour = this.#reportBackoffs.get(node)
+    if (detour && detour.until > now && this.#deps.missedBy(node) === 0) return
     this.#observed.set(node, { node, incarnation, observer, state })
     this.#news = 'reported'
   }
@@ -371,16 +378,16 @@ export class Watch {
    * watching.
    */
   #reconsider(node: NodeId, incarnation: number, now: Millis): void {
-    const { isResponsive, incarnationOf, missedBy } = this.#world
+    const { isResponsive, incarnationOf, missedBy } = this.#deps
     const current = incarnationOf(node)
     const isRefuted = current !== undefined && current > incarnation
     const isHandedOver =
-      !this.#span.has(node) && (missedBy(node) >= successors || !this.#world.sites.canConnect(node))
+      !this.#span.has(node) && (missedBy(node) >= successors || !this.#deps.sites.canConnect(node))
     if (current === undefined) {
       if (this.#isTooSoon(node, now, endedMs)) return
     } else if (isResponsive(node)) {
       if (!isRefuted && this.#isTooSoon(node, now, refutationMs)) return
-    } else if (isRefuted) this.#detour(node, now)
+    } else if (isRefuted) this.#backOffReporting(node, now)
     else if (!isHandedOver) {
       this.#retractAt.delete(node)
       return
@@ -404,11 +411,11 @@ export class Watch {
    * Handles a node that refuted our report but is still not connected. Dials it again immediately, but backs off before
    * reporting it again.
    */
-  #detour(node: NodeId, now: Millis): void {
-    const count = (this.#detours.get(node)?.count ?? 0) + 1
-    this.#detours.set(node, { until: now + backoffMs(detourBackoff, count), count })
+  #backOffReporting(node: NodeId, now: Millis): void {
+    const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
+    this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
     // Wait for the second refutation, because a node that has just recovered also refutes once.
-    if (count === 2) this.#world.unreachable(node)
+    if (count === 2) this.#deps.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return
     target.failing = undefined
@@ -426,4 +433,4 @@ const failingBy = {
   hung: 'agent-down',
   silent: 'host-down',
   displaced: 'displaced',
-} as const satisfies Record<string, Failing>
+} as const satisfies Record<string, NodeFailureState>

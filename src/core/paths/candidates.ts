@@ -1,14 +1,20 @@
 /** Lists the possible paths between two hosts, best first. Both hosts come to the same order and the same ids. */
 
-import { type Address, compareAddresses, type Family, isAmong, isLinkLocal } from '../ip/address.ts'
-import { holds, type Prefix } from '../ip/prefix.ts'
+import {
+  type Address,
+  compareAddresses,
+  type Family,
+  includesAddress,
+  isLinkLocal,
+} from '../ip/address.ts'
+import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { NodeId, Underlay } from '../records/record.ts'
-import { areApart } from '../records/sites.ts'
-import type { TunnelLack } from './findings.ts'
+import { areSeparatedByNat } from '../records/sites.ts'
+import type { NoTunnelReason } from './findings.ts'
 
 /** A possible path to another host. `mtu` is the largest packet that the interfaces at both ends allow. */
-export type Candidate = { readonly id: string; readonly mtu: number } & (
+export type PathCandidate = { readonly id: string; readonly mtu: number } & (
   | { readonly kind: 'direct'; readonly nextHop: Address; readonly ifindex: number }
   | { readonly kind: 'vxlan'; readonly near: Address; readonly far: Address }
   /** `endpoints` is empty if the other host must send first. `ifindex` is 0 while the device is missing or down. */
@@ -26,7 +32,7 @@ export type Candidate = { readonly id: string; readonly mtu: number } & (
     }
 )
 
-export type EncryptedCandidate = Extract<Candidate, { kind: 'wireguard' | 'relay' }>
+export type EncryptedCandidate = Extract<PathCandidate, { kind: 'wireguard' | 'relay' }>
 
 /** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const
@@ -36,7 +42,7 @@ export const mtuMin = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
 
-export function directCandidate(nextHop: Address, link: Link, there: Underlay): Candidate {
+export function directCandidate(nextHop: Address, link: Link, there: Underlay): PathCandidate {
   const mtu = Math.min(link.mtu, Math.max(mtuMin[nextHop.family], uplinkMtu(there)))
   return { kind: 'direct', id: 'direct', nextHop, ifindex: link.ifindex, mtu }
 }
@@ -45,7 +51,7 @@ export function directCandidate(nextHop: Address, link: Link, there: Underlay): 
 export function tunnelCandidates(
   family: Family,
   { here, there }: Record<'here' | 'there', Underlay>,
-): Candidate[] | TunnelLack {
+): PathCandidate[] | NoTunnelReason {
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
   if (there.tunnel.port !== here.tunnel.port) return 'other-port'
@@ -58,13 +64,16 @@ export function tunnelCandidates(
     )
     // Skip addresses that both hosts have, such as that of Vagrant's first interface.
     .filter(
-      ({ own, far }) => own.family === far.family && !isAmong(ours, far) && !isAmong(theirs, own),
+      ({ own, far }) =>
+        own.family === far.family && !includesAddress(ours, far) && !includesAddress(theirs, own),
     )
     .sort((a, b) => a.rank - b.rank || a.tie - b.tie)
   if (pairs.length === 0) return 'no-address'
-  const fitting = pairs.flatMap(({ own, far }): Candidate[] => {
+  const fitting = pairs.flatMap(({ own, far }): PathCandidate[] => {
     const mtu = uplinkMtu(here, there) - tunnelOverhead[far.family]
-    const near = isAmong(here.paths?.publicAddresses ?? [], own) ? nextHopFor(own, here) : own
+    const near = includesAddress(here.paths?.publicAddresses ?? [], own)
+      ? nextHopFor(own, here)
+      : own
     const id = [own.text, far.text].sort().join(' ')
     return near && mtu >= mtuMin[family] ? [{ kind: 'vxlan', id, near, far, mtu }] : []
   })
@@ -97,7 +106,7 @@ export function encryptedCandidates(
     relays.flatMap((relay) =>
       far ? { kind: 'relay', id: `relay ${relay}`, mtu, ifindex, far, relay } : [],
     )
-  if (here.nat && there.nat && areApart(here, there)) {
+  if (here.nat && there.nat && areSeparatedByNat(here, there)) {
     const best = through(commonRelays(here, there).slice(0, 1))
     return best.length > 0 ? best : 'no-relay'
   }
@@ -116,16 +125,17 @@ function directEnds(
   { here, there }: Record<'here' | 'there', Underlay>,
   { isOnLink, dialledAt }: EncryptedFacts,
 ): { readonly far: Address; readonly endpoints: readonly Address[] } | undefined {
-  const isApart = areApart(here, there)
+  const isApart = areSeparatedByNat(here, there)
   if (isApart && there.nat)
     return shareFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
   const ours = endpointsOf(here)
-  const isNear = (one: Address) => Number(isOnLink && !isApart && isAmong(there.nextHops, one))
+  const isNear = (one: Address) =>
+    Number(isOnLink && !isApart && includesAddress(there.nextHops, one))
   const listed = endpointsOf(there)
     .filter((one) => ours.some((own) => own.family === one.family) && one.text !== dialledAt?.text)
     .sort((a, b) => isNear(b) - isNear(a))
   const endpoints = [...(dialledAt ? [dialledAt] : []), ...listed].filter(
-    (one) => !isAmong(ours, one),
+    (one) => !includesAddress(ours, one),
   )
   const [far] = endpoints
   return far && { far, endpoints }
@@ -157,18 +167,19 @@ export function commonRelays(...hosts: readonly [Underlay, Underlay]): readonly 
 }
 
 /** True if a single fault would break both candidates. */
-export const sharesFate = (a: Candidate | undefined, b: Candidate | undefined): boolean =>
+export const sharesFate = (a: PathCandidate | undefined, b: PathCandidate | undefined): boolean =>
   a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
 
-export const isEncrypted = (candidate: Candidate | undefined): candidate is EncryptedCandidate =>
-  candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
+export const isEncrypted = (
+  candidate: PathCandidate | undefined,
+): candidate is EncryptedCandidate => candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
 
 /** The addresses at which a tunnel can reach the host, best first. */
 export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'paths'>): Address[] {
   const { publicAddresses = [], alternates = [] } = paths ?? {}
   const mapped = publicAddresses.filter((one) => nextHopFor(one, { nextHops }))
   return [...mapped, ...nextHops.toSorted(compareAddresses), ...alternates].filter(
-    (one, at, all) => !isLinkLocal(one) && !isAmong(all.slice(0, at), one),
+    (one, at, all) => !isLinkLocal(one) && !includesAddress(all.slice(0, at), one),
   )
 }
 
@@ -176,14 +187,16 @@ export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'pa
  * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
  * agent.
  */
-export const holdsEndpoint = (prefix: Prefix, host: Underlay): boolean =>
-  (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) => holds(prefix, one))
+export const containsEndpoint = (prefix: Prefix, host: Underlay): boolean =>
+  (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) =>
+    containsAddress(prefix, one),
+  )
 
 /** The smallest MTU of these hosts' uplinks. */
 export const uplinkMtu = (...hosts: readonly Underlay[]): number =>
   Math.min(mtuMax, ...hosts.map(({ paths }) => paths?.mtu || mtuMax))
 
-export function isTargetOf(candidate: Candidate, target: RouteTarget | undefined): boolean {
+export function isTargetOf(candidate: PathCandidate, target: RouteTarget | undefined): boolean {
   if (candidate.kind === 'direct') return target?.type === 'via'
   if (isEncrypted(candidate)) return target?.type === 'encrypted'
   const { near, far } = candidate

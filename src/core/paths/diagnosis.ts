@@ -2,21 +2,21 @@
 
 import type { CoreConfig } from '../config.ts'
 import { type Address, isPrivate } from '../ip/address.ts'
-import type { WrapReason } from '../kernel/route.ts'
-import { isDown, type Liveness } from '../liveness/observations.ts'
+import type { EncapsulationReason } from '../kernel/route.ts'
+import { isNodeDown, type Liveness } from '../liveness/observations.ts'
 import type { Note, Problem } from '../note.ts'
 import type { Underlay } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import { areApart } from '../records/sites.ts'
+import { areSeparatedByNat } from '../records/sites.ts'
 import { endpointsOf, isEncrypted, mtuMin, uplinkMtu } from './candidates.ts'
-import type { Nat, OffLink, PathView } from './findings.ts'
+import type { NatFinding, OffLinkNextHop, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
 /** Explains a path that needs a tunnel and has none that works. */
-export function offLinkOf(
+export function diagnoseOffLink(
   path: Path,
   here: Underlay | undefined,
-): Omit<OffLink, 'nextHop'> | undefined {
+): Omit<OffLinkNextHop, 'nextHop'> | undefined {
   const { current, lack, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
   if (here && !current && lack === 'mtu') return { lack, port, mtu: uplinkMtu(here, record) }
@@ -27,8 +27,8 @@ export function offLinkOf(
     : { lack: 'silent', port, silence: path.silence }
 }
 
-/** Returns the problems that `offLinkOf` does not cover. */
-export function problemOf(
+/** Returns the problems that `diagnoseOffLink` does not cover. */
+export function findPathProblem(
   path: Path,
   here: Underlay | undefined,
   records: RecordMap,
@@ -37,7 +37,7 @@ export function problemOf(
   if (path.blockedBy) return { code: 'probes-blocked', ...subjectOf(path), error: path.blockedBy }
   if ((state === 'silent' || path.lacksHandshake) && here && isEncrypted(path.current)) {
     const [ownPort = 0, port = 0] = [here, record].map(({ nat, wireguard }) =>
-      nat && areApart(here, record) ? 0 : wireguard?.port,
+      nat && areSeparatedByNat(here, record) ? 0 : wireguard?.port,
     )
     return {
       code: 'encrypted-path-silent',
@@ -65,7 +65,7 @@ export function problemOf(
 }
 
 /** Returns the problem that prevents any encrypted path to the node. One problem covers both address families. */
-export function refusalOf(
+export function findEncryptionProblem(
   { refusal: why, node, record: { name } }: Path,
   here: Underlay | undefined,
 ): Problem | undefined {
@@ -73,7 +73,7 @@ export function refusalOf(
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
 }
 
-export function changeNote(path: Path, records: RecordMap): Note {
+export function pathChangedNote(path: Path, records: RecordMap): Note {
   const { mtu } = path
   const wrapped = wrappedOf(path)
   return {
@@ -87,10 +87,10 @@ export function changeNote(path: Path, records: RecordMap): Note {
 }
 
 /** Detects NAT by finding a host that is seen at an address missing from its record. This host is checked first. */
-export function natOf(
-  hosts: Record<Nat['nat'], Underlay | undefined>,
-  seen: Record<Nat['nat'], Address | undefined>,
-): Nat | undefined {
+export function detectNat(
+  hosts: Record<NatFinding['nat'], Underlay | undefined>,
+  seen: Record<NatFinding['nat'], Address | undefined>,
+): NatFinding | undefined {
   // A private address does not prove NAT, because it may belong to another interface of the remote host.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
@@ -133,11 +133,11 @@ function whyUntested(
 ): PathView['untested'] {
   if (!record.paths) return 'older-agent'
   if (!bridge || !record.paths.probePort || !subnet) return 'no-gateway'
-  if (isDown(liveness)) return 'agent-down'
+  if (isNodeDown(liveness)) return 'agent-down'
   return state === 'untested' ? 'not-yet' : undefined
 }
 
-function wrappedOf({ current, wrapReason }: Path): WrapReason | undefined {
+function wrappedOf({ current, wrapReason }: Path): EncapsulationReason | undefined {
   if (isEncrypted(current)) return 'encrypted'
   return current?.kind === 'vxlan' ? wrapReason : undefined
 }
@@ -145,7 +145,7 @@ function wrappedOf({ current, wrapReason }: Path): WrapReason | undefined {
 const relayOf = ({ current }: Path, records: RecordMap): string =>
   current?.kind === 'relay' ? records.nameOf(current.relay) : ''
 
-const hiddenOf = (here: Underlay | undefined, there: Underlay): Nat => ({
+const hiddenOf = (here: Underlay | undefined, there: Underlay): NatFinding => ({
   nat: here?.nat ? 'here' : 'there',
   seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
 })

@@ -1,9 +1,9 @@
 /** The facts about paths that notes and views carry. */
 
 import type { Address, Family } from '../ip/address.ts'
-import type { WrapReason } from '../kernel/route.ts'
+import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId } from '../records/record.ts'
-import type { Silence } from './probe.ts'
+import type { PathSilenceReason } from './probe.ts'
 
 export interface PathSubject {
   readonly node: NodeId
@@ -13,23 +13,23 @@ export interface PathSubject {
 }
 
 /** One of the two hosts is behind NAT, and the other sees it at `seenAt`. */
-export interface Nat {
+export interface NatFinding {
   readonly nat: 'here' | 'there'
   readonly seenAt: string
 }
 
 /** A next hop that is on no link of this host. */
-export interface OffLink extends Partial<Nat> {
+export interface OffLinkNextHop extends Partial<NatFinding> {
   readonly nextHop: string
   /** Absent if the kernel itself rejected the next hop. */
-  readonly lack?: TunnelLack
+  readonly lack?: NoTunnelReason
   readonly port?: number
-  readonly silence?: Silence
+  readonly silence?: PathSilenceReason
   /** The MTU of the underlay, if that is too small. */
   readonly mtu?: number
 }
 
-export type TunnelLack =
+export type NoTunnelReason =
   /** Tunnels are switched off on this host. */
   | 'off'
   /** Tunnels are switched off on the other host, or its version does not support them. */
@@ -45,7 +45,7 @@ export type TunnelLack =
   | 'behind-nat'
 
 /** Why no traffic can pass between two hosts, at least one of which uses encryption. */
-export type EncryptionLack =
+export type NoEncryptionReason =
   /** This host requires encryption, and the other one does not offer it. */
   | 'required-here'
   | 'required-there'
@@ -62,7 +62,7 @@ export interface PathView {
   readonly relay?: string
   /** The next hop, or the far end of the tunnel. */
   readonly endpoint: Address
-  readonly wrapped: WrapReason | undefined
+  readonly wrapped: EncapsulationReason | undefined
   readonly state: 'untested' | 'works' | 'silent'
   readonly untested: 'older-agent' | 'no-gateway' | 'agent-down' | 'not-yet' | undefined
   readonly mtu: number

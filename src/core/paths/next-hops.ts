@@ -3,22 +3,22 @@
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { NextHopAnswer, NextHopQuestion } from '../kernel/route.ts'
+import type { NextHopAnswer, NextHopQuery } from '../kernel/route.ts'
 import { batchSize } from '../step/backlog.ts'
 
 /** `unknown`: the kernel has not answered yet. */
-export type Reach = { readonly ifindex: number } | 'off-link' | 'unknown'
+export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
  * A next hop as announced by its node. A link-local address does not name its link, so it is looked for on the link of
  * the same node's IPv4 next hop, `beside`. Two nodes on different links may have the same link-local address.
  */
-export interface Hop {
+export interface AnnouncedNextHop {
   readonly address: Address
   readonly beside: Address | undefined
 }
 
-export function hopsOf(nextHops: readonly Address[]): Hop[] {
+export function announcedNextHops(nextHops: readonly Address[]): AnnouncedNextHop[] {
   const v4 = nextHops.find(({ family }) => family === 4)
   return nextHops.map((address) => ({
     address,
@@ -26,12 +26,12 @@ export function hopsOf(nextHops: readonly Address[]): Hop[] {
   }))
 }
 
-interface Known extends Hop {
+interface Known extends AnnouncedNextHop {
   users: number
-  reach: Reach
+  reach: NextHopReachability
 }
 
-export class NextHops {
+export class NextHopCache {
   readonly #hops = new Map<string, Known>()
   readonly #trie = new PrefixTrie<Set<string>>()
   /** Next hops to look up, because they are new or the kernel has changed. */
@@ -49,7 +49,7 @@ export class NextHops {
     for (const [text, hop] of this.#hops) if (isScoped(hop)) this.#due.add(text)
   }
 
-  use(hop: Hop): void {
+  use(hop: AnnouncedNextHop): void {
     const text = hopText(hop)
     const known = this.#hops.get(text)
     if (known) {
@@ -65,7 +65,7 @@ export class NextHops {
     this.#trie.set(key, (this.#trie.get(key) ?? new Set()).add(text))
   }
 
-  release(hop: Hop): void {
+  release(hop: AnnouncedNextHop): void {
     const text = hopText(hop)
     const known = this.#hops.get(text)
     if (!known) return
@@ -83,7 +83,7 @@ export class NextHops {
     if (rest?.size === 0) this.#trie.delete(key)
   }
 
-  reach(hop: Hop): Reach {
+  reach(hop: AnnouncedNextHop): NextHopReachability {
     return this.#hops.get(hopText(hop))?.reach ?? 'unknown'
   }
 
@@ -126,8 +126,8 @@ export class NextHops {
    * Returns the next batch of lookups, and marks them as requested. `lost` lists link-local next hops that became
    * off-link along with their node's IPv4 next hop.
    */
-  ask(): { readonly questions: readonly NextHopQuestion[]; readonly lost: readonly Address[] } {
-    const questions = new Map<string, NextHopQuestion>()
+  ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
+    const questions = new Map<string, NextHopQuery>()
     const lost: Address[] = []
     for (const text of this.#due) {
       if (questions.size >= batchSize) break
@@ -168,7 +168,7 @@ export class NextHops {
     return true
   }
 
-  #count(reach: Reach, by: 1 | -1): void {
+  #count(reach: NextHopReachability, by: 1 | -1): void {
     const count = (this.#counts.get(linkOf(reach)) ?? 0) + by
     if (count === 0) this.#counts.delete(linkOf(reach))
     else this.#counts.set(linkOf(reach), count)
@@ -182,12 +182,13 @@ export class NextHops {
   }
 }
 
-const linkOf = (reach: Reach): number | 'off-link' | 'unknown' =>
+const linkOf = (reach: NextHopReachability): number | 'off-link' | 'unknown' =>
   typeof reach === 'object' ? reach.ifindex : reach
 
-const isScoped = ({ address }: Hop): boolean => address.family === 6 && isLinkLocal(address)
+const isScoped = ({ address }: AnnouncedNextHop): boolean =>
+  address.family === 6 && isLinkLocal(address)
 
-const hopText = ({ address, beside }: Hop): string =>
+const hopText = ({ address, beside }: AnnouncedNextHop): string =>
   beside ? `${address.text} beside ${beside.text}` : address.text
 
-const questionText = ({ nextHop, ifindex }: NextHopQuestion): string => `${nextHop.text}%${ifindex}`
+const questionText = ({ nextHop, ifindex }: NextHopQuery): string => `${nextHop.text}%${ifindex}`

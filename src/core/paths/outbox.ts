@@ -4,21 +4,21 @@ import type { Address } from '../ip/address.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { dialAddresses, type NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
-import type { Sites } from '../records/sites.ts'
+import type { NatSites } from '../records/sites.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import { commonRelays } from './candidates.ts'
 import type { Path } from './path.ts'
-import type { Asking, PathTest } from './path-test.ts'
-import type { Paths } from './paths.ts'
-import type { PathMessage } from './probe.ts'
-import type { Occasion } from './test-schedule.ts'
+import type { JointTestRequestOutcome, PathTest } from './path-test.ts'
+import type { PathTable } from './paths.ts'
+import type { PathTestMessage } from './probe.ts'
+import type { PathTestReason } from './test-schedule.ts'
 
-export interface OutboxWorld {
-  readonly paths: Paths
+export interface PathTestSenderDeps {
+  readonly paths: PathTable
   readonly peers: Peers
   readonly records: RecordMap
-  readonly sites: Sites
+  readonly sites: NatSites
 }
 
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
@@ -29,14 +29,14 @@ const dialMs = 120_000
  */
 const waitMs = 3_000
 
-export class Outbox {
+export class PathTestSender {
   readonly #context: Context
-  readonly #world: OutboxWorld
+  readonly #deps: PathTestSenderDeps
   #mayDialAt: Millis = 0
 
-  constructor(context: Context, world: OutboxWorld) {
+  constructor(context: Context, deps: PathTestSenderDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
   }
 
   /**
@@ -51,9 +51,9 @@ export class Outbox {
    * Asks the other agent to join a round of probes, and dials it if necessary. Declines if a routine test does not
    * justify the cost.
    */
-  ask(test: PathTest, occasion: Occasion | undefined): Asking {
+  ask(test: PathTest, occasion: PathTestReason | undefined): JointTestRequestOutcome {
     const { now } = this.#context
-    const { records, sites, peers } = this.#world
+    const { records, sites, peers } = this.#deps
     const { path, candidate, purpose } = test.plan
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
@@ -64,10 +64,10 @@ export class Outbox {
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')
     // If traffic is unanswered, dial even a connected peer. The connection may have broken along with the path, which
     // takes 25 s to detect.
-    if (peers.has(path.node) && occasion !== 'unanswered') return 'asked'
+    if (peers.has(path.node) && occasion !== 'unanswered') return 'requested'
     const isWorthIt = isRoutine ? now >= this.#mayDialAt : occasion !== 'traffic'
     const mayDial = !isOfRelay && sites.mayDial(path.node) && isWorthIt
-    if (!mayDial) return isAsked ? 'asked' : 'declined'
+    if (!mayDial) return isAsked ? 'requested' : 'declined'
     if (isRoutine) this.#mayDialAt = now + dialMs
     const isEarly = (isAsked || records.size <= fullMeshMax) && now < test.startedAt + waitMs
     if (!test.dial && !isEarly) {
@@ -75,11 +75,11 @@ export class Outbox {
       const addresses = sites.dialable(path.node, dialAddresses(path.record))
       this.#context.emit({ type: 'probe-peer', peer: path.node, addresses })
     }
-    return isAsked ? 'asked' : 'unconnected'
+    return isAsked ? 'requested' : 'unconnected'
   }
 
   probe(path: Path, test: number, sizes: readonly number[]): void {
-    const [from, to] = [this.#world.paths.subnetOf(path.family), path.subnet].map(
+    const [from, to] = [this.#deps.paths.subnetOf(path.family), path.subnet].map(
       (subnet) => subnet && path.probeAddressIn(subnet),
     )
     const port = path.record.paths?.probePort
@@ -87,14 +87,14 @@ export class Outbox {
       this.#context.emit({ type: 'send-probes', node: path.node, test, from, to, port, sizes })
   }
 
-  sendStep({ id: test, plan: { path, candidate } }: PathTest, step: PathMessage['step']): void {
+  sendStep({ id: test, plan: { path, candidate } }: PathTest, step: PathTestMessage['step']): void {
     const { node, family, mtu } = path
     this.send(node, { type: 'path', step, family, candidate: candidate.id, test, mtu })
   }
 
-  send(to: NodeId, { relayed: _, ...message }: PathMessage): void {
+  send(to: NodeId, { relayed: _, ...message }: PathTestMessage): void {
     const peer = this.#firstHop(to)
-    const sharesGateway = this.#world.paths.get(to, message.family)?.sharesGateway === true
+    const sharesGateway = this.#deps.paths.get(to, message.family)?.sharesGateway === true
     const ends = peer !== to && { relayed: { from: this.#context.config.self, to } }
     if (peer)
       this.#context.send(peer, { ...message, seenAt: this.seenAt(to), sharesGateway, ...ends })
@@ -104,11 +104,11 @@ export class Outbox {
    * Returns the author of a message addressed to this node. If this node is only the relay, forwards the message and
    * returns undefined.
    */
-  receive(peer: NodeId, message: PathMessage): NodeId | undefined {
+  receive(peer: NodeId, message: PathTestMessage): NodeId | undefined {
     if (!message.relayed) return peer
     const { from, to } = message.relayed
     const { self } = this.#context.config
-    const { peers, records } = this.#world
+    const { peers, records } = this.#deps
     if (to === self) return this.#relaysTo(from).includes(peer) ? from : undefined
     const isAccepted = [from, to].some((node) =>
       records.record(node)?.wireguard?.relays.includes(self),
@@ -122,17 +122,17 @@ export class Outbox {
    * temporary addresses.
    */
   seenAt(peer: NodeId): Address | undefined {
-    const ip = this.#world.peers.ipOf(peer)
+    const ip = this.#deps.peers.ipOf(peer)
     return ip?.family === 4 ? ip : undefined
   }
 
   #firstHop(node: NodeId): NodeId | undefined {
-    const { peers } = this.#world
+    const { peers } = this.#deps
     return peers.has(node) ? node : this.#relaysTo(node).find((relay) => peers.isResponsive(relay))
   }
 
   #relaysTo(node: NodeId): readonly NodeId[] {
-    const { paths } = this.#world
+    const { paths } = this.#deps
     const path = paths
       .to(node)
       .find(({ candidates }) => candidates.some(({ kind }) => kind === 'relay'))

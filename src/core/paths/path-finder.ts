@@ -3,36 +3,36 @@
 import type { Address } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
-import type { Host, LocalNetworks } from '../kernel/networks.ts'
+import type { HostInterfaces, LocalNetworks } from '../kernel/networks.ts'
 import type { RouteTarget } from '../kernel/route.ts'
-import type { LivenessJudge } from '../liveness/liveness.ts'
-import { isDown } from '../liveness/observations.ts'
+import type { LivenessTracker } from '../liveness/liveness.ts'
+import { isNodeDown } from '../liveness/observations.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { OwnStore } from '../records/own-state.ts'
+import type { OwnStateStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
-import { hasMoved, type NodeId, recordIn, type Underlay } from '../records/record.ts'
+import { hasUnderlayChanged, type NodeId, recordIn, type Underlay } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
-import type { Candidate } from './candidates.ts'
-import { Handshakes } from './encryption/handshakes.ts'
+import type { PathCandidate } from './candidates.ts'
+import { WireguardHandshakeMonitor } from './encryption/handshakes.ts'
 import { NatDetection } from './nat/nat-detection.ts'
-import { Relays } from './nat/relays.ts'
-import { NextHops } from './next-hops.ts'
+import { RelaySelector } from './nat/relays.ts'
+import { NextHopCache } from './next-hops.ts'
 import type { Path } from './path.ts'
-import { Paths } from './paths.ts'
-import type { Readiness } from './probe.ts'
-import { Prober } from './prober.ts'
+import { PathTable } from './paths.ts'
+import type { ProbeReadiness } from './probe.ts'
+import { PathProber } from './prober.ts'
 
-export interface PathWorld {
+export interface PathFinderDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly own: OwnRecord
-  readonly store: OwnStore
-  readonly liveness: LivenessJudge
-  readonly host: Host
+  readonly store: OwnStateStore
+  readonly liveness: LivenessTracker
+  readonly host: HostInterfaces
   routes(): Routes
   /** Checks whether this host's kernel would send and accept probes of the candidate. */
-  readiness(path: Path, candidate: Candidate): Readiness
+  readiness(path: Path, candidate: PathCandidate): ProbeReadiness
   isBusy(): boolean
 }
 
@@ -47,20 +47,20 @@ interface Routes {
 }
 
 export class PathFinder {
-  readonly nextHops = new NextHops()
-  readonly paths: Paths
-  readonly prober: Prober
-  readonly handshakes: Handshakes
+  readonly nextHops = new NextHopCache()
+  readonly paths: PathTable
+  readonly prober: PathProber
+  readonly handshakes: WireguardHandshakeMonitor
   readonly nat: NatDetection
-  readonly relays: Relays
+  readonly relays: RelaySelector
   readonly #context: Context
-  readonly #world: PathWorld
+  readonly #deps: PathFinderDeps
 
-  constructor(context: Context, world: PathWorld) {
-    const { records, peers, store, liveness, host, routes } = world
+  constructor(context: Context, deps: PathFinderDeps) {
+    const { records, peers, store, liveness, host, routes } = deps
     const isOwnAddress = (address: Address) => host.has(address)
     const offerChanged = () => this.offerChanged()
-    const paths = new Paths(
+    const paths = new PathTable(
       context,
       {
         host,
@@ -75,25 +75,25 @@ export class PathFinder {
       store.stored.detours ?? [],
     )
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.paths = paths
-    this.handshakes = new Handshakes(context, paths)
-    this.relays = new Relays(context, { ...world, paths, changed: offerChanged })
+    this.handshakes = new WireguardHandshakeMonitor(context, paths)
+    this.relays = new RelaySelector(context, { ...deps, paths, changed: offerChanged })
     this.nat = new NatDetection(context, {
-      ...world,
+      ...deps,
       isOwnAddress,
       moved: offerChanged,
       isOnNetwork: (address) => routes().locals.isOnNetwork(address),
     })
-    this.prober = new Prober(context, {
+    this.prober = new PathProber(context, {
       paths,
       peers,
       records,
       isOwnAddress,
       sites: liveness.sites,
-      isBusy: world.isBusy,
+      isBusy: deps.isBusy,
       readiness: (path, candidate) =>
-        isDown(liveness.of(path.node)) ? 'unable' : world.readiness(path, candidate),
+        isNodeDown(liveness.of(path.node)) ? 'unable' : deps.readiness(path, candidate),
       hasGateway: (subnet) => host.has(gatewayOf(subnet)),
     })
   }
@@ -103,7 +103,7 @@ export class PathFinder {
   }
 
   connected(peer: NodeId): void {
-    const { records, peers } = this.#world
+    const { records, peers } = this.#deps
     this.nat.met(peer)
     const record = records.record(peer)
     if (record?.wireguard && peers.dialledAt(record))
@@ -114,20 +114,20 @@ export class PathFinder {
   /** Re-evaluates the routes through a relay when the relay's addresses change. */
   changed({ node, before, after }: RecordChange): void {
     const isRelay = [before, after].some((entry) => recordIn(entry)?.wireguard?.isRelay)
-    if (isRelay && node !== this.#context.config.self && hasMoved({ before, after }))
+    if (isRelay && node !== this.#context.config.self && hasUnderlayChanged({ before, after }))
       this.#reselect(this.paths.prefixesThrough(node))
   }
 
   /** Called when this node's record has something new about NAT or WireGuard. */
   offerChanged(): void {
-    const { own, routes } = this.#world
+    const { own, routes } = this.#deps
     this.relays.review()
     if (this.paths.here) routes().relocate(own.uplink.ifindex, own.underlay)
     this.#context.wake('record', 'kernel', 'host', 'paths')
   }
 
   #reselect(prefixes: Iterable<Prefix>): void {
-    this.#world.routes().reselect(prefixes)
+    this.#deps.routes().reselect(prefixes)
     this.#context.wake('kernel')
   }
 }

@@ -4,37 +4,37 @@
  */
 
 import type { Millis } from '../step/rng.ts'
-import type { Candidate } from './candidates.ts'
+import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
-import type { ProbeEcho, Readiness, Silence } from './probe.ts'
+import type { PathSilenceReason, ProbeEcho, ProbeReadiness } from './probe.ts'
 
 /** `differs` means that the other host uses a different candidate path, or does not know the tested candidate. */
-export type TestResult = 'works' | Silence | 'differs' | 'unable' | 'unknown'
+export type PathTestResult = 'works' | PathSilenceReason | 'differs' | 'unable' | 'unknown'
 
-export interface TestPlan {
+export interface PathTestPlan {
   readonly path: Path
-  readonly candidate: Candidate
+  readonly candidate: PathCandidate
   /** `check` tests the current candidate, `try` another one, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
   /** The other agent takes part from the start, as it does in every `try`. */
   readonly isJoint?: true
   /** The candidates to try next. */
-  readonly rest?: readonly Candidate[]
+  readonly rest?: readonly PathCandidate[]
 }
 
-export interface TestTools {
-  readiness(test: PathTest): Readiness
+export interface PathTestDeps {
+  readiness(test: PathTest): ProbeReadiness
   probe(test: PathTest, sizes: readonly number[]): void
   /** Asks the other agent to join the next round. */
-  ask(test: PathTest): Asking
+  ask(test: PathTest): JointTestRequestOutcome
 }
 
 /**
  * The outcome of asking the other agent to join a test. `unconnected`: the request is waiting for a connection.
  * `declined`: the test does not justify opening a connection.
  */
-export type Asking = 'asked' | 'unconnected' | 'declined'
+export type JointTestRequestOutcome = 'requested' | 'unconnected' | 'declined'
 
 const roundMs = 100
 const askAgainMs = 2 * roundMs
@@ -46,7 +46,7 @@ const pauseMsMax = 1_600
 /** A healthy agent opens its tunnel firewall for a new candidate path within this time. */
 const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
-const patienceMs = 6_000
+const progressTimeoutMs = 6_000
 /**
  * Limits on unanswered rounds. After `alone`, the other agent is asked to join. After `together` more, the path has
  * failed.
@@ -58,19 +58,19 @@ const roundsMax = 100
 
 export class PathTest {
   readonly id: number
-  readonly plan: TestPlan
+  readonly plan: PathTestPlan
   readonly search: MtuSearch
   readonly startedAt: Millis
-  result: TestResult | undefined
+  result: PathTestResult | undefined
   dueAt: Millis
   /** The other agent takes part. */
   isJoint: boolean
   /** The state of the dial to the other agent. */
   dial: 'pending' | 'silent' | undefined
   rttMs: Millis | undefined
-  readonly #tools: TestTools
+  readonly #tools: PathTestDeps
   /** When the other agent was asked to join. Undefined unless its reply is outstanding. */
-  #askedAt: Millis | undefined
+  #requestedAt: Millis | undefined
   #progressAt: Millis
   #isHeld = false
   #rounds = 0
@@ -81,7 +81,7 @@ export class PathTest {
   /** The total time spent waiting for either host to become ready. */
   #waitedMs = 0
 
-  constructor(id: number, plan: TestPlan, tools: TestTools, now: Millis) {
+  constructor(id: number, plan: PathTestPlan, tools: PathTestDeps, now: Millis) {
     const { path, candidate, purpose } = plan
     const { mtu } = path
     this.id = id
@@ -102,11 +102,11 @@ export class PathTest {
     this.result = this.#next(now)
   }
 
-  replied(theirs: Readiness | 'differs', now: Millis): void {
-    if (this.result || this.#askedAt === undefined) return
+  replied(theirs: ProbeReadiness | 'differs', now: Millis): void {
+    if (this.result || this.#requestedAt === undefined) return
     const isReady = theirs === 'ready' && this.#tools.readiness(this) === 'ready'
-    this.dueAt = Math.max(now, this.#askedAt + (isReady ? roundMs : this.#pauseMs))
-    this.#askedAt = undefined
+    this.dueAt = Math.max(now, this.#requestedAt + (isReady ? roundMs : this.#pauseMs))
+    this.#requestedAt = undefined
     this.#progressAt = now
     if (isReady) this.#pauseMs = roundMs / 2
     const { path, purpose } = this.plan
@@ -114,7 +114,7 @@ export class PathTest {
     const isOptional = purpose === 'try' && !path.isSilent
     if (theirs === 'differs' || theirs === 'unable') this.result = theirs
     else if (!isReady) {
-      const isLate = this.#waitedMs >= patienceMs
+      const isLate = this.#waitedMs >= progressTimeoutMs
       this.#waitedMs += this.#pauseMs
       // Retry quickly: traffic is being lost, and the other host's tunnel firewall should be ready soon.
       if (path.isSilent && this.#waitedMs < guardMs)
@@ -134,10 +134,10 @@ export class PathTest {
     if (isDone) this.result ??= 'works'
   }
 
-  #next(now: Millis): TestResult | undefined {
+  #next(now: Millis): PathTestResult | undefined {
     const readiness = this.#tools.readiness(this)
     this.#isHeld = !this.isJoint && readiness === 'unready'
-    const isLate = now >= this.#progressAt + patienceMs
+    const isLate = now >= this.#progressAt + progressTimeoutMs
     if (readiness === 'unable' || (isLate && this.#isHeld)) return 'unable'
     if (isLate || this.#rounds >= roundsMax) return this.dial === 'silent' ? 'unreached' : 'unknown'
     this.dueAt = now + askAgainMs
@@ -152,9 +152,12 @@ export class PathTest {
     if (asking === 'declined') return 'unknown'
     if (!this.isJoint) this.#misses = 0
     this.isJoint = true
-    this.#askedAt = now
+    this.#requestedAt = now
     this.#pauseMs = Math.min(2 * this.#pauseMs, pauseMsMax)
-    this.dueAt = Math.min(now + Math.max(askAgainMs, this.#pauseMs), this.#progressAt + patienceMs)
+    this.dueAt = Math.min(
+      now + Math.max(askAgainMs, this.#pauseMs),
+      this.#progressAt + progressTimeoutMs,
+    )
     // Keep probing while the connection is pending. If the other host was only slow, an echo makes the handshake
     // unnecessary.
     if (asking === 'unconnected' && this.plan.purpose === 'check')

@@ -3,13 +3,13 @@
 import { type Address, address, type Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { hostPrefix, type Prefix } from '../ip/prefix.ts'
-import type { WrapReason } from '../kernel/route.ts'
+import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId, NodeRecord } from '../records/record.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
-import { type Candidate, mtuMin } from './candidates.ts'
-import type { EncryptionLack, Nat, TunnelLack } from './findings.ts'
-import type { Silence } from './probe.ts'
+import { mtuMin, type PathCandidate } from './candidates.ts'
+import type { NatFinding, NoEncryptionReason, NoTunnelReason } from './findings.ts'
+import type { PathSilenceReason } from './probe.ts'
 
 export class Path {
   readonly family: Family
@@ -19,13 +19,13 @@ export class Path {
   /** The host's subnet, whose gateway answers probes. */
   subnet: Prefix | undefined
   /** The possible ways to reach the host, best first. */
-  candidates: readonly Candidate[] = []
+  candidates: readonly PathCandidate[] = []
   /** True from when a better candidate appears until its trial is planned. */
   hasNewCandidate = false
   /** Why no tunnel is among the candidates. */
-  lack: TunnelLack | undefined
+  lack: NoTunnelReason | undefined
   /** Why there is no candidate at all. */
-  refusal: EncryptionLack | undefined
+  refusal: NoEncryptionReason | undefined
   /** True if both hosts are behind NAT and have different site numbers. */
   crossesSites = false
   /** Counts the tests that an encrypted path has failed. */
@@ -35,15 +35,15 @@ export class Path {
   /** The address at which we last reached the peer, if it differs from the address in the peer's record. */
   dialledAt: Address | undefined
   /** Why a tunnel would carry the traffic. */
-  wrapReason: WrapReason = 'direct-silent'
+  wrapReason: EncapsulationReason = 'direct-silent'
   /** True while the agent looks for the next hop or for its own uplink. */
   isUndecided = true
   /** The candidate that carries the traffic. */
-  current: Candidate | undefined
+  current: PathCandidate | undefined
   /** The candidate under test. It carries only probes, between addresses that no container uses. */
-  trial: Candidate | undefined
+  trial: PathCandidate | undefined
   /** The previous candidate. The tunnel firewall accepts it until the other host has switched too. */
-  former: Candidate | undefined
+  former: PathCandidate | undefined
   /** True while the gateway has a route without the measured MTU, so that larger probes can leave. */
   isWidened = false
   /**
@@ -55,12 +55,12 @@ export class Path {
   measuredMtu: number | undefined
   /** `searching` means that probes fail, but no problem is reported yet while other candidates are tried. */
   state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
-  silence: Silence = 'dropped'
+  silence: PathSilenceReason = 'dropped'
   rttMs: Millis | undefined
   answeredAt: Millis | undefined
   /** Why this host could not send the probes of its last test. */
   blockedBy = ''
-  nat: Nat | undefined
+  nat: NatFinding | undefined
   readonly #configuredMtu: number | undefined
 
   constructor(record: NodeRecord, family: Family, configuredMtu: number | undefined) {
@@ -84,7 +84,7 @@ export class Path {
   }
 
   /** The candidates that rank above the current one. */
-  get better(): readonly Candidate[] {
+  get better(): readonly PathCandidate[] {
     const rank = this.candidates.findIndex(({ id }) => id === this.current?.id)
     return rank < 0 ? this.candidates : this.candidates.slice(0, rank)
   }
@@ -112,7 +112,7 @@ export class Path {
   }
 
   /** Sets the current candidate. If it has changed, discards the probe results. */
-  choose(candidate: Candidate | undefined): void {
+  choose(candidate: PathCandidate | undefined): void {
     const before = this.current
     this.current = candidate
     if (isEqual(before, candidate)) return
@@ -123,7 +123,7 @@ export class Path {
   }
 
   /** Moves the traffic to a candidate that has passed its trial. */
-  switchTo(candidate: Candidate): void {
+  switchTo(candidate: PathCandidate): void {
     const { current, measuredMtu } = this
     this.former = current
     this.trial = undefined
@@ -146,7 +146,7 @@ export class Path {
 }
 
 /** A relay that was chosen by probing. It is stored so that a restarted agent keeps the path on that relay. */
-export interface Detour {
+export interface RelayDetour {
   readonly node: NodeId
   readonly family: Family
   readonly relay: NodeId

@@ -9,29 +9,29 @@
 
 import type { Address, Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
-import { holds, hostPrefix, outermost, type Prefix } from '../ip/prefix.ts'
+import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
-import type { Host } from '../kernel/networks.ts'
+import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { TunnelGuard } from '../kernel/tables/guard.ts'
 import type { Peers } from '../records/peers.ts'
-import { isSamePlace, type NodeId, type NodeRecord, type Underlay } from '../records/record.ts'
+import { hasSameUnderlay, type NodeId, type NodeRecord, type Underlay } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
+  containsEndpoint,
   endpointsOf,
-  holdsEndpoint,
   isEncrypted,
   shareFamily,
   tunnelOverhead,
 } from './candidates.ts'
-import type { Hop, NextHops } from './next-hops.ts'
-import { type Detour, Path } from './path.ts'
-import { review } from './review.ts'
+import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
+import { Path, type RelayDetour } from './path.ts'
+import { updatePathCandidates } from './review.ts'
 
-export interface PathSurroundings {
-  readonly host: Host
-  readonly nextHops: NextHops
+export interface PathTableDeps {
+  readonly host: HostInterfaces
+  readonly nextHops: NextHopCache
   readonly peers: Peers
   /** Returns the target of the owned route that the kernel has. */
   installed(prefix: Prefix): RouteTarget | undefined
@@ -44,13 +44,13 @@ export interface PathSurroundings {
 }
 
 /** A prefix that is routed to a living host. */
-export interface Destination {
+export interface PathDestination {
   readonly record: NodeRecord
-  readonly hop: Hop
+  readonly hop: AnnouncedNextHop
   readonly isSubnet: boolean
 }
 
-export class Paths {
+export class PathTable {
   /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
   here: Underlay | undefined
   /** The subnets whose gateways the bridge has. */
@@ -65,7 +65,7 @@ export class Paths {
   /** Encrypted paths to public hosts that share no address family with this host. */
   readonly indirect = new Set<Path>()
   readonly #context: Context
-  readonly #around: PathSurroundings
+  readonly #around: PathTableDeps
   readonly #paths = { 4: new Map<NodeId, Path>(), 6: new Map<NodeId, Path>() }
   readonly #byPrefix = new Map<string, Path>()
   /** Paths that need the tunnel device. */
@@ -74,16 +74,16 @@ export class Paths {
   /** Routes to single addresses, which exist only during a test. */
   readonly #testRoutes = new Map<string, Path>()
 
-  readonly #detours: Map<string, Detour>
+  readonly #detours: Map<string, RelayDetour>
 
   /** `detours` are the relays that the previous run chose by probing. */
-  constructor(context: Context, surroundings: PathSurroundings, detours: readonly Detour[]) {
+  constructor(context: Context, surroundings: PathTableDeps, detours: readonly RelayDetour[]) {
     this.#context = context
     this.#around = surroundings
     this.#detours = new Map(detours.map((detour) => [detour.node + detour.family, detour]))
   }
 
-  get detours(): Detour[] {
+  get detours(): RelayDetour[] {
     return [...this.#detours.values()].filter(({ node }) => this.#around.placeOf(node))
   }
 
@@ -166,7 +166,7 @@ export class Paths {
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )
     return [...Map.groupBy(admitted, ({ far }) => far.text).values()].flatMap((all) =>
-      outermost(all.flatMap(({ prefixes }) => prefixes)).flatMap((prefix) =>
+      outermostPrefixes(all.flatMap(({ prefixes }) => prefixes)).flatMap((prefix) =>
         all.slice(0, 1).map(({ far: address }) => ({ address, prefix })),
       ),
     )
@@ -178,12 +178,12 @@ export class Paths {
   }
 
   /** True if a route to `prefix` would capture wrapped packets themselves. */
-  swallows(prefix: Prefix): boolean {
+  capturesTunnelEndpoint(prefix: Prefix): boolean {
     return (this.needsDevice || this.encrypted.size > 0) && !this.#fars.covered(prefix).next().done
   }
 
   /** Sets where `prefix` leads, and reviews the candidates of its path. */
-  put(prefix: Prefix, to: Destination | undefined): void {
+  put(prefix: Prefix, to: PathDestination | undefined): void {
     const before = this.of(prefix)
     if (before && before.node !== to?.record.origin) this.#remove(prefix, before)
     if (!to) return
@@ -194,7 +194,8 @@ export class Paths {
     this.#paths[prefix.family].set(record.origin, path)
     this.#byPrefix.set(prefix.text, path)
     // Fast path: a prefix added to an existing direct path affects only its own route.
-    const isAdded = before !== path && !isSubnet && path.current && isSamePlace(path.record, record)
+    const isAdded =
+      before !== path && !isSubnet && path.current && hasSameUnderlay(path.record, record)
     if (isAdded && !this.#tunnelled.has(path) && !this.encrypted.has(path))
       return void path.prefixes.set(prefix.text, prefix)
     this.change(path, () => {
@@ -206,7 +207,7 @@ export class Paths {
       else if (path.subnet?.text === prefix.text) path.subnet = undefined
       const { host, peers, nextHops, installed, placeOf } = this.#around
       const { config } = this.#context
-      review(path, {
+      updatePathCandidates(path, {
         config,
         host,
         peers,
@@ -263,7 +264,7 @@ export class Paths {
     const isBarred =
       routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)
-      return this.#context.isInSync && !holdsEndpoint(prefix, path.record)
+      return this.#context.isInSync && !containsEndpoint(prefix, path.record)
         ? { type: 'unreachable' }
         : undefined
     if (!path || !candidate) return undefined
@@ -274,7 +275,7 @@ export class Paths {
       const isLimited = mtu < (this.#around.host.link(ifindex)?.mtu ?? 0)
       return { type: 'via', nextHop, ifindex, ...(isLimited && { mtu }) }
     }
-    if (holds(prefix, candidate.far)) return undefined
+    if (containsAddress(prefix, candidate.far)) return undefined
     const subnet = this.subnetOf(prefix.family)
     const source = subnet && gatewayOf(subnet)
     if (isEncrypted(candidate))
@@ -388,6 +389,7 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
  */
 function farOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined
-  for (const prefix of prefixes.values()) if (!holds(prefix, current.far)) return current.far
+  for (const prefix of prefixes.values())
+    if (!containsAddress(prefix, current.far)) return current.far
   return undefined
 }

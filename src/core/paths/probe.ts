@@ -5,7 +5,7 @@ import type { NodeId } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 
 /** A batch of UDP probes, sent from this node's own port. `sizes` are the lengths of whole IP packets. */
-export interface Probes {
+export interface ProbeBatch {
   readonly test: number
   readonly node: NodeId
   readonly from: Address
@@ -24,16 +24,16 @@ export interface ProbeEcho {
  * Whether a host can probe a path. `unready`: a route or firewall rule is still missing. `unable`: the host cannot
  * test, which proves nothing about the path.
  */
-export type Readiness = 'ready' | 'unready' | 'unable'
+export type ProbeReadiness = 'ready' | 'unready' | 'unable'
 
 /**
  * Why probes get no answer. `unrouted`: the other host has no route back. `unreached`: its agent's TCP port does not
  * answer either.
  */
-export type Silence = 'dropped' | 'unrouted' | 'unreached'
+export type PathSilenceReason = 'dropped' | 'unrouted' | 'unreached'
 
 /** docs/internals/protocol.md explains each step. */
-export const pathSteps = [
+export const pathTestSteps = [
   'check',
   'try',
   'ready',
@@ -46,9 +46,9 @@ export const pathSteps = [
   'discard',
 ] as const
 
-export interface PathMessage {
+export interface PathTestMessage {
   readonly type: 'path'
-  readonly step: (typeof pathSteps)[number]
+  readonly step: (typeof pathTestSteps)[number]
   readonly family: Family
   readonly candidate: string
   readonly test: number

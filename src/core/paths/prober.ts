@@ -2,51 +2,51 @@
  * Drives the tests of paths.
  *
  * Each flush feeds changed paths into the schedule, starts the tests that are due, advances the running tests, and
- * passes their results to `Tester`. A path has at most one test at a time, and scheduled tests start only while fewer
+ * passes their results to `PathTester`. A path has at most one test at a time, and scheduled tests start only while fewer
  * than `testsMax` are running. While this agent is overloaded, no test starts and running tests are postponed, so that
  * local delays are not mistaken for packet loss.
  */
 
-import type { ProbeAnswer } from '../liveness/watch.ts'
+import type { PeerProbeResult } from '../liveness/watch.ts'
 import { fullMeshMax } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { Overload } from '../step/overload.ts'
+import { OverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { problemOf, refusalOf } from './diagnosis.ts'
-import { Outbox } from './outbox.ts'
+import { findEncryptionProblem, findPathProblem } from './diagnosis.ts'
+import { PathTestSender } from './outbox.ts'
 import type { Path } from './path.ts'
 import type { ProbeEcho } from './probe.ts'
-import { Responder } from './responder.ts'
-import { type Flow, TestSchedule } from './test-schedule.ts'
-import { Tester, type TesterWorld } from './tester.ts'
+import { PathTestResponder } from './responder.ts'
+import { PathTestSchedule, type TrafficDirection } from './test-schedule.ts'
+import { PathTester, type PathTesterDeps } from './tester.ts'
 
 const testsMax = 32
 /** The maximum random delay of a test, per node in the cluster. It keeps all nodes from dialling a new node at once. */
 const spreadMs = 100
 
-export class Prober {
-  readonly tester: Tester
-  readonly responder: Responder
+export class PathProber {
+  readonly tester: PathTester
+  readonly responder: PathTestResponder
   readonly #context: Context
-  readonly #world: TesterWorld
-  readonly #schedule: TestSchedule
+  readonly #deps: PathTesterDeps
+  readonly #schedule: PathTestSchedule
   readonly #timer: Timer
-  readonly #overload = new Overload()
+  readonly #overload = new OverloadTracker()
   #mayStartAt: Millis = 0
 
-  constructor(context: Context, world: TesterWorld) {
+  constructor(context: Context, deps: PathTesterDeps) {
     this.#context = context
-    this.#world = world
-    const outbox = new Outbox(context, world)
+    this.#deps = deps
+    const outbox = new PathTestSender(context, deps)
     const overload = this.#overload
-    const schedule = new TestSchedule(context, world.peers, world.paths)
+    const schedule = new PathTestSchedule(context, deps.peers, deps.paths)
     this.#schedule = schedule
-    this.tester = new Tester(context, world, schedule, outbox)
-    this.responder = new Responder(context, {
-      ...world,
+    this.tester = new PathTester(context, deps, schedule, outbox)
+    this.responder = new PathTestResponder(context, {
+      ...deps,
       tester: this.tester,
       schedule,
       outbox,
@@ -94,7 +94,7 @@ export class Prober {
   }
 
   connected(peer: NodeId): void {
-    for (const path of this.#world.paths.to(peer)) {
+    for (const path of this.#deps.paths.to(peer)) {
       const test = this.tester.tests.get(path)?.test
       if (test) test.dueAt = this.#context.now
       else if (path.state !== 'works') this.#schedule.add(path, 'news')
@@ -103,13 +103,13 @@ export class Prober {
   }
 
   /** Called every few seconds for each path on which this host sends packets. */
-  carries(path: Path, flow: Flow): void {
+  carries(path: Path, flow: TrafficDirection): void {
     if (!this.tester.tests.has(path)) this.#schedule.carries(path, flow)
     this.#context.wake('paths')
   }
 
-  dialled(peer: NodeId, { type }: ProbeAnswer): void {
-    for (const path of this.#world.paths.to(peer)) {
+  dialled(peer: NodeId, { type }: PeerProbeResult): void {
+    for (const path of this.#deps.paths.to(peer)) {
       const test = this.tester.tests.get(path)?.test
       if (!test?.isJoint) continue
       if (type === 'silent') test.dial = 'silent'
@@ -130,13 +130,13 @@ export class Prober {
   }
 
   #takeChanges(): void {
-    const { paths, peers, records } = this.#world
+    const { paths, peers, records } = this.#deps
     for (const path of paths.dirty) {
       paths.dirty.delete(path)
       const { node, family, current, candidates } = path
-      this.#context.report(`path/${node}/${family}`, problemOf(path, paths.here, records))
+      this.#context.report(`path/${node}/${family}`, findPathProblem(path, paths.here, records))
       const [first] = paths.to(node)
-      this.#context.report(`path/${node}`, first && refusalOf(first, paths.here))
+      this.#context.report(`path/${node}`, first && findEncryptionProblem(first, paths.here))
       const isTestable = current !== undefined && paths.isTestable(path)
       const plan = this.tester.tests.get(path)?.test.plan
       const valid = plan?.purpose === 'try' ? candidates : [current]

@@ -2,56 +2,56 @@
 
 import type { NodeId } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
-import type { Overload } from '../step/overload.ts'
+import type { OverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
 import { isEncrypted } from './candidates.ts'
-import { natOf } from './diagnosis.ts'
+import { detectNat } from './diagnosis.ts'
 import { probeBytesMin } from './mtu-search.ts'
-import type { Outbox } from './outbox.ts'
+import type { PathTestSender } from './outbox.ts'
 import type { Path } from './path.ts'
-import type { PathMessage, Readiness } from './probe.ts'
-import type { TestSchedule } from './test-schedule.ts'
-import type { Tester, TesterWorld } from './tester.ts'
+import type { PathTestMessage, ProbeReadiness } from './probe.ts'
+import type { PathTestSchedule } from './test-schedule.ts'
+import type { PathTester, PathTesterDeps } from './tester.ts'
 
 /** The time within which a healthy agent has read or updated its kernel state. */
 const startMs = 3_000
 
-interface ResponderWorld extends TesterWorld {
-  readonly tester: Tester
-  readonly schedule: TestSchedule
-  readonly outbox: Outbox
-  readonly overload: Overload
+interface PathTestResponderDeps extends PathTesterDeps {
+  readonly tester: PathTester
+  readonly schedule: PathTestSchedule
+  readonly outbox: PathTestSender
+  readonly overload: OverloadTracker
 }
 
-export class Responder {
+export class PathTestResponder {
   readonly #context: Context
-  readonly #world: TesterWorld
-  readonly #tester: Tester
-  readonly #schedule: TestSchedule
-  readonly #outbox: Outbox
-  readonly #overload: Overload
+  readonly #deps: PathTesterDeps
+  readonly #tester: PathTester
+  readonly #schedule: PathTestSchedule
+  readonly #outbox: PathTestSender
+  readonly #overload: OverloadTracker
   /** Since when this host has not been ready for the other agent's latest test. */
   readonly #unready = new WeakMap<Path, { readonly test: number; readonly since: Millis }>()
 
-  constructor(context: Context, world: ResponderWorld) {
+  constructor(context: Context, deps: PathTestResponderDeps) {
     this.#context = context
-    this.#world = world
-    this.#tester = world.tester
-    this.#schedule = world.schedule
-    this.#outbox = world.outbox
-    this.#overload = world.overload
+    this.#deps = deps
+    this.#tester = deps.tester
+    this.#schedule = deps.schedule
+    this.#outbox = deps.outbox
+    this.#overload = deps.overload
   }
 
-  handle(sender: NodeId, message: PathMessage): void {
+  handle(sender: NodeId, message: PathTestMessage): void {
     const peer = this.#outbox.receive(sender, message)
     if (!peer) return
     const { step, family, seenAt } = message
-    const { paths, isOwnAddress } = this.#world
+    const { paths, isOwnAddress } = this.#deps
     const path = paths.get(peer, family)
     this.#context.wake('paths')
     if (path) {
       const here = seenAt && !isOwnAddress(seenAt) ? seenAt : undefined
-      path.nat = natOf(
+      path.nat = detectNat(
         { here: paths.here, there: path.record },
         { here, there: this.#outbox.seenAt(peer) },
       )
@@ -62,7 +62,7 @@ export class Responder {
     } else if (path) this.#handleResult(path, step, message)
   }
 
-  #reply(path: Path | undefined, message: PathMessage): Readiness | 'differs' | undefined {
+  #reply(path: Path | undefined, message: PathTestMessage): ProbeReadiness | 'differs' | undefined {
     const { now } = this.#context
     if (now < this.#overload.until) return path ? this.#putOff(path) : 'unable'
     if (!path || path.isUndecided) return this.#unprepared(path)
@@ -73,7 +73,7 @@ export class Responder {
     this.#unready.set(path, { test: message.test, since })
     // Replying `unready` for too long would make the other agent conclude that we have no route, when only a kernel
     // write or a probe address is missing.
-    const isExcused = this.#world.isBusy() || path.sharesGateway
+    const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }
 
@@ -93,7 +93,7 @@ export class Responder {
    * Returns the reply for a path that is unknown or undecided. An agent that cannot read its kernel replies `unable`,
    * because the route may well be working.
    */
-  #unprepared(path: Path | undefined): Readiness {
+  #unprepared(path: Path | undefined): ProbeReadiness {
     const { now, startedAt } = this.#context
     const isBlind = path !== undefined || !this.#context.isMet('kernel')
     return isBlind && now > startedAt + startMs ? 'unable' : 'unready'
@@ -101,10 +101,10 @@ export class Responder {
 
   #follow(
     path: Path,
-    { step, candidate: id, mtu, sharesGateway = false }: PathMessage,
-  ): Readiness | 'differs' | undefined {
+    { step, candidate: id, mtu, sharesGateway = false }: PathTestMessage,
+  ): ProbeReadiness | 'differs' | undefined {
     if (!path.current || !path.subnet) return 'unready'
-    this.#world.paths.chooseProbeAddresses(path)
+    this.#deps.paths.chooseProbeAddresses(path)
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
@@ -139,8 +139,8 @@ export class Responder {
 
   #handleResult(
     path: Path,
-    step: Exclude<PathMessage['step'], 'check' | 'try'>,
-    message: PathMessage,
+    step: Exclude<PathTestMessage['step'], 'check' | 'try'>,
+    message: PathTestMessage,
   ): void {
     const test = this.#tester.tests.get(path)?.test
     const isCurrent = message.candidate === path.current?.id

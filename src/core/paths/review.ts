@@ -1,31 +1,31 @@
 /** Updates a path's candidates, and chooses the candidate to use until probes find a better one. */
 
 import type { CoreConfig } from '../config.ts'
-import type { Host } from '../kernel/networks.ts'
-import type { RouteTarget, WrapReason } from '../kernel/route.ts'
+import type { HostInterfaces } from '../kernel/networks.ts'
+import type { EncapsulationReason, RouteTarget } from '../kernel/route.ts'
 import type { Peers } from '../records/peers.ts'
 import type { NodeId, Underlay } from '../records/record.ts'
-import { areApart } from '../records/sites.ts'
+import { areSeparatedByNat } from '../records/sites.ts'
 import {
-  type Candidate,
   directCandidate,
   encryptedCandidates,
   isEncrypted,
   isTargetOf,
+  type PathCandidate,
   tunnelCandidates,
 } from './candidates.ts'
-import type { EncryptionLack } from './findings.ts'
-import type { Hop, Reach } from './next-hops.ts'
+import type { NoEncryptionReason } from './findings.ts'
+import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
 import type { Path } from './path.ts'
 
 export interface PathFacts {
   readonly config: CoreConfig
-  readonly host: Host
+  readonly host: HostInterfaces
   readonly peers: Peers
   /** Undefined until the kernel has reported which interface is the uplink. */
   readonly here: Underlay | undefined
-  readonly hop: Hop
-  readonly reach: Reach
+  readonly hop: AnnouncedNextHop
+  readonly reach: NextHopReachability
   /** The target of the owned route that the kernel has. */
   readonly installed: RouteTarget | undefined
   /** The relay that probing chose for this path, in this run or the previous run. */
@@ -33,7 +33,7 @@ export interface PathFacts {
   placeOf(node: NodeId): Underlay | undefined
 }
 
-export function review(path: Path, facts: PathFacts): void {
+export function updatePathCandidates(path: Path, facts: PathFacts): void {
   const { config, installed } = facts
   const isNew = !path.current
   const ours = facts.here?.wireguard ?? config.encryption?.offer
@@ -75,7 +75,7 @@ function encryptedOf(
   { family, record: there, dialledAt }: Path,
   here: Underlay,
   { config, host, reach, placeOf }: PathFacts,
-): Candidate[] | EncryptionLack | 'no-address' {
+): PathCandidate[] | NoEncryptionReason | 'no-address' {
   if (!config.encryption) return 'required-there'
   if (!there.wireguard) return 'required-here'
   if (!config.encryption.isProven(there.wireguard, there.origin)) return 'unproven-key'
@@ -128,7 +128,7 @@ function isAtOtherSite(
   { record, lack, state, current }: Path,
   { here, peers }: PathFacts,
 ): boolean {
-  if (!here || !areApart(here, record) || peers.isAtNextHop(record)) return false
+  if (!here || !areSeparatedByNat(here, record) || peers.isAtNextHop(record)) return false
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: Underlay) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
@@ -145,7 +145,10 @@ const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   !!record.paths?.probePort &&
   bridge !== ''
 
-function wrapReasonOf({ family, record }: Path, { config, hop, reach }: PathFacts): WrapReason {
+function wrapReasonOf(
+  { family, record }: Path,
+  { config, hop, reach }: PathFacts,
+): EncapsulationReason {
   if (reach === 'off-link') return 'behind-router'
   if (hop.address.family !== family) return 'other-family'
   if (config.tunnel?.isAlways) return 'always'

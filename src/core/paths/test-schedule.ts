@@ -6,16 +6,16 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Path } from './path.ts'
-import type { Paths } from './paths.ts'
+import type { PathTable } from './paths.ts'
 
 /**
  * Why a path is tested. `sample`: a routine check. `retry`: the path is degraded. `news`: something has changed.
  * `traffic`: the path is in use. `unanswered`: neither the traffic nor the last test got a reply.
  */
-export type Occasion = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
+export type PathTestReason = 'sample' | 'retry' | 'news' | 'traffic' | 'unanswered'
 
 /** `one-way`: no packet comes back, which may also be normal for the application. */
-export type Flow = 'one-way' | 'both-ways'
+export type TrafficDirection = 'one-way' | 'both-ways'
 
 /** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
@@ -34,10 +34,10 @@ const similarMax = 4
 /** Findings within this interval are treated as one incident, during which each similar path is tested once. */
 const incidentMs = 10_000
 
-export class TestSchedule {
+export class PathTestSchedule {
   readonly #context: Context
   readonly #peers: Peers
-  readonly #paths: Paths
+  readonly #paths: PathTable
   /** All testable paths with the time of their last test, oldest first. */
   readonly #testedAt = new Map<Path, Millis>()
   /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
@@ -47,14 +47,14 @@ export class TestSchedule {
    * settings.
    */
   readonly #wasDegraded = new Set<NodeId>()
-  readonly #due = new Map<Path, Occasion>()
+  readonly #due = new Map<Path, PathTestReason>()
   #sampleAt: Millis = 0
   #samples = 0
   #retryAt: Millis = 0
   #retries = 0
   #incident = { from: 0, until: 0 }
 
-  constructor(context: Context, peers: Peers, paths: Paths) {
+  constructor(context: Context, peers: Peers, paths: PathTable) {
     this.#context = context
     this.#peers = peers
     this.#paths = paths
@@ -91,7 +91,7 @@ export class TestSchedule {
     for (const all of [this.#testedAt, this.#degraded, this.#due]) all.delete(path)
   }
 
-  add(path: Path, occasion: Occasion): void {
+  add(path: Path, occasion: PathTestReason): void {
     if (this.#testedAt.has(path) && this.#due.get(path) !== 'retry') this.#due.set(path, occasion)
   }
 
@@ -99,7 +99,7 @@ export class TestSchedule {
    * Schedules a test for a path with traffic. Only a second failure justifies a dial; otherwise all clients of a host
    * would dial it whenever its agent restarts.
    */
-  carries(path: Path, flow: Flow): void {
+  carries(path: Path, flow: TrafficDirection): void {
     const testedAt = this.#testedAt.get(path)
     if (testedAt === undefined || path.isSilent || this.#due.has(path)) return
     const ageMs = this.#context.now - testedAt
@@ -157,7 +157,7 @@ export class TestSchedule {
   }
 
   /** Returns the next due path that is free, and counts it as tested. */
-  take(isFree: (path: Path) => boolean): readonly [Path, Occasion] | undefined {
+  take(isFree: (path: Path) => boolean): readonly [Path, PathTestReason] | undefined {
     for (const [path, occasion] of this.#due) {
       if (!isFree(path)) continue
       this.#due.delete(path)

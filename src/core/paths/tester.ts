@@ -12,17 +12,17 @@ import type { Prefix } from '../ip/prefix.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { type Candidate, isEncrypted, sharesFate } from './candidates.ts'
-import { changeNote } from './diagnosis.ts'
-import type { Outbox, OutboxWorld } from './outbox.ts'
+import { isEncrypted, type PathCandidate, sharesFate } from './candidates.ts'
+import { pathChangedNote } from './diagnosis.ts'
+import type { PathTestSender, PathTestSenderDeps } from './outbox.ts'
 import type { Path } from './path.ts'
-import { PathTest, type TestPlan, type TestResult, type TestTools } from './path-test.ts'
-import type { Probes, Readiness, Silence } from './probe.ts'
-import type { Occasion, TestSchedule } from './test-schedule.ts'
+import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
+import type { PathSilenceReason, ProbeBatch, ProbeReadiness } from './probe.ts'
+import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
-export interface TesterWorld extends OutboxWorld {
+export interface PathTesterDeps extends PathTestSenderDeps {
   /** Checks whether this host's kernel would send and admit probes of the candidate. */
-  readiness(path: Path, candidate: Candidate): Readiness
+  readiness(path: Path, candidate: PathCandidate): ProbeReadiness
   /** True once the kernel has this host's gateway in the subnet. */
   hasGateway(subnet: Prefix): boolean
   /** True while this host still works on its subnets, routes or devices. */
@@ -48,15 +48,15 @@ const repeatsMax = 8
  * checked if its hosts still have different NAT site numbers.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
-type Passing = keyof typeof lifetimeMs
+type TemporaryCondition = keyof typeof lifetimeMs
 
-export class Tester {
+export class PathTester {
   readonly #context: Context
-  readonly #world: TesterWorld
-  readonly #schedule: TestSchedule
-  readonly #outbox: Outbox
-  readonly tests = new Map<Path, { readonly test: PathTest; readonly occasion: Occasion }>()
-  readonly expiries = new Map<Path, Map<Passing, Millis>>()
+  readonly #deps: PathTesterDeps
+  readonly #schedule: PathTestSchedule
+  readonly #outbox: PathTestSender
+  readonly tests = new Map<Path, { readonly test: PathTest; readonly occasion: PathTestReason }>()
+  readonly expiries = new Map<Path, Map<TemporaryCondition, Millis>>()
   /** Paths that are new or suspect, until their next test ends. */
   readonly awaited = new Set<Path>()
   /** Paths whose last test reached neither the gateway nor the agent. */
@@ -68,28 +68,33 @@ export class Tester {
   #ids = 0
   /** Probes that this host refused to send since the path's last test began. */
   readonly #refusals = new WeakMap<Path, { readonly count: number; readonly error: string }>()
-  readonly #tools: TestTools = {
+  readonly #tools: PathTestDeps = {
     readiness: ({ plan }) => this.readiness(plan.path, plan.candidate),
     probe: ({ id, plan }, sizes) => this.#outbox.probe(plan.path, id, sizes),
     ask: (test) => this.#outbox.ask(test, this.tests.get(test.plan.path)?.occasion),
   }
 
-  constructor(context: Context, world: TesterWorld, schedule: TestSchedule, outbox: Outbox) {
+  constructor(
+    context: Context,
+    deps: PathTesterDeps,
+    schedule: PathTestSchedule,
+    outbox: PathTestSender,
+  ) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#schedule = schedule
     this.#outbox = outbox
   }
 
-  blocked({ node, to }: Probes, error: string): void {
-    const path = this.#world.paths.get(node, to.family)
+  blocked({ node, to }: ProbeBatch, error: string): void {
+    const path = this.#deps.paths.get(node, to.family)
     if (path) this.#refusals.set(path, { count: 1 + (this.#refusals.get(path)?.count ?? 0), error })
   }
 
-  start(plan: TestPlan, occasion: Occasion): void {
+  start(plan: PathTestPlan, occasion: PathTestReason): void {
     const { path, candidate, purpose } = plan
     this.#refusals.delete(path)
-    this.#world.paths.chooseProbeAddresses(path)
+    this.#deps.paths.chooseProbeAddresses(path)
     this.#ids = (this.#ids % 0xffff_ffff) + 1
     this.tests.set(path, {
       test: new PathTest(this.#ids, plan, this.#tools, this.#context.now),
@@ -117,7 +122,7 @@ export class Tester {
     this.#schedule.add(path, 'retry')
   }
 
-  conclude(test: PathTest, result: TestResult, occasion: Occasion): void {
+  conclude(test: PathTest, result: PathTestResult, occasion: PathTestReason): void {
     const { path, candidate, purpose, rest = [] } = test.plan
     this.#context.wake('paths')
     if (purpose === 'try') this.#outbox.sendStep(test, result === 'works' ? 'use' : 'discard')
@@ -135,9 +140,9 @@ export class Tester {
     }
   }
 
-  use(path: Path, candidate: Candidate): void {
+  use(path: Path, candidate: PathCandidate): void {
     const { current: former, isSilent: wasSilent } = path
-    this.#world.paths.change(path, () => path.switchTo(candidate))
+    this.#deps.paths.change(path, () => path.switchTo(candidate))
     this.end(path)
     this.limit(path, 'former')
     this.awaited.add(path)
@@ -145,26 +150,26 @@ export class Tester {
       { path, candidate, purpose: 'check', isJoint: true },
       path.measuredMtu ? 'retry' : 'news',
     )
-    if (former?.id !== candidate.id) this.#context.note(changeNote(path, this.#world.records))
-    this.#spread(path, 'retry', (other) =>
+    if (former?.id !== candidate.id) this.#context.note(pathChangedNote(path, this.#deps.records))
+    this.#testSimilarPaths(path, 'retry', (other) =>
       wasSilent ? other.state === 'silent' : other.better.length > 0,
     )
   }
 
-  fellSilent(path: Path, silence: Silence): void {
+  fellSilent(path: Path, silence: PathSilenceReason): void {
     if (path.isSilent) return this.change(path, { silence })
     this.change(path, { state: 'searching', silence })
     // WireGuard repeats a lost handshake only after 5 s.
     this.limit(path, 'searching', isEncrypted(path.current) ? lifetimeMs.searching : 0)
-    this.#spread(
+    this.#testSimilarPaths(
       path,
       'news',
       (other) => !other.isSilent && sharesFate(other.current, path.current),
     )
   }
 
-  limit(path: Path, condition: Passing, extraMs: Millis = 0): void {
-    const times = this.expiries.get(path) ?? new Map<Passing, Millis>()
+  limit(path: Path, condition: TemporaryCondition, extraMs: Millis = 0): void {
+    const times = this.expiries.get(path) ?? new Map<TemporaryCondition, Millis>()
     this.expiries.set(
       path,
       times.set(condition, this.#context.now + lifetimeMs[condition] + extraMs),
@@ -190,28 +195,28 @@ export class Tester {
   }
 
   change(path: Path, fields: Partial<Path>): void {
-    this.#world.paths.change(path, () => Object.assign(path, fields))
+    this.#deps.paths.change(path, () => Object.assign(path, fields))
   }
 
-  readiness(path: Path, candidate: Candidate): Readiness {
+  readiness(path: Path, candidate: PathCandidate): ProbeReadiness {
     if (this.refusal(path) !== undefined) return 'unable'
-    return this.hasGateway(path) ? this.#world.readiness(path, candidate) : 'unready'
+    return this.hasGateway(path) ? this.#deps.readiness(path, candidate) : 'unready'
   }
 
   hasGateway(path: Path): boolean {
     const subnet = this.ownSubnet(path)
-    return subnet !== undefined && this.#world.hasGateway(subnet)
+    return subnet !== undefined && this.#deps.hasGateway(subnet)
   }
 
   ownSubnet({ family }: Path): Prefix | undefined {
-    return this.#world.paths.subnetOf(family)
+    return this.#deps.paths.subnetOf(family)
   }
 
   /**
    * Repeats an inconclusive check that had a specific reason. Routine sampling would take minutes to return to the
    * path.
    */
-  #repeatIfInconclusive(path: Path, result: TestResult, occasion: Occasion): void {
+  #repeatIfInconclusive(path: Path, result: PathTestResult, occasion: PathTestReason): void {
     const count = 1 + (this.#inconclusive.get(path) ?? 0)
     if ((result !== 'unknown' && result !== 'unable') || count > repeatsMax) {
       this.#inconclusive.delete(path)
@@ -222,19 +227,19 @@ export class Tester {
     }
   }
 
-  #passed(test: PathTest, occasion: Occasion): void {
+  #passed(test: PathTest, occasion: PathTestReason): void {
     const { path, candidate, purpose } = test.plan
     const { isSilent: wasSilent, mtu: before } = path
     this.#unreached.delete(path)
-    this.#world.paths.change(path, () =>
+    this.#deps.paths.change(path, () =>
       path.answered(test.search.largest, test.rttMs, this.#context.now),
     )
     const { mtu, better } = path
     if (this.owed.delete(path) || test.isJoint || wasSilent) this.#outbox.sendStep(test, 'works')
-    if (wasSilent) this.#spread(path, 'news', (other) => other.isSilent)
+    if (wasSilent) this.#testSimilarPaths(path, 'news', (other) => other.isSilent)
     if (mtu !== before) {
-      this.#context.note(changeNote(path, this.#world.records))
-      this.#spread(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
+      this.#context.note(pathChangedNote(path, this.#deps.records))
+      this.#testSimilarPaths(path, mtu > before ? 'retry' : 'news', (other) => other.mtu === before)
       // The other agent must measure its direction too.
       this.start({ path, candidate, purpose: 'check', isJoint: true }, 'news')
     } else if (occasion === 'retry' && purpose === 'check') {
@@ -244,7 +249,11 @@ export class Tester {
     }
   }
 
-  #failed(test: PathTest, result: Exclude<TestResult, 'works'>, occasion: Occasion): void {
+  #failed(
+    test: PathTest,
+    result: Exclude<PathTestResult, 'works'>,
+    occasion: PathTestReason,
+  ): void {
     const { path, candidate } = test.plan
     this.change(path, { blockedBy: this.refusal(path) ?? '' })
     if (result === 'unknown') return
@@ -272,7 +281,7 @@ export class Tester {
   }
 
   /** Tries these candidates in turn, and then a larger MTU. */
-  #improve(path: Path, [candidate, ...rest]: readonly Candidate[]): void {
+  #improve(path: Path, [candidate, ...rest]: readonly PathCandidate[]): void {
     const { current, state, measuredMtu, mtu } = path
     if (candidate) this.start({ path, candidate, purpose: 'try', rest }, 'retry')
     else if (current && state === 'works' && measuredMtu === mtu) {
@@ -280,7 +289,7 @@ export class Tester {
     }
   }
 
-  #spread(path: Path, occasion: Occasion, isAlike: (other: Path) => boolean): void {
+  #testSimilarPaths(path: Path, occasion: PathTestReason, isAlike: (other: Path) => boolean): void {
     this.#outbox.allowDial()
     for (const other of this.#schedule.takeSimilar(path, isAlike)) {
       if (occasion === 'news') this.awaited.add(other)
@@ -293,7 +302,7 @@ export class Tester {
    * have forgotten the relay or been downgraded.
    */
   #giveUp(path: Path): void {
-    if (path.detour) this.#world.paths.change(path, () => path.choose(path.candidates[0]))
+    if (path.detour) this.#deps.paths.change(path, () => path.choose(path.candidates[0]))
     else this.change(path, { state: 'silent' })
   }
 

@@ -4,7 +4,7 @@ import { mixedHash } from '../text/fnv1a.ts'
 import { recordLimits } from './record.ts'
 
 /** Truncates a name that is too long, and appends a hash of the full name. */
-export function nodeNameOf(name: string): string {
+export function shortenNodeName(name: string): string {
   if (name.length <= recordLimits.nameLength) return name
   const end = `-${mixedHash(name).toString(16).padStart(8, '0')}`
   return name.slice(0, recordLimits.nameLength - end.length) + end

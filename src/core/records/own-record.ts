@@ -4,18 +4,18 @@
  */
 
 import type { CoreConfig, TunnelConfig } from '../config.ts'
-import type { OwnState } from '../effect.ts'
+import type { OwnNodeState } from '../effect.ts'
 import { type Address, isLinkLocal } from '../ip/address.ts'
 import { comparePrefixes, type Prefix } from '../ip/prefix.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import {
-  type Body,
   type Entry,
+  type EntryBody,
   type KeyProofs,
   multiaddrOf,
-  type NatPlace,
+  type NatLocation,
   type NodeRecord,
   recordIn,
   recordLimits,
@@ -61,7 +61,7 @@ export class OwnRecord {
   moves: number
   /** Addresses of other hosts that use this node's identity. */
   copies: readonly Address[] = []
-  nat: NatPlace | undefined
+  nat: NatLocation | undefined
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace' | 'isRequired'>
   keys: KeyProofs | undefined
@@ -71,7 +71,7 @@ export class OwnRecord {
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
 
-  constructor(config: CoreConfig, trust: Credentials, restored: OwnState, now: Millis) {
+  constructor(config: CoreConfig, trust: Credentials, restored: OwnNodeState, now: Millis) {
     this.#config = config
     this.#trust = trust
     this.#bootedAtMs = Math.round(now + config.wallOffsetMs)
@@ -121,7 +121,7 @@ export class OwnRecord {
   }
 
   /** The part that must survive a restart. */
-  get state(): Omit<OwnState, 'gateways'> {
+  get state(): Omit<OwnNodeState, 'gateways'> {
     const { credentials } = this.#trust
     return {
       entry: this.#entry,
@@ -134,14 +134,14 @@ export class OwnRecord {
 
   /** The prefixes to announce: those configured or requested, if the certificate allows them. Ascending. */
   get extras(): Prefix[] {
-    return this.#wished.filter((prefix) => this.#trust.mayAnnounce(prefix))
+    return this.#requested.filter((prefix) => this.#trust.mayAnnounce(prefix))
   }
 
   get forbidden(): Prefix[] {
-    return this.#wished.filter((prefix) => !this.#trust.mayAnnounce(prefix))
+    return this.#requested.filter((prefix) => !this.#trust.mayAnnounce(prefix))
   }
 
-  get #wished(): Prefix[] {
+  get #requested(): Prefix[] {
     const all = new Map(this.#config.announce.map((prefix) => [prefix.text, prefix]))
     for (const [text, prefix] of this.#announced) all.set(text, prefix)
     return [...all.values()].sort(comparePrefixes)
@@ -149,7 +149,7 @@ export class OwnRecord {
 
   /** Returns false if the limit is reached. */
   announce(prefix: Prefix): boolean {
-    if (this.#wished.length >= recordLimits.extras && !this.#announced.has(prefix.text))
+    if (this.#requested.length >= recordLimits.extras && !this.#announced.has(prefix.text))
       return false
     this.#announced.set(prefix.text, prefix)
     return true
@@ -206,7 +206,7 @@ export class OwnRecord {
    * Raises the incarnation above that of an entry that this node did not write: an eviction, a record from before its
    * state was restored, or a clone's record. Returns false if the last refutation was too recent.
    */
-  refute({ version }: Body, isTwin: boolean, now: Millis): boolean {
+  refute({ version }: EntryBody, isTwin: boolean, now: Millis): boolean {
     if (now < this.#refuteAgainAt) return false
     this.#raise(Math.max(this.#incarnation, version.incarnation) + 1)
     this.#refutedWith = this.#incarnation
@@ -223,7 +223,7 @@ export class OwnRecord {
   isYoungerThan(twin: NodeRecord): boolean {
     if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
     // Clones may start in the same millisecond. Any tie-break works as long as both sides agree on it.
-    return hopsText(twin.nextHops) < hopsText(this.#uplink.nextHops)
+    return formatAddresses(twin.nextHops) < formatAddresses(this.#uplink.nextHops)
   }
 
   #raise(incarnation: number): void {
@@ -247,5 +247,5 @@ const offerOf = ({ bridge }: CoreConfig, { port, isAlways }: TunnelConfig): Tunn
   hasGateway: bridge !== '',
 })
 
-export const hopsText = (hops: readonly Address[]): string =>
+export const formatAddresses = (hops: readonly Address[]): string =>
   hops.map(({ text }) => text).join(', ')

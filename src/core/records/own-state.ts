@@ -1,11 +1,11 @@
 /** Stores what must survive a restart, and delays replies until that is on the disk. */
 
-import type { Effect, OwnState } from '../effect.ts'
+import type { Effect, OwnNodeState } from '../effect.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
-const patienceMs = 2_000
+const writeTimeoutMs = 2_000
 /** Delay between attempts, because nothing signals that the disk is writable again. */
 const againMs = 5_000
 
@@ -17,19 +17,19 @@ interface Held {
 
 type Reply = Extract<Effect, { type: 'reply' }>
 
-export class OwnStore {
+export class OwnStateStore {
   readonly #context: Context
   readonly #timer: Timer
-  readonly #read: () => OwnState
+  readonly #read: () => OwnNodeState
   /** The state on the disk. */
-  #stored: OwnState
+  #stored: OwnNodeState
   #storedRevision = 0
   #revision = 0
   /** Only one write runs at a time. It covers all changes made before it started. */
-  #writing: { readonly revision: number; readonly own: OwnState } | undefined
+  #writing: { readonly revision: number; readonly own: OwnNodeState } | undefined
   #held: Held[] = []
 
-  constructor(context: Context, stored: OwnState, read: () => OwnState) {
+  constructor(context: Context, stored: OwnNodeState, read: () => OwnNodeState) {
     this.#context = context
     this.#stored = stored
     this.#read = read
@@ -40,7 +40,7 @@ export class OwnStore {
     return this.#storedRevision === this.#revision
   }
 
-  get stored(): OwnState {
+  get stored(): OwnNodeState {
     return this.#stored
   }
 
@@ -53,7 +53,7 @@ export class OwnStore {
   emitOnceStored(reply: Reply): void {
     if (this.isStored) return this.#context.emit(reply)
     this.#held.push({ revision: this.#revision, since: this.#context.now, reply })
-    this.#timer.dueIn(patienceMs)
+    this.#timer.dueIn(writeTimeoutMs)
   }
 
   flush(): void {
@@ -86,8 +86,8 @@ export class OwnStore {
     if (!this.#writing) return this.#context.wake('own-state')
     const error = 'the disk does not answer'
     this.#report(error)
-    this.#failReplies(error, this.#context.now - patienceMs)
-    if (this.#held.length > 0) this.#timer.dueIn(patienceMs)
+    this.#failReplies(error, this.#context.now - writeTimeoutMs)
+    if (this.#held.length > 0) this.#timer.dueIn(writeTimeoutMs)
   }
 
   #report(reason: string): void {

@@ -1,6 +1,12 @@
 /** The connected nodes, and the latest digest of each. */
 
-import { type Address, isAmong, isLinkLocal, isUnroutable, parseAddress } from '../ip/address.ts'
+import {
+  type Address,
+  includesAddress,
+  isLinkLocal,
+  isUnroutable,
+  parseAddress,
+} from '../ip/address.ts'
 import type { Millis } from '../step/rng.ts'
 import { type NodeId, type NodeRecord, portOf } from './record.ts'
 
@@ -106,7 +112,7 @@ export class Peers {
   /** True if the node is connected, and nothing translates its address on the way. */
   isAtNextHop({ origin, nextHops }: NodeRecord): boolean {
     const ip = this.ipOf(origin)
-    return ip !== undefined && isAmong(nextHops, ip)
+    return ip !== undefined && includesAddress(nextHops, ip)
   }
 
   /**

@@ -5,7 +5,7 @@ import type { ProblemReport } from '../event.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import type { Carried } from '../sync-message.ts'
+import type { EntryWithTtl } from '../sync-message.ts'
 import { isListChange, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
@@ -32,7 +32,7 @@ export class RecordCache {
     this.#tombstoneTimer = context.timer('tombstone', () => records.collect(context.now))
   }
 
-  restore({ own, known }: StoredState, isRefused: (carried: Carried) => boolean): void {
+  restore({ own, known }: StoredState, isRefused: (carried: EntryWithTtl) => boolean): void {
     const { config, now } = this.#context
     const records = this.#records
     const ownEntries = own.entry ? [{ entry: own.entry, remainMs: Number.POSITIVE_INFINITY }] : []

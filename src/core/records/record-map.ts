@@ -6,17 +6,17 @@
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { Millis } from '../step/rng.ts'
-import type { Carried, Stamp } from '../sync-message.ts'
+import type { EntryWithTtl, VersionStamp } from '../sync-message.ts'
 import { Digest, textHash } from './digest.ts'
 import {
-  type Body,
   type Claim,
   compareVersions,
   type Entry,
-  type Fence,
+  type EntryBody,
   isSameSite,
   type NodeId,
   type NodeRecord,
+  type PrefixFence,
   type Tombstone,
 } from './record.ts'
 
@@ -24,7 +24,7 @@ import {
  * A prefix's fence (reclaim counter) and the tombstone that raised it. The tombstone is kept as proof even after it
  * expires.
  */
-interface FenceProof extends Fence {
+interface FenceProof extends PrefixFence {
   readonly proof: Entry
 }
 
@@ -40,7 +40,7 @@ export interface RecordChange {
   readonly fences: readonly Prefix[]
 }
 
-export interface Merged {
+export interface MergeResult {
   /** The entry is new or replaced an older one. */
   readonly isNews: boolean
   readonly isFencing: boolean
@@ -57,7 +57,7 @@ export interface RecordMapLimits {
 }
 
 /** A node that has taken over another node's address. */
-export interface Successor {
+export interface AddressSuccessor {
   readonly record: NodeRecord
   readonly at: Address
 }
@@ -70,7 +70,7 @@ const unlimited: RecordMapLimits = {
 
 export class RecordMap {
   readonly #entries = new Map<NodeId, Entry>()
-  readonly #members = new Members()
+  readonly #members = new SortedNodeIds()
   readonly #expiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
   /**
@@ -95,7 +95,7 @@ export class RecordMap {
     this.#limits = limits
   }
 
-  hasRoom(kind: Body['kind']): boolean {
+  hasRoom(kind: EntryBody['kind']): boolean {
     const { nodes, remembered } = this.#limits
     return kind === 'record' ? this.size < nodes : this.tombstones < remembered
   }
@@ -151,7 +151,7 @@ export class RecordMap {
   }
 
   /** Returns the first other node at the same site that has one of the addresses of `former`. */
-  successorOf(former: NodeRecord): Successor | undefined {
+  successorOf(former: NodeRecord): AddressSuccessor | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {
       if (record.origin === origin || !isSameSite(former, record)) continue
@@ -195,7 +195,7 @@ export class RecordMap {
     return this.#entries.values()
   }
 
-  merge({ entry, remainMs }: Carried, now: Millis): Merged {
+  merge({ entry, remainMs }: EntryWithTtl, now: Millis): MergeResult {
     const node = entry.body.origin
     const before = this.#entries.get(node)
     const fences = entry.body.kind === 'tombstone' ? this.#raise(entry, entry.body) : []
@@ -235,11 +235,11 @@ export class RecordMap {
     return next
   }
 
-  stamps(bucket: number): Stamp[] {
+  stamps(bucket: number): VersionStamp[] {
     return [...this.#digest.ids(bucket)].flatMap((id) => this.stamp(id) ?? [])
   }
 
-  stamp(id: string): Stamp | undefined {
+  stamp(id: string): VersionStamp | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { id, version: [fence.fence, 0], hash: '' }
     const entry = this.#entries.get(id as NodeId)
@@ -247,14 +247,14 @@ export class RecordMap {
   }
 
   /** Returns the entry with this id, ready to send. If the id is a prefix, returns the tombstone that last freed it. */
-  carried(id: string, now: Millis): Carried | undefined {
+  carried(id: string, now: Millis): EntryWithTtl | undefined {
     const fence = this.#fences.get(id)
     if (fence) return { entry: fence.proof, remainMs: this.#remainOf(fence.proof, now) }
     const entry = this.#entries.get(id as NodeId)
     return entry && { entry, remainMs: this.#remainOf(entry, now) }
   }
 
-  allCarried(now: Millis): Carried[] {
+  allCarried(now: Millis): EntryWithTtl[] {
     const carried = [...this.#entries.values()].map((entry) => ({
       entry,
       remainMs: this.#remainOf(entry, now),
@@ -294,7 +294,7 @@ export class RecordMap {
     const record = after?.body.kind === 'record' ? after.body : undefined
     if (record) this.#members.add(node)
     else this.#members.delete(node)
-    if (record && isExcluding(record)) this.#excluding.set(node, record)
+    if (record && affectsSubnetChoice(record)) this.#excluding.set(node, record)
   }
 
   #countName(entry: Entry | undefined, by: 1 | -1): void {
@@ -361,18 +361,18 @@ export function supersedes(a: Entry, b: Entry): boolean {
 }
 
 /** True if the record affects which subnets other nodes choose. */
-export const isExcluding = (record: NodeRecord | undefined): boolean =>
+export const affectsSubnetChoice = (record: NodeRecord | undefined): boolean =>
   record !== undefined && record.exclusions.length + record.kept.length > 0
 
-const fenceHash = ({ prefix, fence }: Fence): string => textHash(`${prefix.text}#${fence}`)
+const fenceHash = ({ prefix, fence }: PrefixFence): string => textHash(`${prefix.text}#${fence}`)
 
-const stampOf = ({ body, hash }: Entry): Stamp => ({
+const stampOf = ({ body, hash }: Entry): VersionStamp => ({
   id: body.origin,
   version: [body.version.incarnation, body.version.seqno],
   hash: hash.slice(0, 16),
 })
 
-export class Members {
+export class SortedNodeIds {
   readonly #ids: NodeId[] = []
 
   get all(): readonly NodeId[] {
@@ -380,18 +380,18 @@ export class Members {
   }
 
   add(id: NodeId): void {
-    const place = placeOf(id, this.#ids)
+    const place = sortedIndexOf(id, this.#ids)
     if (this.#ids[place] !== id) this.#ids.splice(place, 0, id)
   }
 
   delete(id: NodeId): void {
-    const place = placeOf(id, this.#ids)
+    const place = sortedIndexOf(id, this.#ids)
     if (this.#ids[place] === id) this.#ids.splice(place, 1)
   }
 }
 
 /** Returns the position of `id` in the sorted list, or where it would be inserted. */
-export function placeOf(id: NodeId, ids: readonly NodeId[]): number {
+export function sortedIndexOf(id: NodeId, ids: readonly NodeId[]): number {
   let low = 0
   let high = ids.length
   while (low < high) {

@@ -13,7 +13,7 @@ export type NodeId = string & { readonly brand: 'NodeId' }
  * Compared by incarnation, then seqno. Only the origin raises them: the incarnation at each start or refutation, the
  * seqno at each change.
  */
-export interface Version {
+export interface RecordVersion {
   readonly incarnation: number
   readonly seqno: number
 }
@@ -29,17 +29,17 @@ export interface Claim {
 }
 
 /** A node's report about a prefix that several nodes claim. */
-export interface Witnessed {
+export interface WitnessReport {
   readonly prefix: Prefix
   /** The node to which the author had long routed the prefix when a rival claimed it. */
   readonly holder: NodeId
 }
 
 /** Why a node does not answer: only its agent is down, its host is silent too, or another node has its address. */
-export type Failing = 'agent-down' | 'host-down' | 'displaced'
+export type NodeFailureState = 'agent-down' | 'host-down' | 'displaced'
 
 /** A report that a monitored node has failed. */
-export interface Observed {
+export interface FailureReport {
   readonly node: NodeId
   /** The failed node's incarnation at the time of the report. A higher incarnation refutes the report. */
   readonly incarnation: number
@@ -48,19 +48,19 @@ export interface Observed {
    * again.
    */
   readonly observer: number
-  readonly state: Failing
+  readonly state: NodeFailureState
 }
 
 /**
  * Assigns addresses in the author's subnet to a node. Needed while containers of a previous holder still use the
  * subnet.
  */
-export interface Award extends AddressList {
+export interface AddressAward extends AddressList {
   /** The owner of the addresses. This is the author itself if its own containers use them. */
   readonly node: NodeId
 }
 
-export interface Fence {
+export interface PrefixFence {
   readonly prefix: Prefix
   readonly fence: number
 }
@@ -87,7 +87,7 @@ export interface PathOffer {
 }
 
 /** The location of a host that is behind NAT, and so cannot be dialled from other sites. */
-export interface NatPlace {
+export interface NatLocation {
   /** The host's external address. For IPv6, the first address of its /64. */
   readonly outside: Address
   /**
@@ -153,7 +153,7 @@ export interface NodeRecord {
   readonly kind: 'record'
   readonly origin: NodeId
   readonly cluster: string
-  readonly version: Version
+  readonly version: RecordVersion
   readonly name: string
   /** The origin's wall clock in ms since 1970 when its agent started. Distinguishes hosts that share an identity. */
   readonly bootedAtMs: number
@@ -168,16 +168,16 @@ export interface NodeRecord {
   /** Parts of the pools that the host cannot route. */
   readonly exclusions: readonly Prefix[]
   /** For each contested prefix, the holder that this node saw before the conflict. Usually empty. */
-  readonly witnessed: readonly Witnessed[]
+  readonly witnessed: readonly WitnessReport[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
-  readonly observed: readonly Observed[]
+  readonly observed: readonly FailureReport[]
   /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
   readonly kept: readonly AddressList[]
   /**
    * The owners of addresses in this node's subnets that a previous holder still uses. At most one list per prefix and
    * node; usually empty.
    */
-  readonly awarded: readonly Award[]
+  readonly awarded: readonly AddressAward[]
   readonly draining: boolean
   readonly software: string
   /** How often the node has settled at new addresses. Absent in records of agents that do not count that. */
@@ -191,7 +191,7 @@ export interface NodeRecord {
   /** Absent in records of agents that do not test paths. */
   readonly paths?: PathOffer
   /** Present only if the host is behind NAT. */
-  readonly nat?: NatPlace
+  readonly nat?: NatLocation
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
   /** Absent without a cluster key, and in records of agents that cannot rotate it. */
@@ -201,7 +201,7 @@ export interface NodeRecord {
   /** Absent in records of older agents that do not support paged lists. */
   readonly lists?: readonly ListHead[]
   /** The lists as plain strings, for older agents that do not support pages. Absent if no such agent exists. */
-  readonly extensions?: readonly ExtensionValue[]
+  readonly extensions?: readonly LegacyListValue[]
   /** The node's certificate as the operator signed it. */
   readonly certificate?: Uint8Array
 }
@@ -211,11 +211,11 @@ export interface Tombstone {
   readonly kind: 'tombstone'
   readonly origin: NodeId
   readonly cluster: string
-  readonly version: Version
+  readonly version: RecordVersion
   readonly reason: 'left' | 'evicted'
   readonly author: NodeId
   /** The new fence (reclaim counter) of each subnet that the origin held. */
-  readonly fences: readonly Fence[]
+  readonly fences: readonly PrefixFence[]
   /**
    * The record that the tombstone replaces, as its origin signed it. `origin`, `version` and `fences` are derived from
    * it.
@@ -224,10 +224,10 @@ export interface Tombstone {
   readonly certificate?: Uint8Array
 }
 
-export type Body = NodeRecord | Tombstone
+export type EntryBody = NodeRecord | Tombstone
 
 /** A signed record or tombstone. `envelope` holds the exact bytes that its author signed. */
-export interface Entry<B extends Body = Body> {
+export interface Entry<B extends EntryBody = EntryBody> {
   readonly body: B
   readonly envelope: Uint8Array
   readonly hash: string
@@ -245,33 +245,33 @@ export const recordIn = (entry: Entry | undefined): NodeRecord | undefined =>
   entry?.body.kind === 'record' ? entry.body : undefined
 
 /** True if two records of a node lead to the same paths. */
-export const isSamePlace = (a: NodeRecord, b: NodeRecord): boolean =>
+export const hasSameUnderlay = (a: NodeRecord, b: NodeRecord): boolean =>
   a === b || placeText(a) === placeText(b)
 
 /** True if the node was added or removed, or its addresses or tunnel settings have changed. */
-export function hasMoved({
+export function hasUnderlayChanged({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
   const was = recordIn(before)
   const is = recordIn(after)
-  return !was || !is || !isSamePlace(was, is)
+  return !was || !is || !hasSameUnderlay(was, is)
 }
 
 /** A record field that holds a list as a single string, for older agents. */
-export interface Extension {
+export interface LegacyListField {
   readonly name: string
   readonly bytesMax: number
 }
 
-export type ExtensionValue = readonly [name: string, text: string]
+export type LegacyListValue = readonly [name: string, text: string]
 
 /**
  * Returns the field's string. An oversized value is treated as absent, because older versions forward values unchecked.
  */
-export function extensionOf(
+export function legacyListOf(
   record: NodeRecord | undefined,
-  { name, bytesMax }: Extension,
+  { name, bytesMax }: LegacyListField,
 ): string | undefined {
   const text = record?.extensions?.find(([each]) => each === name)?.[1]
   return text !== undefined && text.length <= bytesMax ? text : undefined
@@ -334,7 +334,7 @@ export function dialAddresses({ addresses, paths }: NodeRecord): readonly string
 }
 
 /** Signs a body with this node's key. Pure: the same body and key give the same envelope (Ed25519, RFC 8032). */
-export type Seal = <B extends Body>(body: B) => Entry<B>
+export type SignEntry = <B extends EntryBody>(body: B) => Entry<B>
 
 /** Limits that keep a record far below gossipsub's message limit. The decoder rejects larger ones. */
 export const recordLimits = {
@@ -374,9 +374,9 @@ export const versionLimits = {
 /**
  * Increments a fence (reclaim counter), saturating at the maximum. From then on the fence does not distinguish claims.
  */
-export const fenceAbove = (fence: number): number => Math.min(fence + 1, versionLimits.fence)
+export const nextFence = (fence: number): number => Math.min(fence + 1, versionLimits.fence)
 
-export function compareVersions(a: Version, b: Version): number {
+export function compareVersions(a: RecordVersion, b: RecordVersion): number {
   return a.incarnation - b.incarnation || a.seqno - b.seqno
 }
 
@@ -398,7 +398,7 @@ export function tombstoneOf(
     version,
     fences: claims
       .filter(({ state }) => state === 'confirmed')
-      .map(({ prefix, fence }) => ({ prefix, fence: fenceAbove(fence) })),
+      .map(({ prefix, fence }) => ({ prefix, fence: nextFence(fence) })),
     ended,
     ...by,
   }

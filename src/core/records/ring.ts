@@ -1,7 +1,7 @@
 /** Finds a node's neighbours on a ring: a list of nodes in the order of their ids. */
 
 import type { NodeId } from './record.ts'
-import { placeOf } from './record-map.ts'
+import { sortedIndexOf } from './record-map.ts'
 
 /** How many living neighbours to watch on each side. They keep the network connected and watch each other. */
 const ringReach = 2
@@ -9,14 +9,14 @@ const ringReach = 2
 const walkMax = 256
 
 /** Returns the ring neighbours on each side up to the `reach`-th live node, including failed nodes in between. */
-export function spanOf(
+export function ringNeighbours(
   self: NodeId,
   members: readonly NodeId[],
   stands: (node: NodeId) => boolean,
   reach = ringReach,
 ): Set<NodeId> {
   const span = new Set<NodeId>()
-  const place = placeOf(self, members)
+  const place = sortedIndexOf(self, members)
   const isMember = members[place] === self
   const count = members.length
   for (const step of [1, -1]) {

@@ -1,18 +1,24 @@
 /** Derives from the records which hosts can dial each other. A host is hidden if it is behind NAT, otherwise open. */
 
-import { type Address, compareAddresses, isAmong, isLinkLocal, isPrivate } from '../ip/address.ts'
+import {
+  type Address,
+  compareAddresses,
+  includesAddress,
+  isLinkLocal,
+  isPrivate,
+} from '../ip/address.ts'
 import { isSameSite, type NodeId, type NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
 
 /** True if NAT separates the two hosts, so that they cannot use each other's private addresses. */
-export function areApart(a: Place, b: Place): boolean {
-  if (!a.nat) return b.nat !== undefined && areApart(b, a)
+export function areSeparatedByNat(a: Place, b: Place): boolean {
+  if (!a.nat) return b.nat !== undefined && areSeparatedByNat(b, a)
   // Hosts with the same private address are on different networks even if they share a public address, like VMs on two
   // laptops.
-  if (a.nextHops.some((hop) => !isLinkLocal(hop) && isAmong(b.nextHops, hop))) return true
-  return !isSameSite(a, b) && !isAmong(ownAddressesOf(b), a.nat.outside)
+  if (a.nextHops.some((hop) => !isLinkLocal(hop) && includesAddress(b.nextHops, hop))) return true
+  return !isSameSite(a, b) && !includesAddress(ownAddressesOf(b), a.nat.outside)
 }
 
 /**
@@ -20,7 +26,7 @@ export function areApart(a: Place, b: Place): boolean {
  * peer may have observed this, if all public hosts share the host's private network. Returns a public host's address to
  * identify the site, or undefined.
  */
-export function presumedOutside(here: Place, all: readonly Place[]): Address | undefined {
+export function inferExternalAddress(here: Place, all: readonly Place[]): Address | undefined {
   const publicOf = (host: Place) =>
     ownAddressesOf(host).filter((one) => one.family === 4 && !isPrivate(one))
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
@@ -28,7 +34,7 @@ export function presumedOutside(here: Place, all: readonly Place[]): Address | u
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
   // A confirmed NAT counts as remote even at a public host's address, because a guest network may share that address.
   const isRemote = ({ nat }: Place) =>
-    nat && !isPrivate(nat.outside) && (nat.isSeen || !isAmong(entrances, nat.outside))
+    nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
 }
 
@@ -37,7 +43,7 @@ const ownAddressesOf = ({ paths, nextHops }: Place): Address[] => [
   ...nextHops,
 ]
 
-export class Sites {
+export class NatSites {
   readonly #self: NodeId
   readonly #records: RecordMap
   readonly #hidden = new Set<NodeId>()
@@ -117,7 +123,7 @@ export class Sites {
 
   #areApart(...nodes: readonly [NodeId, NodeId]): boolean {
     const [a, b] = this.#places(...nodes)
-    return a !== b && areApart(a, b)
+    return a !== b && areSeparatedByNat(a, b)
   }
 
   /**

@@ -11,12 +11,12 @@ import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 import type { OwnRecord } from './own-record.ts'
-import type { OwnStore } from './own-state.ts'
+import type { OwnStateStore } from './own-state.ts'
 import type { NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 /** The rules for one setting. */
-export interface Stage {
+export interface StagedSettingRules {
   readonly setting: string
   readonly value: string
   /** True if this host is ready for the setting to take full effect. */
@@ -29,7 +29,7 @@ export interface Stage {
 export interface StagedSettingsDeps {
   readonly records: RecordMap
   readonly own: OwnRecord
-  readonly store: OwnStore
+  readonly store: OwnStateStore
   /** Schedules a non-urgent publication of this node's record. */
   publishLater(): void
 }
@@ -46,7 +46,7 @@ export class StagedSettings {
   readonly #timer: Timer
   /** The settings that are in full effect, or will be as soon as that decision is stored. */
   readonly #reached: Set<string>
-  #waiting: Stage[] = []
+  #waiting: StagedSettingRules[] = []
 
   constructor(context: Context, deps: StagedSettingsDeps) {
     const { staged = [] } = context.config
@@ -60,7 +60,7 @@ export class StagedSettings {
    * Registers a setting before the agent starts. Does nothing if the setting is not staged, or is already in full
    * effect.
    */
-  add(stage: Stage): void {
+  add(stage: StagedSettingRules): void {
     const { staged = [] } = this.#context.config
     if (!staged.includes(stage.setting) || this.#reached.has(stage.setting)) return
     this.#waiting.push(stage)
@@ -73,7 +73,7 @@ export class StagedSettings {
   }
 
   /** The part of this node's state that must survive a restart. */
-  get stored(): Pick<OwnStore['stored'], 'inEffect'> {
+  get stored(): Pick<OwnStateStore['stored'], 'inEffect'> {
     return this.#reached.size > 0 ? { inEffect: [...this.#reached] } : {}
   }
 
@@ -127,7 +127,7 @@ export class StagedSettings {
     return !isEqual(before, own.staged)
   }
 
-  #laggards({ setting, canFollow }: Stage): NodeRecord[] {
+  #laggards({ setting, canFollow }: StagedSettingRules): NodeRecord[] {
     const isReady = (record: NodeRecord) =>
       record.staged?.find((each) => each.setting === setting)?.isReady !== false
     return this.#deps.records

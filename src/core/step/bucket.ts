@@ -2,20 +2,20 @@
 
 import type { Millis } from './rng.ts'
 
-export interface Rate {
+export interface TokenRate {
   readonly burst: number
   readonly perMinute: number
 }
 
 const minuteMs = 60_000
 
-export class Bucket {
-  readonly #rate: Rate
+export class TokenBucket {
+  readonly #rate: TokenRate
   #left: number
   #at = Number.NEGATIVE_INFINITY
 
   /** The bucket starts full. */
-  constructor(rate: Rate) {
+  constructor(rate: TokenRate) {
     this.#rate = rate
     this.#left = rate.burst
   }

@@ -11,7 +11,7 @@ import type { Millis, Rng } from './rng.ts'
 import { type Deadlines, Timer } from './timer.ts'
 
 /** The parts that run at the end of a step if they were woken, in this order. */
-export const parts = [
+export const partsInRunOrder = [
   'record',
   'cluster',
   'claims',
@@ -28,9 +28,9 @@ export const parts = [
   'own-state',
 ] as const
 
-export type Part = (typeof parts)[number]
+export type AgentPartName = (typeof partsInRunOrder)[number]
 
-export type Need =
+export type AgentPrecondition =
   /** The other nodes' records have been received, or there are known to be none. */
   | 'cluster'
   /** The kernel's state has been read. */
@@ -65,8 +65,8 @@ export class Context {
   isPurged = false
   readonly #deadlines: Deadlines = new Map()
   readonly #problems: ProblemsByTopic
-  readonly #woken = new Set<Part>()
-  readonly #lacking = new Set<Need>(['cluster', 'kernel', 'uplink'])
+  readonly #woken = new Set<AgentPartName>()
+  readonly #lacking = new Set<AgentPrecondition>(['cluster', 'kernel', 'uplink'])
   #effects: Effect[] = []
   #afterwards: Effect[] = []
 
@@ -120,14 +120,14 @@ export class Context {
 
   // Parts
 
-  wake(...woken: readonly Part[]): void {
+  wake(...woken: readonly AgentPartName[]): void {
     for (const part of woken) this.#woken.add(part)
   }
 
   /** Removes and returns the first part that is scheduled to run. */
-  takeWoken(): Part | undefined {
+  takeWoken(): AgentPartName | undefined {
     if (this.#woken.size === 0) return undefined
-    const next = parts.find((part) => this.#woken.has(part))
+    const next = partsInRunOrder.find((part) => this.#woken.has(part))
     if (next) this.#woken.delete(next)
     return next
   }
@@ -148,15 +148,15 @@ export class Context {
     return this.isInSync ? 'in-sync' : 'joining'
   }
 
-  isMet(need: Need): boolean {
+  isMet(need: AgentPrecondition): boolean {
     return !this.#lacking.has(need)
   }
 
-  markMet(need: Need): void {
+  markMet(need: AgentPrecondition): void {
     if (this.#lacking.delete(need)) this.#readinessChanged()
   }
 
-  markUnmet(need: Need): void {
+  markUnmet(need: AgentPrecondition): void {
     if (this.#lacking.has(need)) return
     this.#lacking.add(need)
     this.#readinessChanged()

@@ -18,7 +18,7 @@ export function memoized<Key extends object, Value>(
 }
 
 /** Like `flatMap`, but ten times faster. That matters in code that visits every container on each change. */
-export function gathered<Item, Part>(
+export function fastFlatMap<Item, Part>(
   items: Iterable<Item>,
   partsOf: (item: Item) => readonly Part[],
 ): Part[] {

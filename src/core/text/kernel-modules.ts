@@ -1,6 +1,6 @@
 /** Explains which modules a kernel lacks, and how to get them. */
 
-export interface Lack {
+export interface MissingModules {
   /**
    * The kernel release, as `uname -r` prints it. It also identifies the host's distribution, even from inside a
    * container.
@@ -9,11 +9,11 @@ export interface Lack {
   readonly modules: readonly string[]
 }
 
-/** Formats the error message for missing modules. `lackIn` parses it again. */
-export const lackText = ({ release, modules }: Lack): string =>
+/** Formats the error message for missing modules. `parseMissingModules` parses it again. */
+export const formatMissingModules = ({ release, modules }: MissingModules): string =>
   `Linux ${release} lacks the ${modules.length > 1 ? 'modules' : 'module'} ${modules.join(', ').replace(/, (?=[^,]+$)/, ' and ')}`
 
-export function lackIn(text: string): Lack | undefined {
+export function parseMissingModules(text: string): MissingModules | undefined {
   const [, release, names] =
     /Linux (\S+) lacks the modules? (\w+(?:(?:, \w+)* (?:and|or) \w+)?)/.exec(text) ?? []
   return release && names ? { release, modules: names.split(/, | and | or /) } : undefined
@@ -23,16 +23,16 @@ export function lackIn(text: string): Lack | undefined {
  * Returns advice for missing modules. It suggests modprobe, which prints why loading fails; the agent cannot see that
  * itself.
  */
-export const lackFix = ({ release, modules }: Lack): string =>
-  `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${installModules(release)}`
+export const missingModulesFix = ({ release, modules }: MissingModules): string =>
+  `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`
 
 /** Returns the fix if `error` names missing modules. `loss` names what does not work without them. */
-export function moduleFix(error: string, loss?: string): string | undefined {
-  const lack = lackIn(error)
-  return lack && `${lackFix(lack)}${loss ? `; until then, ${loss}` : ''}`
+export function moduleFixForError(error: string, loss?: string): string | undefined {
+  const lack = parseMissingModules(error)
+  return lack && `${missingModulesFix(lack)}${loss ? `; until then, ${loss}` : ''}`
 }
 
-export function installModules(release: string): string {
+export function moduleInstallAdvice(release: string): string {
   if (/\.(el|fc)\d/.test(release)) return `run dnf install kernel-modules-extra-${release}`
   // Debian and Raspberry Pi OS have all modules in the kernel's own package.
   if (/-(amd64|arm64)$|-rpi-/.test(release))
@@ -43,7 +43,7 @@ export function installModules(release: string): string {
 }
 
 /** What stops working if each component's kernel module is missing. */
-export const losses = {
+export const missingModuleImpacts = {
   bridge: 'containers have no network',
   masquerade: 'containers do not reach the outside',
   opening: "the host's firewall may drop containers' packets",

@@ -1,10 +1,10 @@
 /** Formats counts and lists for sentences. */
 
-export const counted = (count: number, one: string, many = `${one}s`): string =>
+export const formatCountedNoun = (count: number, one: string, many = `${one}s`): string =>
   `${count} ${count === 1 ? one : many}`
 
 /** Lists at most three names and counts the rest. */
-export function listed(names: readonly string[]): string {
+export function formatShortList(names: readonly string[]): string {
   const shown = names.slice(0, 3).join(', ')
   return names.length > 3 ? `${shown} and ${names.length - 3} more` : shown
 }

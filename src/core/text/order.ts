@@ -1,3 +1,3 @@
 /** Compares strings by code unit, so that the order is the same on every host. */
 
-export const compareTexts = (a: string, b: string): number => Number(a > b) - Number(a < b)
+export const compareStrings = (a: string, b: string): number => Number(a > b) - Number(a < b)

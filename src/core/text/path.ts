@@ -1,7 +1,7 @@
 /** Describes the path to another host. */
 
 /** Formats a path, such as `wrapped to 10.2.0.72 (behind a router)`. */
-export function pathText({
+export function describePath({
   endpoint,
   wrapped,
   relay,

@@ -4,25 +4,25 @@ import { randomBytes } from 'node:crypto'
 import { hasNetAdmin } from '../../adapters/host/abilities.ts'
 import { readBootId } from '../../adapters/host/boot.ts'
 import { isPortTaken } from '../../adapters/host/listening.ts'
-import { openAdmission } from '../../adapters/store/admission.ts'
+import { loadAdmissionConfig } from '../../adapters/store/admission.ts'
 import { readIdentity } from '../../adapters/store/identity.ts'
-import { readStored } from '../../adapters/store/store.ts'
+import { readStoredState } from '../../adapters/store/store.ts'
 import { StoreError } from '../../adapters/store/store-error.ts'
 import { readWireguardSecret } from '../../adapters/store/wireguard-secret.ts'
-import { isAnswered } from '../../api/socket.ts'
-import { fail } from '../../cli/session.ts'
+import { hasListener } from '../../api/socket.ts'
+import { reportFailure } from '../../cli/session.ts'
 import type { Config } from '../../config/derived.ts'
 import { version } from '../../config/version.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import { counted } from '../../core/text/listed.ts'
-import { printable } from '../../core/text/printable.ts'
+import { formatCountedNoun } from '../../core/text/listed.ts'
+import { toPrintable } from '../../core/text/printable.ts'
 import type { Store } from '../../ports/store.ts'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
-import { wireguardKeyOf } from '../../wire/wireguard-key.ts'
+import { deriveWireguardKey } from '../../wire/wireguard-key.ts'
 import { ClusterKeys } from '../cluster-keys.ts'
 import type { LoadedFeatures } from '../feature.ts'
-import type { CoreParts } from '../wiring.ts'
+import type { CoreDeps } from '../wiring.ts'
 import { runTrial, type TrialResult } from './trial.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
@@ -35,19 +35,19 @@ export async function dryRun(
     const stored = await readIdentity(config.stateDir)
     const keys = stored ?? keyPairFromSeed(randomBytes(32))
     const snapshot = {
-      ...(stored ? await readStored(config.stateDir, keys.id) : nothing),
+      ...(stored ? await readStoredState(config.stateDir, keys.id) : nothing),
       // The individual leases do not matter here.
       leases: { leases: [], resting: [] },
     }
-    const admission = await openAdmission({ config, keys, stored: snapshot.own })
+    const admission = await loadAdmissionConfig({ config, keys, stored: snapshot.own })
     if (typeof admission === 'string') {
-      return fail(options, 'usage', admission)
+      return reportFailure(options, 'usage', admission)
     }
-    const isRunning = await isAnswered(config.socket)
+    const isRunning = await hasListener(config.socket)
     const refusals = await refusalsOf(config, isRunning)
     const secret =
       config.encryption && ((await readWireguardSecret(config.stateDir)) ?? randomBytes(32))
-    const wireguardKey = secret && wireguardKeyOf(secret, keys.id)
+    const wireguardKey = secret && deriveWireguardKey(secret, keys.id)
     const discovers = features.hooks.some(({ discovery }) => discovery)
     const parts = {
       features,
@@ -75,7 +75,11 @@ export async function dryRun(
     for (const refusal of refusals) console.error(`starling: ${refusal}`)
     return refusals.length === 0 ? 0 : 1
   } catch (error) {
-    return fail(options, error instanceof StoreError ? error.code : 'internal', reasonOf(error))
+    return reportFailure(
+      options,
+      error instanceof StoreError ? error.code : 'internal',
+      errorMessageOf(error),
+    )
   }
 }
 
@@ -132,7 +136,7 @@ interface Plan {
 }
 
 function planOf(
-  { config, snapshot, features }: CoreParts,
+  { config, snapshot, features }: CoreDeps,
   { view, heard, commands }: TrialResult,
 ): Plan {
   const body = snapshot.own.entry?.body
@@ -167,10 +171,10 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
     ...(agentRuns
       ? ['# An agent runs here. A restart with this configuration would change this:']
       : []),
-    `# ${answerText[plan.heard]}; ${counted(nodes, 'other node')} known.`,
+    `# ${answerText[plan.heard]}; ${formatCountedNoun(nodes, 'other node')} known.`,
     ...(subnetLines.length > 0 ? subnetLines : ['# It would claim nothing.']),
     ...problems.map(({ code, message, mend: fix }) =>
-      printable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),
+      toPrintable(`# Problem: ${message} [${code}]${fix === '' ? '' : ` -> ${fix}`}`),
     ),
     ...(commands.length > 0 ? commands : ['# Nothing would change.']),
   ]

@@ -1,24 +1,24 @@
 /** Runs the agent's core with the host's real state, and with ports that only record what they would do. */
 
 import { randomBytes } from 'node:crypto'
-import { programFirewall } from '../../adapters/firewall/firewall.ts'
-import { listeningTransport } from '../../adapters/libp2p/listener.ts'
+import { createFirewall } from '../../adapters/firewall/firewall.ts'
+import { createListenOnlyTransport } from '../../adapters/libp2p/listener.ts'
 import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
 import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
 import type { StoredState } from '../../core/effect.ts'
-import type { Event, Neighbour } from '../../core/event.ts'
+import type { DiscoveredHost, Event } from '../../core/event.ts'
 import { firewallName } from '../../core/text/device-names.ts'
 import type { AgentView } from '../../core/view.ts'
-import { until } from '../../ports/clock.ts'
+import { pollUntil } from '../../ports/clock.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { systemClock } from '../../ports/system-clock.ts'
-import { noTraffic } from '../../ports/traffic.ts'
+import { emptyTrafficCounters } from '../../ports/traffic.ts'
 import { EffectRunner } from '../../runtime/effect-runner.ts'
 import { EventLoop } from '../../runtime/event-loop.ts'
 import { keyPairFromSeed } from '../../wire/signature.ts'
 import {
-  type CoreParts,
+  type CoreDeps,
   coreConfig,
   discoveryOf,
   netlinkOptions,
@@ -35,14 +35,14 @@ export interface TrialResult {
 const pollMs = 50
 const calmMs = 700
 /** How long after joining to wait for a subnet before giving up. */
-const patienceMs = 6_000
+const claimTimeoutMs = 6_000
 
 /** Runs the core until it settles. If `isRunning` is set, the agent on this host may also be queried as a peer. */
 export async function runTrial(
-  parts: CoreParts & { readonly isRunning: boolean },
+  deps: CoreDeps & { readonly isRunning: boolean },
   stop: AbortSignal,
 ): Promise<TrialResult> {
-  const { config, keys, snapshot, admission, isRunning } = parts
+  const { config, keys, snapshot, admission, isRunning } = deps
   const asks = admission.mode !== 'signed'
   const commands = new Map<string, string>()
   let changedAt = systemClock.now()
@@ -54,7 +54,7 @@ export async function runTrial(
     changedAt = systemClock.now()
   }
 
-  const core = { ...coreConfig(parts), hasInventory: false }
+  const core = { ...coreConfig(deps), hasInventory: false }
   const agent = new Agent(
     asks ? core : { ...core, seeded: false, discovers: false },
     snapshot,
@@ -64,16 +64,16 @@ export async function runTrial(
   const kernel: Kernel = new DryRunKernel(netlinkOptions(config, keys.id), (line, isUndone) =>
     isUndone ? void commands.delete(line) : record(line, line),
   )
-  const firewall = programFirewall({
-    ownTables: parts.features.ownTables,
+  const firewall = createFirewall({
+    ownTables: deps.features.ownTables,
     name: firewallName(config.protocol),
     clock: systemClock,
     // Key each script by its first line, which names the table or chain, so that only the latest script for it is kept.
     write: async (words, input = '') =>
       record([...words, input.split('\n')[0]].join(' '), commandText(words, input)),
   })
-  const options = transportOptions(parts, agent, noTraffic())
-  const transport = listeningTransport(
+  const options = transportOptions(deps, agent, emptyTrafficCounters())
+  const transport = createListenOnlyTransport(
     libp2pTransport({
       ...options,
       // A temporary identity, which no other node knows.
@@ -85,7 +85,7 @@ export async function runTrial(
     }),
     keys.id,
   )
-  const discovery = asks ? discoveryOf(parts, { ...options, port: undefined }) : undefined
+  const discovery = asks ? discoveryOf(deps, { ...options, port: undefined }) : undefined
   const deliver = (event: Event): void => loop.push(event)
   const runner = new EffectRunner({
     clock: systemClock,
@@ -124,7 +124,7 @@ export async function runTrial(
     if (ended || failure !== undefined || stop.aborted) return true
     // Stop if the join is on hold, because the agent would wait indefinitely.
     if (join.state !== 'in-sync') return join.state === 'held'
-    if (now - join.at >= patienceMs) return true
+    if (now - join.at >= claimTimeoutMs) return true
     return convergence.claimed && convergence.kernelEqual && now - changedAt >= calmMs
   }
   try {
@@ -133,7 +133,7 @@ export async function runTrial(
     if (asks && config.seeds.length === 0) transport.seek(remembered(snapshot))
     discovery?.start(deliver)
     deliver({ type: 'started' })
-    await until(systemClock, isOver, { everyMs: pollMs })
+    await pollUntil(systemClock, isOver, { everyMs: pollMs })
   } finally {
     loop.close()
     await Promise.allSettled([discovery?.stop(), transport.stop(), kernel.stop()])
@@ -152,7 +152,7 @@ const commandText = (words: readonly string[], input: string): string =>
 const rememberedMax = 16
 
 /** Returns the addresses of previously known nodes, which an agent without seeds dials if `dialNetworks` allows it. */
-function remembered({ known }: StoredState): Neighbour[] {
+function remembered({ known }: StoredState): DiscoveredHost[] {
   const addresses = known.flatMap(({ entry: { body } }) =>
     body.kind === 'record' ? body.addresses : [],
   )

@@ -3,28 +3,32 @@
 import { dirname, join } from 'node:path'
 import { hostContainers } from '../../adapters/host/containers.ts'
 import { listenOnSocket } from '../../api/socket.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import type { Own } from './feature.ts'
-import { keepNetwork } from './kept-network.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import type { CniSettings } from './feature.ts'
+import { maintainCniNetwork } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
 import { followPodman } from './podman-states.ts'
-import { cniSocketBeside, unusualCniSocket } from './socket-path.ts'
+import { cniSocketPathFor, nonDefaultCniSocket } from './socket-path.ts'
 
-export async function start(context: DaemonContext<Own>): Promise<Running> {
+export async function start(context: DaemonContext<CniSettings>): Promise<RunningFeature> {
   const { socket, cniConfDir: confDir, cniBinDir: binDir } = context.config
   const listener = await listenForCni({
     ...context,
-    listen: (server) => listenOnSocket(server, cniSocketBeside(socket), '--socket', 0o600),
+    listen: (server) => listenOnSocket(server, cniSocketPathFor(socket), '--socket', 0o600),
     queue: join(dirname(socket), 'del'),
     containers: hostContainers,
     dns: context.offers.dns,
     startGate: context.offers.startGate,
   })
-  const places = confDir !== undefined && { confDir, binDir, cniSocket: unusualCniSocket(socket) }
+  const places = confDir !== undefined && {
+    confDir,
+    binDir,
+    cniSocket: nonDefaultCniSocket(socket),
+  }
   const all = [
     listener,
     followPodman(context),
-    ...(places ? [keepNetwork({ ...context, places })] : []),
+    ...(places ? [maintainCniNetwork({ ...context, places })] : []),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }
 }

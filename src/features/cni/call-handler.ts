@@ -6,22 +6,38 @@
  * released.
  */
 
-import { type Attachment, attachmentKey, isFound, type Lease } from '../../core/addresses/lease.ts'
-import { isBlind, serviceProblem } from '../../core/addresses/readiness.ts'
+import {
+  type Attachment,
+  attachmentKey,
+  isPlaceholderLease,
+  type Lease,
+} from '../../core/addresses/lease.ts'
+import { areLeasesUnreadable, findReadinessProblem } from '../../core/addresses/readiness.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Containers } from '../../ports/containers.ts'
-import type { Operator } from '../../ports/operator.ts'
+import type { ContainerInspector } from '../../ports/containers.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 import type { DnsServer, StartGate } from '../offers.ts'
-import type { Answer, Caller } from './caller.ts'
+import type { PluginConnection, PluginResponse } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
 import { withPodmanLabels } from './podman-labels.ts'
-import { difference, lossAmong, resultText, unusedLeases, withDnsText } from './wire/answers.ts'
-import { type Call, parseCall } from './wire/call.ts'
-import { areDifferent, type CallTime, type HostTime, isNewer } from './wire/call-time.ts'
-import { Failure, failureText, refusal } from './wire/failure.ts'
-import { versionIn } from './wire/netconf.ts'
+import {
+  checkAgainstPrevResult,
+  checkForLostAddress,
+  formatAddResult,
+  formatResultWithDns,
+  unusedLeases,
+} from './wire/answers.ts'
+import { type CniCall, parseCall } from './wire/call.ts'
+import {
+  areDifferentNamespaces,
+  type CallTime,
+  type HostTime,
+  isLeaseNewerThanCall,
+} from './wire/call-time.ts'
+import { CniFailure, formatCniFailure, toCniFailure } from './wire/failure.ts'
+import { responseVersionOf } from './wire/netconf.ts'
 import {
   type AddRequest,
   type CheckRequest,
@@ -30,11 +46,11 @@ import {
   type GcRequest,
   parseRequest,
 } from './wire/request.ts'
-import { wrongLength } from './wire/requested.ts'
+import { checkPrefixLengths } from './wire/requested.ts'
 
-const done: Answer = { exitCode: 0, text: '' }
+const done: PluginResponse = { exitCode: 0, text: '' }
 
-interface Adding {
+interface PendingAdd {
   readonly uptimeMs: number
   /** True once the DELs queued on disk have been executed, so that this ADD may proceed. */
   isReady: boolean
@@ -43,9 +59,9 @@ interface Adding {
   readonly deleted: PromiseWithResolvers<false>
 }
 
-export interface CallHandlerHost {
-  readonly operator: Operator
-  readonly containers: Containers
+export interface CniCallHandlerDeps {
+  readonly operator: AgentControl
+  readonly containers: ContainerInspector
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
   readonly startGate?: StartGate | undefined
   readonly clock: Clock
@@ -54,20 +70,20 @@ export interface CallHandlerHost {
   readonly queue: string
 }
 
-export class CallHandler {
-  readonly #host: CallHandlerHost
+export class CniCallHandler {
+  readonly #deps: CniCallHandlerDeps
   readonly #queue: DelQueue
-  readonly #turns = new KeyedTurns()
+  readonly #turns = new KeyedMutex()
   /** The ADDs in progress, by attachment key. */
-  readonly #adding = new Map<string, Set<Adding>>()
+  readonly #adding = new Map<string, Set<PendingAdd>>()
   /** The time since which the agent has been unable to serve containers. */
   #unservedSince: Millis | undefined
   /** The attachments of rolled-back ADDs whose leases still have to be released. */
   readonly #undone = new Map<string, Attachment>()
 
-  constructor(host: CallHandlerHost) {
-    this.#host = host
-    this.#queue = new DelQueue(host.queue, (body) => this.#late(body))
+  constructor(deps: CniCallHandlerDeps) {
+    this.#deps = deps
+    this.#queue = new DelQueue(deps.queue, (body) => this.#runQueuedDel(body))
   }
 
   /** Retries pending rollbacks and executes the queued DELs. Rejects if the queue directory cannot be read. */
@@ -83,17 +99,17 @@ export class CallHandler {
   }
 
   /** Handles one call. If no response is sent, the plugin behaves as if no agent were running. */
-  async serve(body: Uint8Array, caller: Caller): Promise<unknown> {
+  async serve(body: Uint8Array, caller: PluginConnection): Promise<unknown> {
     const call = parseCall(body)
     if (!call) return
     const request = parseRequest(call)
-    if (request instanceof Failure) return caller.answer(failed(request, call))
+    if (request instanceof CniFailure) return caller.answer(failed(request, call))
     switch (request.type) {
       case 'add':
         return this.#add(request, call, caller)
       case 'dns': {
-        const ours = this.#host.dns?.settingsFor(this.#held(request.attachment))
-        return caller.answer({ exitCode: 0, text: withDnsText(request.result, ours) })
+        const ours = this.#deps.dns?.settingsFor(this.#held(request.attachment))
+        return caller.answer({ exitCode: 0, text: formatResultWithDns(request.result, ours) })
       }
       case 'del':
         return this.#del(request, call, caller)
@@ -111,20 +127,20 @@ export class CallHandler {
 
   /**
    * Returns the failure that STATUS should report, if any. A temporary problem is reported only once it has lasted
-   * `lastingMs`.
+   * `toleratedOutageMs`.
    */
-  #statusFailure(): Failure | undefined {
-    const found = serviceProblem(this.#host.operator.view())
-    const now = this.#host.clock.now()
+  #statusFailure(): CniFailure | undefined {
+    const found = findReadinessProblem(this.#deps.operator.view())
+    const now = this.#deps.clock.now()
     const since = this.#unservedSince ?? now
     this.#unservedSince = found && since
-    if (!found || (found.isTemporary && now - since < lastingMs)) return undefined
-    return new Failure('unavailable', found.reason)
+    if (!found || (found.isTemporary && now - since < toleratedOutageMs)) return undefined
+    return new CniFailure('unavailable', found.reason)
   }
 
-  async #add(request: AddRequest, call: Call, caller: Caller): Promise<unknown> {
+  async #add(request: AddRequest, call: CniCall, caller: PluginConnection): Promise<unknown> {
     const key = attachmentKey(request.attachment)
-    const mine: Adding = {
+    const mine: PendingAdd = {
       uptimeMs: callTimeOf(call).uptimeMs,
       isReady: false,
       isDeleted: false,
@@ -148,21 +164,21 @@ export class CallHandler {
 
   async #addInTurn(
     request: AddRequest,
-    call: Call,
-    { caller, mine, key }: { caller: Caller; mine: Adding; key: string },
+    call: CniCall,
+    { caller, mine, key }: { caller: PluginConnection; mine: PendingAdd; key: string },
   ): Promise<void> {
     if (this.#isGivenUp(caller, callTimeOf(call)) || mine.isDeleted) return
     this.#undone.delete(key)
     const former = this.#held(request.attachment)
     // Detect a new container that reuses the id of a container for which no DEL ever arrived.
-    const isAnother = former.some(({ witness }) => areDifferent(witness, request.witness))
+    const isAnother = former.some(({ witness }) => areDifferentNamespaces(witness, request.witness))
     const granted =
       isAnother && !(await this.#release(request.attachment))
         ? failed(unfinished, call)
         : await this.#allocate(request, isAnother ? former : [], call)
     const refused =
-      granted.exitCode === 0 && (await this.#host.startGate?.(this.#held(request.attachment)))
-    const answer = refused ? failed(new Failure('tryLater', refused), call) : granted
+      granted.exitCode === 0 && (await this.#deps.startGate?.(this.#held(request.attachment)))
+    const answer = refused ? failed(new CniFailure('tryLater', refused), call) : granted
     const isDelivered =
       !mine.isDeleted && (await Promise.race([caller.answer(answer), mine.deleted.promise]))
     // Roll back only leases that this ADD created. Existing leases belong to an earlier ADD, whose container uses them.
@@ -172,28 +188,32 @@ export class CallHandler {
   }
 
   /** Allocates the leases for an ADD. Reuses the addresses of the `former` leases where possible. */
-  async #allocate(request: AddRequest, former: readonly Lease[], call: Call): Promise<Answer> {
+  async #allocate(
+    request: AddRequest,
+    former: readonly Lease[],
+    call: CniCall,
+  ): Promise<PluginResponse> {
     const { id } = request.attachment
-    const isolates = this.#host.startGate !== undefined
+    const isolates = this.#deps.startGate !== undefined
     const described = request.isPodman ? await withPodmanLabels(request, { id, isolates }) : request
-    if (described instanceof Failure) return failed(described, call)
+    if (described instanceof CniFailure) return failed(described, call)
     const { attachment, name, naming, workload, witness, mac, conf } = described
-    const subnets = this.#host.operator.view().ipam.subnets.map(({ prefix }) => prefix)
-    const wrong = wrongLength(request.asked, subnets)
+    const subnets = this.#deps.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+    const wrong = checkPrefixLengths(request.requested, subnets)
     if (wrong) return failed(wrong, call)
-    const asked = request.asked.map(({ address }) => address)
+    const requested = request.requested.map(({ address }) => address)
     const again = former
       .filter(({ subnet }) => subnets.some(({ text }) => text === subnet.text))
       .map(({ address }) => address)
-      .filter(({ family }) => !asked.some((each) => each.family === family))
-    const addresses = [...asked, ...again]
-    const result = await this.#host.operator.command({
+      .filter(({ family }) => !requested.some((each) => each.family === family))
+    const addresses = [...requested, ...again]
+    const result = await this.#deps.operator.command({
       type: 'allocate',
       request: { attachment, name, naming, workload, addresses, families: 'served', witness, mac },
     })
-    if (!result.ok) return failed(refusal(result), call)
+    if (!result.ok) return failed(toCniFailure(result), call)
     const { leases = [] } = result
-    return { exitCode: 0, text: resultText(leases, conf, this.#host.dns?.settingsFor(leases)) }
+    return { exitCode: 0, text: formatAddResult(leases, conf, this.#deps.dns?.settingsFor(leases)) }
   }
 
   async #undo(key: string, attachment: Attachment): Promise<void> {
@@ -201,11 +221,11 @@ export class CallHandler {
     if (await this.#release(attachment)) this.#undone.delete(key)
   }
 
-  async #del(request: DelRequest, call: Call, caller: Caller): Promise<void> {
+  async #del(request: DelRequest, call: CniCall, caller: PluginConnection): Promise<void> {
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = callTimeOf(call)
-    this.#deliveredUntil(key, moment.uptimeMs)
+    this.#cancelAddsUntil(key, moment.uptimeMs)
     const isReleased = await this.#turns.take(key, async () => {
       // Skip a stale DEL: the plugin has timed out, and the runtime has recreated the container since.
       if (this.#isGivenUp(caller, moment) && this.#isNewer(attachment, moment)) return true
@@ -217,15 +237,16 @@ export class CallHandler {
   }
 
   /** Executes a stored DEL. Resolves with the attachment's key if it must be tried again later. */
-  async #late(body: Buffer): Promise<string | undefined> {
+  async #runQueuedDel(body: Buffer): Promise<string | undefined> {
     const call = parseCall(body)
     const request = call && parseRequest(call)
-    if (!call || !request || request instanceof Failure || request.type !== 'del') return undefined
+    if (!call || !request || request instanceof CniFailure || request.type !== 'del')
+      return undefined
     const { attachment } = request
     const key = attachmentKey(attachment)
     const moment = callTimeOf(call)
     // An ADD in the same millisecond counts as later than the queued DEL.
-    this.#deliveredUntil(key, moment.uptimeMs - 1)
+    this.#cancelAddsUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
     // Drop the DEL if a later ADD is in progress. That keeps the ADD's leases, and avoids waiting for its plugin.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
@@ -236,7 +257,7 @@ export class CallHandler {
   }
 
   /** Cancels the ADDs that started at or before `uptimeMs`, without waiting for their plugins. */
-  #deliveredUntil(key: string, uptimeMs: number): void {
+  #cancelAddsUntil(key: string, uptimeMs: number): void {
     for (const adding of this.#adding.get(key) ?? []) {
       if (adding.uptimeMs > uptimeMs) continue
       adding.isDeleted = true
@@ -244,17 +265,20 @@ export class CallHandler {
     }
   }
 
-  #check(request: CheckRequest, call: Call): Answer {
-    const view = this.#host.operator.view()
-    if (isBlind(view)) return done
+  #check(request: CheckRequest, call: CniCall): PluginResponse {
+    const view = this.#deps.operator.view()
+    if (areLeasesUnreadable(view)) return done
     const leases = view.ipam.of(request.attachment)
-    return answerOf(lossAmong(leases, view) ?? difference(leases, request.previous), call)
+    return answerOf(
+      checkForLostAddress(leases, view) ?? checkAgainstPrevResult(leases, request.previous),
+      call,
+    )
   }
 
   async #gc(request: GcRequest, call: CallTime): Promise<void> {
-    const now = this.#host.now()
-    const leases = unusedLeases(request, this.#host.operator.view().ipam.leases(), call, now)
-    const answers = await this.#host.containers.inspect(
+    const now = this.#deps.now()
+    const leases = unusedLeases(request, this.#deps.operator.view().ipam.leases(), call, now)
+    const answers = await this.#deps.containers.inspect(
       leases.map(({ address, witness: { path, inode } }) => ({ address, path, inode })),
     )
     await Promise.all(
@@ -279,17 +303,17 @@ export class CallHandler {
    * Whether the plugin has stopped waiting. Checks the call's age too, because an agent that was suspended reads old
    * calls before it sees that their connections are closed.
    */
-  #isGivenUp(caller: Caller, { uptimeMs }: CallTime): boolean {
-    return caller.isGone || this.#host.now().uptimeMs - uptimeMs > pluginMs
+  #isGivenUp(caller: PluginConnection, { uptimeMs }: CallTime): boolean {
+    return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs
   }
 
   #held(attachment: Attachment): readonly Lease[] {
-    return this.#host.operator.view().ipam.of(attachment)
+    return this.#deps.operator.view().ipam.of(attachment)
   }
 
   #isNewer(attachment: Attachment, call: CallTime): boolean {
-    const now = this.#host.now()
-    return this.#held(attachment).some((lease) => isNewer(lease, call, now))
+    const now = this.#deps.now()
+    return this.#held(attachment).some((lease) => isLeaseNewerThanCall(lease, call, now))
   }
 
   /**
@@ -297,15 +321,15 @@ export class CallHandler {
    * lost its state has rediscovered.
    */
   async #end({ attachment, previous }: DelRequest): Promise<boolean> {
-    const { ipam } = this.#host.operator.view()
-    const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isFound)
+    const { ipam } = this.#deps.operator.view()
+    const found = previous.flatMap((address) => ipam.at(address) ?? []).filter(isPlaceholderLease)
     const all = [attachment, ...found.map((lease) => lease.attachment)]
     const answers = await Promise.all(all.map((each) => this.#release(each)))
     return answers.every((isReleased) => isReleased)
   }
 
   async #release(attachment: Attachment): Promise<boolean> {
-    const { ok } = await this.#host.operator.command({
+    const { ok } = await this.#deps.operator.command({
       type: 'release',
       attachment,
       address: undefined,
@@ -317,23 +341,23 @@ export class CallHandler {
 const pluginMs = 2_000
 
 /** How long a temporary problem is tolerated. `starling-ipam` tolerates an unresponsive agent for the same time. */
-const lastingMs = 60_000
+const toleratedOutageMs = 60_000
 
-const unfinished = new Failure(
+const unfinished = new CniFailure(
   'tryLater',
   'an earlier DEL of this container and interface is not finished: the agent waits for its disk',
 )
 
-const failed = (failure: Failure, call: Call): Answer => ({
+const failed = (failure: CniFailure, call: CniCall): PluginResponse => ({
   exitCode: 1,
-  text: failureText(failure, versionIn(call.config)),
+  text: formatCniFailure(failure, responseVersionOf(call.config)),
 })
 
-const answerOf = (failure: Failure | undefined, call: Call): Answer =>
+const answerOf = (failure: CniFailure | undefined, call: CniCall): PluginResponse =>
   failure ? failed(failure, call) : done
 
 /** Runs tasks with the same key one after the other, in order. */
-export class KeyedTurns {
+export class KeyedMutex {
   readonly #last = new Map<string, Promise<unknown>>()
 
   /** Starts `work` when all earlier tasks of the key have ended, even if they failed. */

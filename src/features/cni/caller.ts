@@ -6,12 +6,12 @@ import type { Socket } from 'node:net'
 import type { Clock } from '../../ports/clock.ts'
 import { callBytesMax } from './wire/call.ts'
 
-export interface Answer {
+export interface PluginResponse {
   readonly exitCode: 0 | 1
   readonly text: string
 }
 
-export class Caller {
+export class PluginConnection {
   readonly #socket: Socket
   readonly #gone = Promise.withResolvers<false>()
   readonly #receipt = Promise.withResolvers<true>()
@@ -62,7 +62,7 @@ export class Caller {
    * Sends the response. Resolves with true once the plugin confirms passing it to the runtime, or with false if the
    * plugin exits first.
    */
-  answer({ exitCode, text }: Answer): Promise<boolean> {
+  answer({ exitCode, text }: PluginResponse): Promise<boolean> {
     const length = Buffer.byteLength(text)
     const frame = Buffer.alloc(answerHeadBytes + length)
     frame.writeUInt8(exitCode)

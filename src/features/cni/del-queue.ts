@@ -3,14 +3,14 @@
 import { readdirSync, statSync } from 'node:fs'
 import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { sharedRun } from '../../ports/shared-run.ts'
-import { unlessAbsent } from '../../ports/thrown.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
+import { ignoreMissingFile } from '../../ports/thrown.ts'
 import { callBytesMax } from './wire/call.ts'
 
 export class DelQueue {
   readonly #directory: string
   readonly #execute: (body: Buffer) => Promise<string | undefined>
-  readonly #executeAll = sharedRun(() => this.#all())
+  readonly #executeAll = coalesceRuns(() => this.#all())
 
   /** `execute` resolves with a key if the DEL must be tried again later. */
   constructor(directory: string, execute: (body: Buffer) => Promise<string | undefined>) {
@@ -30,7 +30,7 @@ export class DelQueue {
   }
 
   async #all(): Promise<ReadonlySet<string>> {
-    const names = (await readdir(this.#directory).catch(unlessAbsent)) ?? []
+    const names = (await readdir(this.#directory).catch(ignoreMissingFile)) ?? []
     // Run the DELs concurrently, so that their disk writes are batched.
     const left = await Promise.all(
       names.map((name) => (name.startsWith('.') ? this.#sweep(name) : this.#one(name))),
@@ -55,8 +55,9 @@ export class DelQueue {
   /** Removes incomplete files of killed plugins. */
   async #sweep(name: string): Promise<undefined> {
     const path = join(this.#directory, name)
-    const stats = await stat(path).catch(unlessAbsent)
-    if (stats && Date.now() - stats.mtimeMs > leftAfterMs) await unlink(path).catch(unlessAbsent)
+    const stats = await stat(path).catch(ignoreMissingFile)
+    if (stats && Date.now() - stats.mtimeMs > leftAfterMs)
+      await unlink(path).catch(ignoreMissingFile)
     return undefined
   }
 }

@@ -1,19 +1,19 @@
 /** Gives addresses to the containers of CNI runtimes. */
 
-import { grouped, maybe } from '../../config/field.ts'
-import { absolutePath } from '../../config/parsers.ts'
-import { feature } from '../feature.ts'
+import { groupSettings, optionalSetting } from '../../config/field.ts'
+import { absolutePathParser } from '../../config/parsers.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-const settings = grouped('Process', {
-  cniConfDir: maybe(absolutePath(4_000), {
+const settings = groupSettings('Process', {
+  cniConfDir: optionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about:
       'Directory where CNI runtimes look for networks. Once it can serve containers, the agent writes 10-starling.conflist there, and the plugin beside `bridge`.',
     defaultText: 'none; `starling cni install` writes them',
     bounds: 'not with bridge none',
   }),
-  cniBinDir: maybe(absolutePath(4_000), {
+  cniBinDir: optionalSetting(absolutePathParser(4_000), {
     value: 'directory',
     about: 'Directory of the CNI plugins, for cniConfDir.',
     defaultText: '/opt/cni/bin, /usr/lib/cni or /usr/libexec/cni: where `bridge` is',
@@ -21,9 +21,9 @@ const settings = grouped('Process', {
   }),
 })
 
-export type Own = typeof settings
+export type CniSettings = typeof settings
 
-export const cni = feature({
+export const cni = defineFeature({
   title: 'CNI',
   settings,
   check(parsed, refuse) {

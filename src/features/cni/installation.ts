@@ -5,32 +5,37 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm } from 'node:fs/promises'
 import { basename, dirname, extname, join, resolve } from 'node:path'
 import { mtuOf } from '../../adapters/host/mtu.ts'
-import { unlessAbsent } from '../../ports/thrown.ts'
+import { ignoreMissingFile } from '../../ports/thrown.ts'
 import { parseJson } from '../../wire/files/json.ts'
-import { writtenText } from '../../wire/files/text.ts'
-import { InstallationError, isDraft, replace, writing } from './installed-file.ts'
-import { addedFiles, addMissingPlugins, leadsOutOfImage } from './standard-plugins.ts'
+import { decodeText } from '../../wire/files/text.ts'
+import {
+  InstallationError,
+  isTemporaryFile,
+  replaceIfChanged,
+  withInstallationErrors,
+} from './installed-file.ts'
+import { addedPluginFiles, addMissingPlugins, isLinkOutsideContainer } from './standard-plugins.ts'
 import {
   commonVersions,
-  conflistText,
+  conflistFileName,
   crashesAtCheck,
-  type FurtherPlugin,
-  fileOf,
-  furtherPlugins,
+  formatConflist,
   ipamPlugin,
-  knownVersions,
-  ownName,
-  unreadable,
+  type OptionalPlugin,
+  optionalPlugins,
+  ownNetworkName,
+  parseSupportedVersions,
+  whyUnreadable,
 } from './wire/conflist.ts'
-import type { Version } from './wire/netconf.ts'
+import type { CniVersion } from './wire/netconf.ts'
 
-export interface Places {
+export interface CniDirectories {
   /** The plugin directory. If undefined, the directory of the `bridge` plugin is used. */
   readonly binDir?: string | undefined
   readonly confDir: string
 }
 
-export interface Wanted extends Places {
+export interface CniInstallRequest extends CniDirectories {
   /** The names of the networks to write. Must not be empty. */
   readonly networks: readonly string[]
   readonly bridge: string
@@ -42,21 +47,21 @@ export interface Wanted extends Places {
   readonly cniSocket: string | undefined
 }
 
-export interface Installed {
+export interface CniInstallResult {
   readonly binary: string
   readonly conflists: readonly string[]
-  readonly versions: readonly Version[]
+  readonly versions: readonly CniVersion[]
   readonly warnings: readonly string[]
 }
 
 /** Installs the plugin and the networks, skipping files that are unchanged. Rejects with an InstallationError. */
-export async function install(wanted: Wanted): Promise<Installed> {
+export async function install(wanted: CniInstallRequest): Promise<CniInstallResult> {
   const warnings: string[] = []
   const { confDir, networks, bridge, dns } = wanted
   if (wanted.binDir !== undefined)
     await addMissingPlugins(wanted.binDir, { launcher: pluginFile() })
-  const { directory, versions, further, failsAtCheck } = await survey(wanted.binDir)
-  for (const name of furtherPlugins) {
+  const { directory, versions, further, failsAtCheck } = await findStandardPlugins(wanted.binDir)
+  for (const name of optionalPlugins) {
     if (further.includes(name)) continue
     warnings.push(`there is no CNI plugin ${name}: containers get no ${purposes[name]}`)
   }
@@ -72,10 +77,10 @@ export async function install(wanted: Wanted): Promise<Installed> {
   const binary = await installPlugin(directory, wanted.cniSocket)
   const conflists: string[] = []
   for (const name of networks) {
-    const path = join(confDir, fileOf(name))
+    const path = join(confDir, conflistFileName(name))
     const network = { name, bridge, mtu, further, dns, failsAtCheck, versions }
     await refuseForeign(path)
-    await replace(path, conflistText(network), 0o644)
+    await replaceIfChanged(path, formatConflist(network), 0o644)
     conflists.push(path)
   }
   return { binary, conflists, versions, warnings }
@@ -93,17 +98,17 @@ export async function installPlugin(
     throw new InstallationError('no-plugin', message)
   }
   const beside = join(directory, socketFileOf(name))
-  if (cniSocket === undefined) await writing(() => rm(beside, { force: true }))
-  else await replace(beside, `${cniSocket}\n`, 0o644)
+  if (cniSocket === undefined) await withInstallationErrors(() => rm(beside, { force: true }))
+  else await replaceIfChanged(beside, `${cniSocket}\n`, 0o644)
   const path = join(directory, name)
-  await replace(path, await readFile(source), 0o755)
+  await replaceIfChanged(path, await readFile(source), 0o755)
   return path
 }
 
 /** Undoes `installPlugin`, and returns the removed files. */
 export async function removePlugin(directory: string, name: string): Promise<readonly string[]> {
   const paths = [name, socketFileOf(name)].map((file) => join(directory, file)).filter(existsSync)
-  for (const path of paths) await writing(() => rm(path))
+  for (const path of paths) await withInstallationErrors(() => rm(path))
   return paths
 }
 
@@ -117,37 +122,40 @@ export function pluginSockets(
     .filter(existsSync)
   return Promise.all(
     plugins.map(async (plugin) => {
-      const text = await readFile(socketFileOf(plugin), 'utf8').catch(unlessAbsent)
+      const text = await readFile(socketFileOf(plugin), 'utf8').catch(ignoreMissingFile)
       return text?.split('\n')[0]
     }),
   )
 }
 
 /** Returns the removed files. */
-export async function uninstall(places: Places): Promise<readonly string[]> {
+export async function uninstall(places: CniDirectories): Promise<readonly string[]> {
   const ours = await installedFiles(places)
-  await writing(async () => {
+  await withInstallationErrors(async () => {
     for (const path of ours) await rm(path, { recursive: true })
   })
   return ours
 }
 
 /** Lists the files that starling has installed. Networks written by others are excluded. */
-export async function installedFiles({ binDir, confDir }: Places): Promise<readonly string[]> {
+export async function installedFiles({
+  binDir,
+  confDir,
+}: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
-    const name = ownName(writtenText(await readFile(path)))
+    const name = ownNetworkName(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the network, so keep it.
-    if (name !== undefined && path.endsWith(`/${fileOf(name)}`)) ours.push(path)
+    if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
   const binDirs = binDir === undefined ? usualDirs : [binDir]
   for (const directory of [confDir, ...binDirs]) {
     const names = existsSync(directory) ? await readdir(directory) : []
     const named = directory === confDir ? [] : [ipamPlugin, socketFileOf(ipamPlugin)]
-    const found = names.filter((name) => named.includes(name) || isDraft(name))
+    const found = names.filter((name) => named.includes(name) || isTemporaryFile(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
-  for (const directory of binDirs) ours.push(...(await addedFiles(directory)))
+  for (const directory of binDirs) ours.push(...(await addedPluginFiles(directory)))
   return ours
 }
 
@@ -156,14 +164,14 @@ interface Unread {
   readonly why: string
 }
 
-export interface Inspection {
+export interface CniInspection {
   /** All network files, in the order in which runtimes read them. */
   readonly files: readonly string[]
   /** The files of starling's networks. */
   readonly ours: readonly string[]
   readonly unread: readonly Unread[]
   /** Versions that all plugins support, ascending. If there are none, `lack` explains why. */
-  readonly versions: readonly Version[]
+  readonly versions: readonly CniVersion[]
   readonly lack?: string
   /**
    * How the installed plugin compares to the bundled one. `other` is a different version, and `unknown` means that no
@@ -175,18 +183,21 @@ export interface Inspection {
 }
 
 /** Inspects the installed networks and plugins. Rejects if a directory cannot be read. */
-export async function inspect({ binDir, confDir }: Places): Promise<Inspection> {
+export async function inspectCniInstallation({
+  binDir,
+  confDir,
+}: CniDirectories): Promise<CniInspection> {
   const files = await networkFiles(confDir)
   const ours: string[] = []
   const unread: Unread[] = []
   for (const path of files) {
     const file = await readFile(path)
-    const why = unreadable(file)
+    const why = whyUnreadable(file)
     if (why !== undefined) unread.push({ path, why })
-    else if (ownName(writtenText(file)) !== undefined) ours.push(path)
+    else if (ownNetworkName(decodeText(file)) !== undefined) ours.push(path)
   }
   try {
-    const { directory, versions } = await survey(binDir)
+    const { directory, versions } = await findStandardPlugins(binDir)
     const plugin = await comparePlugin(join(directory, ipamPlugin))
     return { files, ours, unread, versions, plugin, directory }
   } catch (thrown) {
@@ -196,20 +207,20 @@ export async function inspect({ binDir, confDir }: Places): Promise<Inspection> 
 }
 
 /** Returns the network's name if the file is exactly what `install` writes for an agent without `dns`. */
-export async function uneditedWithoutDns(
+export async function uneditedNetworkName(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
-  const text = writtenText(await readFile(path))
-  const name = ownName(text)
-  if (name === undefined || basename(path) !== fileOf(name)) return undefined
+  const text = decodeText(await readFile(path))
+  const name = ownNetworkName(text)
+  if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
-  return text === conflistText({ ...(await survey(undefined)), name, bridge, mtu })
+  return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
     ? name
     : undefined
 }
 
-export async function comparePlugin(path: string): Promise<Inspection['plugin']> {
+export async function comparePlugin(path: string): Promise<CniInspection['plugin']> {
   if (!existsSync(path)) return 'absent'
   if (!existsSync(pluginFile())) return 'unknown'
   return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
@@ -223,32 +234,32 @@ export async function precedingNetworks(conflist: string): Promise<readonly stri
 const usualDirs = ['/opt/cni/bin', '/usr/lib/cni', '/usr/libexec/cni']
 
 /** The CNI versions assumed for a plugin that cannot be run. Every release since 2019 supports them. */
-const safeVersions: readonly Version[] = ['0.3.1', '0.4.0']
+const safeVersions: readonly CniVersion[] = ['0.3.1', '0.4.0']
 
-const purposes: Readonly<Record<FurtherPlugin, string>> = {
+const purposes: Readonly<Record<OptionalPlugin, string>> = {
   portmap: 'published ports',
   bandwidth: 'limits of bandwidth',
 }
 
 interface Survey {
   readonly directory: string
-  readonly versions: readonly Version[]
-  readonly further: readonly FurtherPlugin[]
+  readonly versions: readonly CniVersion[]
+  readonly further: readonly OptionalPlugin[]
   readonly failsAtCheck: boolean
 }
 
 /** Finds the standard plugins. Rejects with an InstallationError if they cannot attach a container. */
-export async function survey(binDir: string | undefined): Promise<Survey> {
+export async function findStandardPlugins(binDir: string | undefined): Promise<Survey> {
   const dirs = [...(binDir === undefined ? [] : [resolve(binDir)]), ...usualDirs]
   const bridge = await findPlugin('bridge', dirs)
   if (!bridge) {
     const message = `there is no CNI plugin bridge in ${dirs.join(', ')}: install containernetworking-plugins, or name the directory of the plugins`
     throw new InstallationError('no-bridge-plugin', message)
   }
-  const further: FurtherPlugin[] = []
+  const further: OptionalPlugin[] = []
   const known = [bridge.versions]
   let failsAtCheck = false
-  for (const name of furtherPlugins) {
+  for (const name of optionalPlugins) {
     const plugin = await findPlugin(name, dirs)
     if (!plugin) continue
     further.push(name)
@@ -270,14 +281,14 @@ async function findPlugin(
   name: string,
   directories: readonly string[],
 ): Promise<
-  | { readonly directory: string; readonly path: string; readonly versions: readonly Version[] }
+  | { readonly directory: string; readonly path: string; readonly versions: readonly CniVersion[] }
   | undefined
 > {
   for (const directory of directories) {
     const path = join(directory, name)
-    const versions = leadsOutOfImage(path)
+    const versions = isLinkOutsideContainer(path)
       ? safeVersions
-      : knownVersions(await printed(path, 'VERSION', 'stdout'))
+      : parseSupportedVersions(await printed(path, 'VERSION', 'stdout'))
     if (versions.length > 0) return { directory, path, versions }
   }
   return undefined
@@ -307,8 +318,8 @@ const pluginFile = (): string => {
 
 async function refuseForeign(path: string): Promise<void> {
   if (!existsSync(path)) return
-  const text = writtenText(await readFile(path))
-  if (ownName(text) !== undefined) return
+  const text = decodeText(await readFile(path))
+  if (ownNetworkName(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
     'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"

@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { createFile, replaceFile } from '../../adapters/host/whole-file.ts'
-import { CodedError, codeOf } from '../../ports/thrown.ts'
+import { CodedError, errorCodeOf } from '../../ports/thrown.ts'
 import { ipamPlugin } from './wire/conflist.ts'
 
 /** An installation failed. Files that were already written remain, which is harmless. */
@@ -14,8 +14,12 @@ export class InstallationError extends CodedError<
 > {}
 
 /** Replaces a file, unless its contents and mode are already correct. */
-export function replace(path: string, contents: string | Buffer, mode: number): Promise<void> {
-  return writing(async () => {
+export function replaceIfChanged(
+  path: string,
+  contents: string | Buffer,
+  mode: number,
+): Promise<void> {
+  return withInstallationErrors(async () => {
     if (existsSync(path)) {
       const isSame = (await readFile(path)).equals(Buffer.from(contents))
       if (isSame && ((await stat(path)).mode & 0o777) === mode) return
@@ -25,14 +29,14 @@ export function replace(path: string, contents: string | Buffer, mode: number): 
 }
 
 /** Creates a file unless it exists, even if another installer creates it concurrently. */
-export const create = (path: string, contents: Buffer, mode: number): Promise<void> =>
-  writing(async () =>
+export const createIfMissing = (path: string, contents: Buffer, mode: number): Promise<void> =>
+  withInstallationErrors(async () =>
     createFile(path, contents, mode, await draftFor(path)).catch((thrown) => {
-      if (codeOf(thrown) !== 'EEXIST') throw thrown
+      if (errorCodeOf(thrown) !== 'EEXIST') throw thrown
     }),
   )
 
-export async function writing(write: () => Promise<void>): Promise<void> {
+export async function withInstallationErrors(write: () => Promise<void>): Promise<void> {
   try {
     await write()
   } catch (thrown) {
@@ -41,7 +45,7 @@ export async function writing(write: () => Promise<void>): Promise<void> {
   }
 }
 
-export const isDraft = (name: string): boolean =>
+export const isTemporaryFile = (name: string): boolean =>
   /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
 
 /** Returns a temporary path next to `path`, with a name that runtimes ignore. */

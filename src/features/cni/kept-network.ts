@@ -2,24 +2,29 @@
 
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { servesAll } from '../../core/addresses/readiness.ts'
+import { isFullyReady } from '../../core/addresses/readiness.ts'
 import type { ProblemReport } from '../../core/event.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
-import type { Operator } from '../../ports/operator.ts'
+import { type Clock, runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { type Installed, install, precedingNetworks, type Wanted } from './installation.ts'
+import {
+  type CniInstallRequest,
+  type CniInstallResult,
+  install,
+  precedingNetworks,
+} from './installation.ts'
 
 /**
  * Writes the network once containers can get addresses, and not earlier, because runtimes treat a host with a network
  * as ready. The file remains after the agent exits, because containers are still started and stopped.
  */
-export function keepNetwork(options: {
-  readonly places: Pick<Wanted, 'binDir' | 'confDir' | 'cniSocket'>
-  readonly operator: Pick<Operator, 'view'>
+export function maintainCniNetwork(options: {
+  readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket'>
+  readonly operator: Pick<AgentControl, 'view'>
   readonly clock: Clock
   readonly reportProblem: (report: ProblemReport) => void
-}): Listener {
+}): ClosableListener {
   const { places, operator, clock } = options
   const subject = places.confDir
   const unwritten = problemReporter(options.reportProblem, { code: 'network-unwritten', subject })
@@ -31,7 +36,7 @@ export function keepNetwork(options: {
     if (view.phase === 'left') return
     // After a purge, do not undo `cni uninstall`. On Kubernetes, the agent cannot be stopped before that command runs.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
-    if (written === undefined && !servesAll(view)) return
+    if (written === undefined && !isFullyReady(view)) return
     try {
       if (written === undefined || !(await isAsWritten(written))) {
         const host = { bridge: view.bridge, uplink: view.uplink, dns: view.names !== undefined }
@@ -43,9 +48,9 @@ export function keepNetwork(options: {
       unwritten(thrown)
     }
   }
-  const { stop } = repeat(clock, async () => {
+  const { stop } = runRepeatedly(clock, async () => {
     await check()
-    return written === undefined && !servesAll(operator.view()) ? awaitMs : attendMs
+    return written === undefined && !isFullyReady(operator.view()) ? awaitMs : attendMs
   })
   return { close: stop }
 }
@@ -56,7 +61,7 @@ interface Written {
   readonly text: string
 }
 
-async function asWritten({ binary, conflists }: Installed): Promise<Written> {
+async function asWritten({ binary, conflists }: CniInstallResult): Promise<Written> {
   const [conflist = ''] = conflists
   return { binary, conflist, text: await readFile(conflist, 'utf8') }
 }

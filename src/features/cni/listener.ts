@@ -4,13 +4,13 @@ import { rm } from 'node:fs/promises'
 import { createServer, type Server, type Socket } from 'node:net'
 import { uptime } from 'node:os'
 import { dirname, join } from 'node:path'
-import { gracefully } from '../../api/socket.ts'
+import { withGracefulClose } from '../../api/socket.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { CallHandler, type CallHandlerHost } from './call-handler.ts'
-import { Caller } from './caller.ts'
+import { CniCallHandler, type CniCallHandlerDeps } from './call-handler.ts'
+import { PluginConnection } from './caller.ts'
 
 /**
  * Starts serving the plugin, and resolves after the first attempt to listen. `listen` binds the server to the root-only
@@ -18,15 +18,15 @@ import { Caller } from './caller.ts'
  */
 export async function listenForCni(
   options: Pick<DaemonContext, 'bootId' | 'wallMs' | 'reportProblem'> &
-    Omit<CallHandlerHost, 'now'> & { readonly listen: (server: Server) => Promise<void> },
-): Promise<Listener> {
+    Omit<CniCallHandlerDeps, 'now'> & { readonly listen: (server: Server) => Promise<void> },
+): Promise<ClosableListener> {
   const { listen, queue, clock, reportProblem, bootId, wallMs } = options
   const now = () => ({ bootId, uptimeMs: uptime() * 1_000, wallMs: wallMs() })
-  const handler = new CallHandler({ ...options, now })
+  const handler = new CniCallHandler({ ...options, now })
   const report = problemReporter(reportProblem, { code: 'door-shut', subject: 'CNI' })
 
   const serve = async (socket: Socket): Promise<void> => {
-    const caller = new Caller(socket)
+    const caller = new PluginConnection(socket)
     try {
       const body = await caller.call(clock)
       if (body) await handler.serve(body, caller)
@@ -36,11 +36,11 @@ export async function listenForCni(
     socket.destroy()
   }
   const server = createServer((socket) => void serve(socket))
-  const { close } = gracefully(server, clock)
+  const { close } = withGracefulClose(server, clock)
   // Further connections are refused, which looks to the plugin as if there were no agent.
   server.maxConnections = callersMax
 
-  const attending = repeat(clock, async () => {
+  const attending = runRepeatedly(clock, async () => {
     try {
       // Execute the queued DELs before accepting new calls.
       await handler.sweep()

@@ -4,8 +4,12 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { reasonOf } from '../../ports/thrown.ts'
-import { type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-json.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import {
+  type JsonObject,
+  objectOrEmpty,
+  parseObjectOrEmpty,
+} from '../../wire/files/foreign-json.ts'
 
 const storageConf = '/etc/containers/storage.conf'
 const usualRoot = '/var/lib/containers/storage'
@@ -13,22 +17,22 @@ const usualRoot = '/var/lib/containers/storage'
 const busy = { tries: 30, pauseMs: 10 }
 const sqlite = { unknownTable: 1, busy: 5 }
 
-export class Unreadable {
+export class PodmanReadFailure {
   /** Names the file and the cause. */
   readonly text: string
   readonly isLocked: boolean
 
   constructor(file: string, thrown: unknown) {
-    this.text = `${file} (${reasonOf(thrown)})`
-    this.isLocked = objectOf(thrown).errcode === sqlite.busy
+    this.text = `${file} (${errorMessageOf(thrown)})`
+    this.isLocked = objectOrEmpty(thrown).errcode === sqlite.busy
   }
 }
 
 /** Reads the containers' rows from a podman table, by container id. Unknown containers are omitted. */
-export async function readPodman(
+export async function readPodmanRows(
   table: 'ContainerConfig' | 'ContainerState',
   ids: readonly string[],
-): Promise<Map<string, JsonObject> | Unreadable> {
+): Promise<Map<string, JsonObject> | PodmanReadFailure> {
   if (ids.length === 0) return new Map()
   const file = join(await graphRoot(), 'db.sql')
   // Before 4.8, podman did not use SQLite, and upgraded installations keep their old database.
@@ -42,11 +46,12 @@ export async function readPodman(
           `SELECT ID, CAST(JSON AS TEXT) AS text FROM ${table} WHERE ID IN (SELECT value FROM json_each(?))`,
         )
         .all(JSON.stringify(ids))
-      return new Map(rows.map(({ ID, text }) => [String(ID), objectIn(String(text))]))
+      return new Map(rows.map(({ ID, text }) => [String(ID), parseObjectOrEmpty(String(text))]))
     } catch (thrown) {
-      const { errcode } = objectOf(thrown)
+      const { errcode } = objectOrEmpty(thrown)
       if (errcode === sqlite.unknownTable) return new Map()
-      if (errcode !== sqlite.busy || tries === busy.tries) return new Unreadable(file, thrown)
+      if (errcode !== sqlite.busy || tries === busy.tries)
+        return new PodmanReadFailure(file, thrown)
     }
     await sleep(busy.pauseMs)
   }

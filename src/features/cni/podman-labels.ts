@@ -5,49 +5,49 @@
 
 import { containerNaming } from '../../core/addresses/naming.ts'
 import { starlingLabels, type Workload, workloadOf } from '../../core/addresses/workload.ts'
-import { asTexts, type JsonObject, objectOf } from '../../wire/files/foreign-json.ts'
-import { mayServe } from '../offers.ts'
-import { readPodman, Unreadable } from './podman-database.ts'
-import type { Description } from './wire/description.ts'
-import { Failure } from './wire/failure.ts'
+import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
+import { mayBeServiceBackend } from '../offers.ts'
+import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
+import type { ContainerDescription } from './wire/description.ts'
+import { CniFailure } from './wire/failure.ts'
 
-type Details = Pick<Description, 'workload' | 'naming'>
+type Details = Pick<ContainerDescription, 'workload' | 'naming'>
 
 /**
  * Adds a container's labels from podman's database. With isolation, an unreadable database fails the call, because
  * network policy needs the labels before the container starts. Otherwise only service labels matter, and they can be
  * read later.
  */
-export async function withPodmanLabels<T extends Description>(
+export async function withPodmanLabels<T extends ContainerDescription>(
   described: T,
   { id, isolates }: { readonly id: string; readonly isolates: boolean },
-): Promise<T | Failure> {
-  const read = await readPodman('ContainerConfig', [id])
+): Promise<T | CniFailure> {
+  const read = await readPodmanRows('ContainerConfig', [id])
   const { workload } = described
-  if (!(read instanceof Unreadable))
+  if (!(read instanceof PodmanReadFailure))
     return {
       ...described,
-      ...(isolates ? detailsIn : servingDetailsIn)(read.get(id) ?? {}, workload),
+      ...(isolates ? detailsFromPodman : serviceDetailsFromPodman)(read.get(id) ?? {}, workload),
     }
   if (isolates)
-    return new Failure(
+    return new CniFailure(
       'tryLater',
       `network policy cannot read the container's labels in ${read.text}: start it again, or let the agent read that file`,
     )
   return read.isLocked ? { ...described, workload: { ...workload, state: 'unread' } } : described
 }
 
-/** Like `detailsIn`, but returns undefined for a container that belongs to no service. */
-export function servingDetailsIn(config: JsonObject, given: Workload): Details | undefined {
-  const details = detailsIn(config, given)
-  return mayServe(details.workload) ? details : undefined
+/** Like `detailsFromPodman`, but returns undefined for a container that belongs to no service. */
+export function serviceDetailsFromPodman(config: JsonObject, given: Workload): Details | undefined {
+  const details = detailsFromPodman(config, given)
+  return mayBeServiceBackend(details.workload) ? details : undefined
 }
 
 /** Merges podman's container config into a workload. An empty config adds nothing. */
-export function detailsIn(config: JsonObject, given: Workload): Details {
+export function detailsFromPodman(config: JsonObject, given: Workload): Details {
   // podman stores image labels and command-line labels together, so use the create command to tell them apart.
-  const command = asTexts(config.CreateCommand) ?? []
-  const all = Object.entries(objectOf(config.labels)).map(
+  const command = asStrings(config.CreateCommand) ?? []
+  const all = Object.entries(objectOrEmpty(config.labels)).map(
     ([key, value]) => [key, String(value)] as const,
   )
   const own = new Map(
@@ -60,7 +60,7 @@ export function detailsIn(config: JsonObject, given: Workload): Details {
     labels: [...new Map([...(given.labels ?? []), ...starlingLabels(own)])],
     imageLabels: starlingLabels(all.filter(([key]) => !own.has(key))),
   })
-  const state = 'id' in config && mayServe(workload) ? 'starting' : undefined
+  const state = 'id' in config && mayBeServiceBackend(workload) ? 'starting' : undefined
   return {
     workload: workloadOf({ ...workload, state }),
     naming: containerNaming(workload),

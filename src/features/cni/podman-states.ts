@@ -9,12 +9,17 @@ import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
 import { type ContainerState, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
-import { asTexts, type JsonObject, objectIn, objectOf } from '../../wire/files/foreign-json.ts'
-import { mayServe } from '../offers.ts'
-import { readPodman, Unreadable } from './podman-database.ts'
-import { detailsIn, servingDetailsIn } from './podman-labels.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import {
+  asStrings,
+  type JsonObject,
+  objectOrEmpty,
+  parseObjectOrEmpty,
+} from '../../wire/files/foreign-json.ts'
+import { mayBeServiceBackend } from '../offers.ts'
+import { PodmanReadFailure, readPodmanRows } from './podman-database.ts'
+import { detailsFromPodman, serviceDetailsFromPodman } from './podman-labels.ts'
 
 /** A container's state, or false if it could not be read from podman. */
 type Found = ContainerState | 'running' | false
@@ -31,29 +36,29 @@ export function followPodman({
   operator,
   clock,
   effects,
-}: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): Listener {
+}: Pick<DaemonContext, 'operator' | 'clock' | 'effects'>): ClosableListener {
   const { ipam } = operator.view()
   /** podman's config of each followed container, by id. It is empty for containers of other runtimes. */
   const configs = new Map<string, JsonObject>()
   /** Leases that are known to belong to other runtimes. */
   const foreign = new WeakSet<Lease>()
-  let polling: ReturnType<typeof repeat> | undefined
+  let polling: ReturnType<typeof runRepeatedly> | undefined
   let isWanted = false
 
   /** Containers that were started while isolation was off lack their labels and their project. */
   let lacksLabels = operator.view().isolate === 'projects'
   const completeLabels = async (): Promise<void> => {
     const leases = ipam.leases().filter(({ attachment }) => attachment.door === 'cni')
-    const read = await readPodman(
+    const read = await readPodmanRows(
       'ContainerConfig',
       leases.map(({ attachment }) => attachment.id),
     )
-    if (read instanceof Unreadable) return
+    if (read instanceof PodmanReadFailure) return
     lacksLabels = false
     for (const { attachment, address, workload } of leases) {
       const config = read.get(attachment.id)
       if (!config || !workload) continue
-      const found = detailsIn(config, workload)
+      const found = detailsFromPodman(config, workload)
       const details = {
         ...found,
         workload: workloadOf({ ...found.workload, state: workload.state }),
@@ -70,13 +75,14 @@ export function followPodman({
     const leases = Map.groupBy(followed, ({ attachment }) => attachment.id)
     for (const id of configs.keys()) if (!leases.has(id)) configs.delete(id)
     const unread = [...leases.keys()].filter((id) => !configs.has(id))
-    const read = await readPodman('ContainerConfig', unread)
-    if (!(read instanceof Unreadable)) for (const id of unread) configs.set(id, read.get(id) ?? {})
+    const read = await readPodmanRows('ContainerConfig', unread)
+    if (!(read instanceof PodmanReadFailure))
+      for (const id of unread) configs.set(id, read.get(id) ?? {})
     const ofPodman = [...configs].flatMap(([id, config]) => ('id' in config ? id : []))
-    isWanted ||= read instanceof Unreadable || ofPodman.length > 0
-    const stored = await readPodman('ContainerState', ofPodman)
+    isWanted ||= read instanceof PodmanReadFailure || ofPodman.length > 0
+    const stored = await readPodmanRows('ContainerState', ofPodman)
     for (const [id, config] of configs) {
-      const isKnown = 'id' in config && !(stored instanceof Unreadable)
+      const isKnown = 'id' in config && !(stored instanceof PodmanReadFailure)
       const found = isKnown && (await stateOf(id, { config, stored: stored.get(id) ?? {} }))
       for (const lease of leases.get(id) ?? []) {
         const { attachment, address, workload = {} } = lease
@@ -90,7 +96,7 @@ export function followPodman({
   }
   const start = (): void => {
     isWanted = true
-    polling ??= repeat(clock, () => Promise.resolve().then(poll))
+    polling ??= runRepeatedly(clock, () => Promise.resolve().then(poll))
   }
   start()
   const unsubscribe = effects.subscribe({ 'lease-granted': start })
@@ -103,13 +109,13 @@ export function followPodman({
 }
 
 const isFollowed = ({ attachment, workload }: Lease): boolean =>
-  attachment.door === 'cni' && (mayServe(workload) || workload?.state === 'unread')
+  attachment.door === 'cni' && (mayBeServiceBackend(workload) || workload?.state === 'unread')
 
 function changeOf(workload: Workload, config: JsonObject, found: Found): LeaseDetails | undefined {
   const state = found === 'running' ? undefined : found
   if (workload.state === 'unread')
     return (
-      servingDetailsIn(config, workload) ?? {
+      serviceDetailsFromPodman(config, workload) ?? {
         workload: workloadOf({ ...workload, state: undefined }),
       }
     )
@@ -122,14 +128,14 @@ async function stateOf(
   { config, stored }: Record<'config' | 'stored', JsonObject>,
 ): Promise<Found> {
   const state = states.get(stored.state) ?? 'starting'
-  const [test = 'NONE'] = asTexts(objectOf(config.healthcheck).Test) ?? []
+  const [test = 'NONE'] = asStrings(objectOrEmpty(config.healthcheck).Test) ?? []
   if (state !== 'running' || test.toUpperCase() === 'NONE') return state
   const place = String(config.healthLogDestination)
   const file = place.startsWith('/')
     ? join(place, `${id}-healthcheck.log`)
     : join(dirname(String(stored.runDir)), 'healthcheck.log')
   const text = await readFile(file, 'utf8').catch(() => '{"Status": "starting"}')
-  const { Status } = objectIn(text)
+  const { Status } = parseObjectOrEmpty(text)
   // podman is in the middle of writing the file.
   if (Status === undefined) return false
   return Status === 'healthy' ? 'running' : Status === 'unhealthy' ? Status : 'starting'

@@ -3,11 +3,11 @@
 import { dirname, join, resolve } from 'node:path'
 import { defaultSocket } from '../../config/socket-path.ts'
 
-export const cniSocketBeside = (socket: string): string =>
+export const cniSocketPathFor = (socket: string): string =>
   join(dirname(resolve(socket)), 'cni.sock')
 
 /** Returns the CNI socket's path if it differs from the plugin's default, or else undefined. */
-export function unusualCniSocket(socket: string): string | undefined {
-  const path = cniSocketBeside(socket)
-  return path === cniSocketBeside(defaultSocket) ? undefined : path
+export function nonDefaultCniSocket(socket: string): string | undefined {
+  const path = cniSocketPathFor(socket)
+  return path === cniSocketPathFor(defaultSocket) ? undefined : path
 }

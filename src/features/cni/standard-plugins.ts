@@ -8,11 +8,11 @@
 import { existsSync, lstatSync } from 'node:fs'
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { create, replace } from './installed-file.ts'
-import { furtherPlugins } from './wire/conflist.ts'
+import { createIfMissing, replaceIfChanged } from './installed-file.ts'
+import { optionalPlugins } from './wire/conflist.ts'
 
 /** containerd calls `loopback` for each Pod, whatever the network lists. */
-const names = ['bridge', 'loopback', ...furtherPlugins] as const
+const names = ['bridge', 'loopback', ...optionalPlugins] as const
 const folder = 'starling-plugins'
 /** This directory exists only in starling's container image. */
 const imagePlugins = '/opt/starling/cni-plugins'
@@ -28,19 +28,20 @@ export async function addMissingPlugins(
   if (wanted.length === 0) return
   const libraries = (await readdir(source)).filter((file) => file.includes('.so'))
   for (const file of [...libraries, ...wanted])
-    await replace(join(binDir, folder, file), await readFile(join(source, file)), 0o755)
-  for (const name of missing) await create(join(binDir, name), await readFile(launcher), 0o755)
+    await replaceIfChanged(join(binDir, folder, file), await readFile(join(source, file)), 0o755)
+  for (const name of missing)
+    await createIfMissing(join(binDir, name), await readFile(launcher), 0o755)
 }
 
 /** Lists what `addMissingPlugins` installed, except for plugins that have been replaced since. */
-export async function addedFiles(binDir: string): Promise<readonly string[]> {
+export async function addedPluginFiles(binDir: string): Promise<readonly string[]> {
   return [...(await addedPlugins(binDir)), folder]
     .map((name) => join(binDir, name))
     .filter((path) => existsSync(path))
 }
 
 /** True for a symbolic link that is dangling inside this container but may resolve on the node. */
-export const leadsOutOfImage = (path: string): boolean =>
+export const isLinkOutsideContainer = (path: string): boolean =>
   existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
 
 async function addedPlugins(binDir: string): Promise<readonly string[]> {

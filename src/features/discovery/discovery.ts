@@ -7,8 +7,15 @@ import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/discovery.ts'
 import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'
-import { Neighbours } from './neighbours.ts'
-import { answer, clusterNames, instanceName, question, read, ttlMs } from './packet.ts'
+import { DiscoveredNeighbours } from './neighbours.ts'
+import {
+  clusterNames,
+  decodePacket,
+  encodeQuery,
+  encodeResponse,
+  instanceName,
+  ttlMs,
+} from './packet.ts'
 import { type MulticastSocket, openSocket } from './socket.ts'
 
 export interface MdnsOptions extends DiscoveryOptions {
@@ -38,7 +45,7 @@ export class MdnsDiscovery implements Discovery {
   /** Caches the names derived from the keys, so that they are not hashed again for each packet. */
   #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
   readonly #instance = instanceName()
-  readonly #neighbours = new Neighbours()
+  readonly #neighbours = new DiscoveredNeighbours()
   readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
   #deliver: ((event: DiscoveryEvent) => void) | undefined
   #uplink: Uplink = { link: '', nextHops: [] }
@@ -136,7 +143,7 @@ export class MdnsDiscovery implements Discovery {
   #receive(bytes: Uint8Array, sender: string, from: 'its-port' | 'another-port'): void {
     const now = this.#options.clock.now()
     if (this.#isFlooded(now)) return
-    const packet = read(bytes, this.#names)
+    const packet = decodePacket(bytes, this.#names)
     if (!packet) return
     const { announcement, asks } = packet
     if (announcement) {
@@ -191,7 +198,7 @@ export class MdnsDiscovery implements Discovery {
   }
 
   #ask(now: Millis): void {
-    void this.#socket?.send(question(this.#names))
+    void this.#socket?.send(encodeQuery(this.#names))
     // A socket that survives until its second query works, so clear any earlier problem.
     if (this.#questions > 0) this.#reportFailure(undefined)
     this.#askAt = now + this.#spread(this.#pauseMs)
@@ -210,7 +217,7 @@ export class MdnsDiscovery implements Discovery {
   async #announce(forMs: number): Promise<void> {
     const { port } = this.#options
     if (port === undefined) return
-    await this.#socket?.send(answer(this.#names, { instance: this.#instance, port, forMs }))
+    await this.#socket?.send(encodeResponse(this.#names, { instance: this.#instance, port, forMs }))
   }
 
   #soon(now: Millis): Millis {

@@ -1,21 +1,21 @@
 /** Finds other nodes on the LAN by multicast DNS. */
 
-import { grouped, one } from '../../config/field.ts'
-import { type Parser, wrong } from '../../config/parsers.ts'
-import { feature } from '../feature.ts'
+import { groupSettings, scalarSetting } from '../../config/field.ts'
+import { parseError, type SettingParser } from '../../config/parsers.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
 /** Also accepts `true` and `false`, because a flag without a value means true. */
-const onOffAuto: Parser<'on' | 'off' | 'auto'> = (written) => {
+const onOffAuto: SettingParser<'on' | 'off' | 'auto'> = (written) => {
   if (/^(true|on)$/i.test(written)) return { value: 'on' }
   if (/^(false|off)$/i.test(written)) return { value: 'off' }
   return written.toLowerCase() === 'auto'
     ? { value: 'auto' }
-    : wrong('is not known here', 'write on, off or auto')
+    : parseError('is not known here', 'write on, off or auto')
 }
 
-const settings = grouped('Cluster', {
-  discover: one(onOffAuto, {
+const settings = groupSettings('Cluster', {
+  discover: scalarSetting(onOffAuto, {
     value: 'on|off|auto',
     default: ['auto'],
     about:
@@ -27,7 +27,7 @@ const settings = grouped('Cluster', {
   }),
 })
 
-export const discovery = feature({
+export const discovery = defineFeature({
   title: 'Discovery',
   settings,
   codes,

@@ -2,7 +2,7 @@
 
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { type Address, isLinkLocal, parseAddress } from '../../core/ip/address.ts'
-import { holds, type Prefix, parseInterface } from '../../core/ip/prefix.ts'
+import { containsAddress, type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
 
 export interface MulticastLink {
   readonly link: string
@@ -47,7 +47,7 @@ export function isOnLink({ link, networks }: MulticastLink, sender: string): boo
   const [plain = '', zone] = sender.split('%')
   const address = parseAddress(plain)
   if (!address || (zone !== undefined && zone !== link)) return false
-  return networks.some((network) => holds(network, address))
+  return networks.some((network) => containsAddress(network, address))
 }
 
 /**
@@ -60,4 +60,4 @@ export function isLinkLocalText(text: string): boolean {
 }
 
 const networksOf = (held: readonly NetworkInterfaceInfo[]): Prefix[] =>
-  held.flatMap(({ cidr }) => parseInterface(cidr ?? '')?.prefix ?? [])
+  held.flatMap(({ cidr }) => parseInterfaceAddress(cidr ?? '')?.prefix ?? [])

@@ -1,6 +1,6 @@
 /** Remembers recently found neighbours. When the list is full, new ones are ignored. */
 
-import type { Neighbour } from '../../core/event.ts'
+import type { DiscoveredHost } from '../../core/event.ts'
 import type { Millis } from '../../core/step/rng.ts'
 
 /** The list can be short, because a single neighbour is enough to join a cluster. */
@@ -8,11 +8,11 @@ const neighboursMax = 64
 /** The limit per address, so that one host cannot fill the list by announcing many ports. */
 const ofAddressMax = 4
 
-export class Neighbours {
-  readonly #seen = new Map<string, { readonly neighbour: Neighbour; readonly until: Millis }>()
+export class DiscoveredNeighbours {
+  readonly #seen = new Map<string, { readonly neighbour: DiscoveredHost; readonly until: Millis }>()
 
   /** Remembers a neighbour for `forMs`, or removes it if that is 0. Returns true if the list changed. */
-  add(neighbour: Neighbour, forMs: number, now: Millis): boolean {
+  add(neighbour: DiscoveredHost, forMs: number, now: Millis): boolean {
     const key = neighbourText(neighbour)
     if (forMs <= 0) return this.#seen.delete(key)
     const isNew = !this.#seen.has(key)
@@ -28,14 +28,14 @@ export class Neighbours {
     return this.#seen.size < before
   }
 
-  get all(): Neighbour[] {
+  get all(): DiscoveredHost[] {
     return [...this.#seen.values()].map(({ neighbour }) => neighbour)
   }
 
-  #hasRoom({ address }: Neighbour): boolean {
+  #hasRoom({ address }: DiscoveredHost): boolean {
     const beside = this.all.filter((other) => other.address === address)
     return this.#seen.size < neighboursMax && beside.length < ofAddressMax
   }
 }
 
-const neighbourText = ({ address, port }: Neighbour): string => `${address} ${port}`
+const neighbourText = ({ address, port }: DiscoveredHost): string => `${address} ${port}`

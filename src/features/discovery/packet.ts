@@ -18,11 +18,11 @@ export interface DiscoveryPacket {
     | undefined
 }
 
-export const question = (names: readonly string[]): Uint8Array =>
+export const encodeQuery = (names: readonly string[]): Uint8Array =>
   encode({ type: 'query', questions: names.map((name) => ({ type: 'PTR', name })) })
 
 /** Encodes a response. It has no address records, because receivers use the packet's source address. */
-export function answer(
+export function encodeResponse(
   names: readonly string[],
   { instance, port, forMs }: NonNullable<DiscoveryPacket['announcement']>,
 ): Uint8Array {
@@ -44,7 +44,10 @@ const recordsMax = 16
 const headerBytes = 12
 
 /** Returns undefined if the packet is malformed or from another cluster. */
-export function read(packet: Uint8Array, names: readonly string[]): DiscoveryPacket | undefined {
+export function decodePacket(
+  packet: Uint8Array,
+  names: readonly string[],
+): DiscoveryPacket | undefined {
   const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength)
   // Most packets on a LAN concern other services. Searching for the first label, which is never compressed, is faster
   // than decoding.
@@ -55,9 +58,9 @@ export function read(packet: Uint8Array, names: readonly string[]): DiscoveryPac
   try {
     const { type, questions = [], answers = [] } = decode(bytes)
     if (type === 'query') {
-      const asked = questions.filter((each) => each.type === 'PTR').map(({ name }) => name)
-      return asked.some((name) => names.includes(name))
-        ? { asks: names.every((name) => asked.includes(name)), announcement: undefined }
+      const queried = questions.filter((each) => each.type === 'PTR').map(({ name }) => name)
+      return queried.some((name) => names.includes(name))
+        ? { asks: names.every((name) => queried.includes(name)), announcement: undefined }
         : undefined
     }
     const pointer = answers.find((each) => each.type === 'PTR' && names.includes(each.name))

@@ -1,7 +1,7 @@
 /** A multicast DNS socket on one link. */
 
 import { createSocket, type Socket } from 'node:dgram'
-import { reasonOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
 import { isOnLink, type MulticastLink } from './link.ts'
 
 export interface MulticastSocket {
@@ -52,7 +52,7 @@ export function openSocket(
   const fail = (thrown: unknown): void => {
     if (!open) return
     void close()
-    failed(reasonOf(thrown))
+    failed(errorMessageOf(thrown))
   }
   socket.on('error', fail)
   socket.on('message', (bytes, sender) => {

@@ -2,17 +2,18 @@
 
 import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { dockerdInstance } from './dockerd.ts'
-import type { FindSilent } from './driver.ts'
-import { engineAt } from './engine.ts'
-import type { Own } from './feature.ts'
+import type { FindSilentAddresses } from './driver.ts'
+import { createDockerClient } from './engine.ts'
+import type { DockerSettings } from './feature.ts'
 import { listenForDocker } from './listener.ts'
 import { DockerWatch } from './watch.ts'
 
-export async function start(context: DaemonContext<Own>): Promise<Running> {
+export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
-  const silent: FindSilent = async (asked) => (await context.kernel.probeNeighbours(asked)).silent
+  const silent: FindSilentAddresses = async (queries) =>
+    (await context.kernel.probeNeighbours(queries)).silent
   const watch =
     dockerSocket === undefined
       ? undefined
@@ -20,7 +21,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
           ...context,
           stateDir,
           silent,
-          engine: engineAt(`unix://${dockerSocket}`),
+          engine: createDockerClient(`unix://${dockerSocket}`),
           instance: dockerdInstance,
           driver: basename(dockerPlugin, '.sock'),
         })

@@ -1,8 +1,8 @@
 /** Codes about Docker. */
 
 import { nameserver } from '../../core/addresses/naming.ts'
-import { error, problem, type Reported, warn } from '../../core/codes/code.ts'
-import { listed } from '../../core/text/listed.ts'
+import { defineProblem, error, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -12,20 +12,20 @@ declare module '../../core/note.ts' {
 
 export const codes = {
   /** `reason`: the names of the containers, separated by spaces. */
-  'docker-containers-down': problem<Reported>({
+  'docker-containers-down': defineProblem<ReportedFacts>({
     meaning:
       'Docker could not restart these containers, because the agent was not there to give them addresses. Docker does not try again.',
     examples: [{ subject: 'Docker', reason: 'shop-db-1 shop-web-1' }],
     describe: ({ subject, reason }) =>
       error(
-        `${subject} gave up on ${listed(reason.split(' '))} while the agent was down`,
+        `${subject} gave up on ${formatShortList(reason.split(' '))} while the agent was down`,
         `docker start ${reason}`,
       ),
     check: "`docker inspect --format '{{.State.Error}}' NAME`",
     fix: 'Run the `docker start` command in the message, or remove the containers that you no longer need.',
   }),
   /** `subject` is the network's name. `reason` is `removed`, or the network's outdated subnets. */
-  'docker-network-missing': problem<Reported>({
+  'docker-network-missing': defineProblem<ReportedFacts>({
     meaning:
       "Docker no longer has a network with this host's subnet, so its containers cannot start. `docker system prune` removes the network while no container uses it.",
     examples: [
@@ -43,7 +43,7 @@ export const codes = {
     fix: 'Run `starling docker network NAME`. If the network has an old subnet, first remove it and its containers. If Docker needs no network any more, remove the setting `dockerPlugin`.',
   }),
   /** `subject` is the path of daemon.json. `reason` lists the DNS keys in it. */
-  'docker-dns-global': problem<Reported>({
+  'docker-dns-global': defineProblem<ReportedFacts>({
     meaning:
       "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",
     examples: [{ subject: '/etc/docker/daemon.json', reason: '"dns", "dns-search", "dns-opts"' }],
@@ -55,7 +55,7 @@ export const codes = {
     check: '`cat /etc/docker/daemon.json`',
     fix: 'For Compose, see [docker.md](../guides/docker.md#compose-across-hosts).',
   }),
-  'docker-names-missing': problem<Reported>({
+  'docker-names-missing': defineProblem<ReportedFacts>({
     meaning:
       "The agent cannot reach Docker's API, which tells the names of its containers. They have addresses, but other hosts cannot look them up.",
     examples: [
@@ -73,13 +73,13 @@ export const codes = {
     fix: 'See [names.md](../guides/names.md#docker). With `dockerSocket: none` the agent does not ask.',
   }),
   /** `reason`: the names of the containers, separated by spaces. */
-  'label-on-shared-network': problem<Reported>({
+  'label-on-shared-network': defineProblem<ReportedFacts>({
     meaning:
       "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only the labels of the network's owner count.",
     examples: [{ subject: 'Docker', reason: 'shop-exporter-1' }],
     describe: ({ subject, reason }) =>
       warn(
-        `starling ignores its labels on ${listed(reason.split(' '))}, which ${subject} runs in the network of another container`,
+        `starling ignores its labels on ${formatShortList(reason.split(' '))}, which ${subject} runs in the network of another container`,
         'move the labels to the container that owns the network, and create both again',
       ),
     check: "`docker inspect --format '{{.HostConfig.NetworkMode}}' NAME`",

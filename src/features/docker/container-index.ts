@@ -3,7 +3,7 @@
 import { nameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainer } from '../offers.ts'
-import type { Container, Endpoint } from './engine.ts'
+import type { DockerEndpoint, InspectedContainer } from './engine.ts'
 
 const commonAddresses = [nameserver[4].text, nameserver[6].text]
 
@@ -14,14 +14,14 @@ interface Tables {
 }
 
 export class ContainerIndex {
-  readonly #leased: (endpoint: Endpoint) => Address | undefined
-  readonly #containers = new Map<string, Container>()
+  readonly #leased: (endpoint: DockerEndpoint) => Address | undefined
+  readonly #containers = new Map<string, InspectedContainer>()
   /** Built at the first lookup after a change. */
   #tables: Tables | undefined
   #revision = 0
 
   /** `leased` returns an endpoint's address if the endpoint is on starling's network. */
-  constructor(leased: (endpoint: Endpoint) => Address | undefined) {
+  constructor(leased: (endpoint: DockerEndpoint) => Address | undefined) {
     this.#leased = leased
   }
 
@@ -34,7 +34,7 @@ export class ContainerIndex {
     return this.#tables.byAddress.get(address)
   }
 
-  of(id: string): Container | undefined {
+  of(id: string): InspectedContainer | undefined {
     return this.#containers.get(id)
   }
 
@@ -45,7 +45,7 @@ export class ContainerIndex {
       .flatMap(addressesOf)
   }
 
-  set(container: Container): void {
+  set(container: InspectedContainer): void {
     const endpoints = container.endpoints.filter((each) => addressesOf(each).length > 0)
     if (endpoints.length > 0) this.#containers.set(container.id, { ...container, endpoints })
     else this.#containers.delete(container.id)
@@ -53,7 +53,7 @@ export class ContainerIndex {
   }
 
   /** Removes a container's endpoint on a network, and returns the updated container. */
-  disconnect(id: string, network: string): Container | undefined {
+  disconnect(id: string, network: string): InspectedContainer | undefined {
     const container = this.#containers.get(id)
     if (!container) return undefined
     const endpoints = container.endpoints.filter((each) => each.network !== network)
@@ -90,7 +90,7 @@ export class ContainerIndex {
       const networks = others.map(({ network }) => network)
       const container: DockerContainer = {
         leased: endpoints.map(this.#leased).find(Boolean),
-        resolve: (asked) => networks.map((id) => byName.get(`${id} ${asked}`)).find(Boolean) ?? [],
+        resolve: (query) => networks.map((id) => byName.get(`${id} ${query}`)).find(Boolean) ?? [],
       }
       for (const { text } of endpoints.flatMap(addressesOf)) byAddress.set(text, container)
     }
@@ -98,5 +98,5 @@ export class ContainerIndex {
   }
 }
 
-const addressesOf = ({ addresses }: Endpoint): Address[] =>
+const addressesOf = ({ addresses }: DockerEndpoint): Address[] =>
   addresses.flatMap((text) => parseAddress(text) ?? [])

@@ -1,22 +1,33 @@
 /** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
 
-import { isFound, type Lease } from '../../core/addresses/lease.ts'
+import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
 import { containerNaming } from '../../core/addresses/naming.ts'
 import { type Label, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { mayServe } from '../offers.ts'
+import { mayBeServiceBackend } from '../offers.ts'
 import { ContainerIndex } from './container-index.ts'
-import { labelMemo } from './dockerd.ts'
-import { type Container, type Endpoint, type Engine, isRefusal, unlessGone } from './engine.ts'
+import { labelOriginsFile } from './dockerd.ts'
+import {
+  type DockerEndpoint,
+  type DockerEngine,
+  type InspectedContainer,
+  ignoreNotFound,
+  isDockerErrorResponse,
+} from './engine.ts'
 import { LabelOrigins } from './label-origins.ts'
-import { SharedNetworks } from './shared-networks.ts'
-import { dockerWorkload, type Labelled, labelledOf, stateOf } from './workload.ts'
+import { SharedNetworkWarnings } from './shared-networks.ts'
+import {
+  containerStateOf,
+  dockerWorkload,
+  type WorkloadLabels,
+  workloadLabelsOf,
+} from './workload.ts'
 
-export interface DescriptionParts
+export interface ContainerDescriberDeps
   extends Pick<DaemonContext, 'operator' | 'reportProblem' | 'clock'> {
-  readonly engine: Pick<Engine, 'containers' | 'container' | 'imageLabels'>
+  readonly engine: Pick<DockerEngine, 'containers' | 'container' | 'imageLabels'>
   readonly stateDir: string
   /** Called with a lease's address once its description has been stored. */
   readonly described: (address: string) => void
@@ -29,30 +40,30 @@ const sigkill = 9
  */
 const outlivedMs = 3_600_000
 
-export class Descriptions {
+export class ContainerDescriber {
   readonly index = new ContainerIndex((endpoint) => this.#leasesOf(endpoint)[0]?.address)
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly refused = new Set<string>()
-  readonly #parts: DescriptionParts
+  readonly #deps: ContainerDescriberDeps
   readonly #origins: LabelOrigins
   /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
-  readonly #news = new Map<string, Partial<Container>>()
+  readonly #news = new Map<string, Partial<InspectedContainer>>()
   /** Undefined unless projects are isolated. */
-  readonly #shared: SharedNetworks | undefined
+  readonly #shared: SharedNetworkWarnings | undefined
 
-  constructor(parts: DescriptionParts) {
-    this.#parts = parts
-    this.#origins = new LabelOrigins(labelMemo(parts.stateDir))
-    const isolates = parts.operator.view().isolate === 'projects'
+  constructor(deps: ContainerDescriberDeps) {
+    this.#deps = deps
+    this.#origins = new LabelOrigins(labelOriginsFile(deps.stateDir))
+    const isolates = deps.operator.view().isolate === 'projects'
     this.#shared = isolates
-      ? new SharedNetworks(parts.reportProblem, (id) => this.#labelsOf(id))
+      ? new SharedNetworkWarnings(deps.reportProblem, (id) => this.#labelsOf(id))
       : undefined
   }
 
   async readAll(): Promise<void> {
-    const { engine, operator } = this.#parts
+    const { engine, operator } = this.#deps
     const running = await engine.containers()
     const ids = running.map(({ id }) => id)
     this.index.keepOnly(ids)
@@ -68,9 +79,9 @@ export class Descriptions {
   async prune(): Promise<void> {
     for (const id of this.#origins.ids.filter((each) => !this.index.of(each))) {
       try {
-        if (!(await unlessGone(this.#parts.engine.container(id)))) this.#origins.delete(id)
+        if (!(await ignoreNotFound(this.#deps.engine.container(id)))) this.#origins.delete(id)
       } catch (thrown) {
-        if (!isRefusal(thrown)) throw thrown
+        if (!isDockerErrorResponse(thrown)) throw thrown
       }
     }
   }
@@ -88,7 +99,7 @@ export class Descriptions {
     try {
       return await this.#read(id, news)
     } catch (thrown) {
-      if (!isRefusal(thrown)) throw thrown
+      if (!isDockerErrorResponse(thrown)) throw thrown
       this.refused.add(id)
       return false
     } finally {
@@ -119,11 +130,11 @@ export class Descriptions {
     this.#origins.delete(id)
   }
 
-  async changed(id: string, state: Partial<Container>): Promise<void> {
+  async changed(id: string, state: Partial<InspectedContainer>): Promise<void> {
     Object.assign(this.#news.get(id) ?? {}, state)
     const before = this.index.of(id)
     const labelled = before && this.#storedFor(before)
-    if (!labelled || !mayServe(labelled)) return
+    if (!labelled || !mayBeServiceBackend(labelled)) return
     const container = { ...before, ...state }
     this.index.set(container)
     await this.#describe(container, labelled)
@@ -138,18 +149,18 @@ export class Descriptions {
 
   async expireStops(): Promise<void> {
     for (const [id, until] of this.#stopping) {
-      if (this.#parts.clock.now() < until) continue
+      if (this.#deps.clock.now() < until) continue
       this.#stopping.delete(id)
       await this.changed(id, {})
     }
   }
 
-  #markStopping({ id, stop }: Container): void {
-    this.#stopping.set(id, this.#parts.clock.now() + stop.timeoutMs + outlivedMs)
+  #markStopping({ id, stop }: InspectedContainer): void {
+    this.#stopping.set(id, this.#deps.clock.now() + stop.timeoutMs + outlivedMs)
   }
 
-  async #read(id: string, news: Partial<Container>): Promise<boolean> {
-    const answer = await unlessGone(this.#parts.engine.container(id))
+  async #read(id: string, news: Partial<InspectedContainer>): Promise<boolean> {
+    const answer = await ignoreNotFound(this.#deps.engine.container(id))
     if (!answer) return false
     const isOutdated = () => this.#news.get(id) !== news
     if (isOutdated()) return answer.isRunning
@@ -170,7 +181,7 @@ export class Descriptions {
   }
 
   /** Adds state that the agent has stored for this run of the container and that Docker's response lacks. */
-  #withKnownState(container: Container): Container {
+  #withKnownState(container: InspectedContainer): InspectedContainer {
     const { id, startedAt, health } = container
     const indexed = this.index.of(id)
     if (indexed?.startedAt !== startedAt) this.#stopping.delete(id)
@@ -186,33 +197,36 @@ export class Descriptions {
    * Separates a container's own labels from its image's. Falls back to stored results, because Docker can delete an
    * image that is still in use.
    */
-  async #labelled(container: Container): Promise<Labelled> {
+  async #labelled(container: InspectedContainer): Promise<WorkloadLabels> {
     const keys = [...container.labels.keys()]
     if (!keys.some((key) => /^\s*(starling|com\.docker\.compose)\./i.test(key))) return {}
-    const image = await unlessGone(this.#parts.engine.imageLabels(container.image))
+    const image = await ignoreNotFound(this.#deps.engine.imageLabels(container.image))
     const known = image
-      ? labelledOf(container, image)
+      ? workloadLabelsOf(container, image)
       : (this.#origins.of(container.id) ?? this.#storedFor(container))
     if (known) this.#origins.set(container.id, known)
-    return known ?? labelledOf(container, undefined)
+    return known ?? workloadLabelsOf(container, undefined)
   }
 
-  async #describe(container: Container, labelled: Labelled): Promise<void> {
-    const { operator, described } = this.#parts
+  async #describe(container: InspectedContainer, labelled: WorkloadLabels): Promise<void> {
+    const { operator, described } = this.#deps
     const others = container.endpoints.filter((each) => this.#leasesOf(each).length === 0)
     const sideAddresses = others.flatMap(({ addresses }) => addresses.filter(Boolean))
     for (const endpoint of container.endpoints) {
       const facts = dockerWorkload(container, labelled, { ...endpoint, sideAddresses })
       const isStopping = this.#stopping.has(container.id)
-      const run = { state: stateOf(container, { isStopping }), startedAt: container.startedAt }
-      const workload = mayServe(facts) ? workloadOf({ ...facts, ...run }) : facts
+      const run = {
+        state: containerStateOf(container, { isStopping }),
+        startedAt: container.startedAt,
+      }
+      const workload = mayBeServiceBackend(facts) ? workloadOf({ ...facts, ...run }) : facts
       const details = { workload, naming: containerNaming(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })
         described(address.text)
       }
     }
-    this.#shared?.judge()
+    this.#shared?.updateReport()
   }
 
   #labelsOf(id: string): readonly Label[] | undefined {
@@ -221,7 +235,7 @@ export class Descriptions {
     return labelled && (labelled.labels ?? [])
   }
 
-  #storedFor({ endpoints }: Container): Workload | undefined {
+  #storedFor({ endpoints }: InspectedContainer): Workload | undefined {
     return endpoints.flatMap((each) => this.#leasesOf(each)).find(({ workload }) => workload)
       ?.workload
   }
@@ -230,14 +244,14 @@ export class Descriptions {
    * Returns an endpoint's leases. The MAC address distinguishes the container from an earlier one with the same IP
    * address.
    */
-  #leasesOf({ addresses, mac }: Endpoint): Lease[] {
-    const { ipam } = this.#parts.operator.view()
+  #leasesOf({ addresses, mac }: DockerEndpoint): Lease[] {
+    const { ipam } = this.#deps.operator.view()
     return addresses
       .flatMap((text) => parseAddress(text) ?? [])
       .flatMap((address) => ipam.at(address) ?? [])
-      .filter((lease) => mayBeDockers(lease) && (lease.mac === '' || lease.mac === mac))
+      .filter((lease) => mayBeDockerLease(lease) && (lease.mac === '' || lease.mac === mac))
   }
 }
 
-export const mayBeDockers = (lease: Pick<Lease, 'attachment'>): boolean =>
-  lease.attachment.door === 'docker' || isFound(lease)
+export const mayBeDockerLease = (lease: Pick<Lease, 'attachment'>): boolean =>
+  lease.attachment.door === 'docker' || isPlaceholderLease(lease)

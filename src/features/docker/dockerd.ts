@@ -2,17 +2,17 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { domain, nameserver } from '../../core/addresses/naming.ts'
-import { objectIn } from '../../wire/files/foreign-json.ts'
-import { writtenText } from '../../wire/files/text.ts'
+import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
+import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
+import { decodeText } from '../../wire/files/text.ts'
 
 export const daemonJson = '/etc/docker/daemon.json'
 
 /** The file that stores the name of the Docker network, so that the agent can detect the network's removal. */
-export const networkMemo = (stateDir: string): string => join(stateDir, 'docker-network')
+export const networkNameFile = (stateDir: string): string => join(stateDir, 'docker-network')
 
 /** The file that records which labels are each container's own, rather than inherited from its image. */
-export const labelMemo = (stateDir: string): string => join(stateDir, 'docker-labels')
+export const labelOriginsFile = (stateDir: string): string => join(stateDir, 'docker-labels')
 
 /**
  * Identifies the running dockerd by the inode of its libnetwork socket, or returns an empty string if none is running.
@@ -24,7 +24,7 @@ export async function dockerdInstance(): Promise<string> {
 }
 
 /** The message for rootless Docker, which runs in its own network namespace behind a user-space NAT. */
-export const rootless = {
+export const rootlessDockerMessage = {
   cause:
     "rootless Docker cannot be connected, because its containers are outside the host's network",
   fix: 'use a Docker that runs as root',
@@ -46,12 +46,12 @@ export async function rootlessSocket(): Promise<string | undefined> {
  * Lists the DNS keys of daemon.json if they make the agent the resolver of all containers, or returns an empty string.
  * Checking the search domain also catches a resolver at a former subnet's gateway.
  */
-export async function globalDns(gateways: readonly string[]): Promise<string> {
-  const settings = objectIn(await readFile(daemonJson).then(writtenText, () => '{}'))
+export async function findGlobalDnsKeys(gateways: readonly string[]): Promise<string> {
+  const settings = parseObjectOrEmpty(await readFile(daemonJson).then(decodeText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
   const addresses = [nameserver[4].text, nameserver[6].text, ...gateways]
-  if (!has('dns', addresses) && !has('dns-search', [domain])) return ''
+  if (!has('dns', addresses) && !has('dns-search', [clusterDomain])) return ''
   const keys = ['dns', 'dns-search', 'dns-opts'].filter((key) => key in settings)
   return keys.map((key) => `"${key}"`).join(', ')
 }

@@ -1,36 +1,38 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
 import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
-import { namingOf } from '../../core/addresses/naming.ts'
+import { toDnsNaming } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
-import { holds, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import type { NeighbourQuestion } from '../../core/kernel/route.ts'
+import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
+import type { NeighbourQuery } from '../../core/kernel/route.ts'
 import type { SubnetView } from '../../core/view.ts'
-import { type Clock, until } from '../../ports/clock.ts'
-import type { Operator } from '../../ports/operator.ts'
+import { type Clock, pollUntil } from '../../ports/clock.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import type { StartGate } from '../offers.ts'
 
 /** Probes addresses on the bridge, and returns those that do not respond. */
-export type FindSilent = (questions: readonly NeighbourQuestion[]) => Promise<readonly Address[]>
+export type FindSilentAddresses = (
+  questions: readonly NeighbourQuery[],
+) => Promise<readonly Address[]>
 
-/** Handles one request from Docker. Rejects with a `Refused`. */
-export type Call = (body: JsonObject) => Promise<object>
+/** Handles one request from Docker. Rejects with a `DriverError`. */
+export type DriverHandler = (body: JsonObject) => Promise<object>
 
-export interface DriverParts {
-  readonly operator: Operator
-  readonly silent: FindSilent
+export interface DriverDeps {
+  readonly operator: AgentControl
+  readonly silent: FindSilentAddresses
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: StartGate | undefined
 }
 
 /** Creates the request handlers, keyed by the method name in the URL path. */
-export function createCalls(parts: DriverParts): ReadonlyMap<string, Call> {
-  const driver = new Driver(parts)
-  return new Map<string, Call>([
+export function createDriverHandlers(deps: DriverDeps): ReadonlyMap<string, DriverHandler> {
+  const driver = new Driver(deps)
+  return new Map<string, DriverHandler>([
     ['Plugin.Activate', async () => ({ Implements: ['IpamDriver'] })],
     // Requests have no id. The MAC address distinguishes a repeated request from a new one.
     [
@@ -70,12 +72,12 @@ const claimMsMax = 10_000
 const pollMs = 100
 
 class Driver {
-  readonly #parts: DriverParts
-  readonly #operator: Operator
+  readonly #deps: DriverDeps
+  readonly #operator: AgentControl
 
-  constructor(parts: DriverParts) {
-    this.#parts = parts
-    this.#operator = parts.operator
+  constructor(deps: DriverDeps) {
+    this.#deps = deps
+    this.#operator = deps.operator
   }
 
   async requestPool(body: JsonObject): Promise<object> {
@@ -84,14 +86,14 @@ class Driver {
       // Require an explicit subnet. Docker rejects a driver-chosen pool that overlaps a host network, as ours always
       // does, and would retry forever.
       const message = `this driver needs --subnet with the host's subnet: ${instead}`
-      throw new Refused(message)
+      throw new DriverError(message)
     }
     if (textIn(body, 'SubPool') !== '') {
-      throw new Refused('addresses come from the whole subnet: leave --ip-range out')
+      throw new DriverError('addresses come from the whole subnet: leave --ip-range out')
     }
     const { prefix, gateway } = await this.#served(pool)
     const family = body.V6 === true ? 6 : 4
-    if (prefix.family !== family) throw new Refused(`${pool} is not a subnet of IPv${family}`)
+    if (prefix.family !== family) throw new DriverError(`${pool} is not a subnet of IPv${family}`)
     return {
       // The id is the subnet itself, so it remains valid after the agent restarts.
       PoolID: prefix.text,
@@ -101,46 +103,49 @@ class Driver {
   }
 
   async requestAddress(body: JsonObject): Promise<object> {
-    if (isCutOff(body)) throw new Refused(again)
+    if (isCutOff(body)) throw new DriverError(again)
     const options = checkedObject(body.Options ?? {}, 'Options')
     const { prefix, gateway } = await this.#served(textIn(body, 'PoolID'))
-    const asked = addressIn(body)
+    const requested = addressIn(body)
     if (textIn(options, option.type) === option.gateway) {
-      if (asked && asked.text !== gateway.text) {
-        throw new Refused(`the gateway of ${prefix.text} is ${gateway.text}: leave --gateway out`)
+      if (requested && requested.text !== gateway.text) {
+        throw new DriverError(
+          `the gateway of ${prefix.text} is ${gateway.text}: leave --gateway out`,
+        )
       }
       return granted(gateway, prefix)
     }
     const mac = macIn(options)
-    if (mac === '' && !asked) throw new Refused('neither a MAC address nor an address is given')
-    const held = mac === '' && asked && this.#leaseAt(asked, prefix)
+    if (mac === '' && !requested)
+      throw new DriverError('neither a MAC address nor an address is given')
+    const held = mac === '' && requested && this.#leaseAt(requested, prefix)
     // Docker may omit the MAC address when it replays requests at start-up.
     if (held) return granted(held.address, prefix)
     const attachment: Attachment = {
       door: 'docker',
       network: prefix.text,
-      id: mac === '' ? (asked?.text ?? '') : mac,
+      id: mac === '' ? (requested?.text ?? '') : mac,
       ifname: '',
     }
     const name = textIn(options, option.name)
     const isRepeated = this.#operator.view().ipam.of(attachment).length > 0
-    const lease = await this.#allocate(asked, {
+    const lease = await this.#allocate(requested, {
       attachment,
       name,
-      naming: namingOf([name]),
+      naming: toDnsNaming([name]),
       families: [prefix.family],
       mac,
     })
     // This node may have lost the subnet during the request.
-    const isServed = holds(prefix, lease.address)
+    const isServed = containsAddress(prefix, lease.address)
     const refusal = isServed
-      ? await this.#parts.startGate?.([lease])
+      ? await this.#deps.startGate?.([lease])
       : notServed(prefix.text, [lease.subnet])
     if (!refusal) return granted(lease.address, prefix)
     // Keep the lease of a repeated request, because Docker replays the requests of running containers at start-up.
     if (!isServed || !isRepeated)
       await this.#operator.command({ type: 'release', attachment, address: lease.address })
-    throw new Refused(refusal)
+    throw new DriverError(refusal)
   }
 
   async releaseAddress(body: JsonObject): Promise<object> {
@@ -148,32 +153,32 @@ class Driver {
     if (isCutOff(body)) return {}
     const network = textIn(body, 'PoolID')
     const address = addressIn(body)
-    if (!address) throw new Refused('no address is given')
+    if (!address) throw new DriverError('no address is given')
     const { ipam } = this.#operator.view()
     const lease = ipam.at(address)
     // The gateway belongs to the bridge and stays. Without a lease, this is a repeated request.
     if (!lease || ipam.subnets.some(({ gateway }) => gateway.text === address.text)) return {}
     const { attachment } = lease
     if (attachment.door !== 'docker' || attachment.network !== network) {
-      throw new Refused(`${address.text} is not Docker's: it was granted by ${attachment.door}`)
+      throw new DriverError(`${address.text} is not Docker's: it was granted by ${attachment.door}`)
     }
     leasesOf(await this.#operator.command({ type: 'release', attachment, address }))
     return {}
   }
 
   async #allocate(
-    asked: Address | undefined,
+    requested: Address | undefined,
     wanted: Pick<LeaseRequest, 'attachment' | 'name' | 'naming' | 'families' | 'mac'>,
   ): Promise<Lease> {
     // Docker does not identify the container.
     const witness = { bootId: '', path: '', inode: '' }
-    const request = { ...wanted, addresses: asked ? [asked] : [], witness }
+    const request = { ...wanted, addresses: requested ? [requested] : [], witness }
     const allocate = () => this.#operator.command({ type: 'allocate', request })
     let result = await allocate()
     const isTaken = !result.ok && result.code === 'address-taken'
-    if (isTaken && asked && (await this.#takeBack(asked))) result = await allocate()
+    if (isTaken && requested && (await this.#reclaim(requested))) result = await allocate()
     const [lease] = leasesOf(result)
-    if (!lease) throw new Refused('the agent granted nothing')
+    if (!lease) throw new DriverError('the agent granted nothing')
     return lease
   }
 
@@ -181,12 +186,12 @@ class Driver {
    * Reclaims an address whose release request never arrived, provided that it does not respond. Docker gives up on a
    * release after 15 s, and the container may restart with the same address.
    */
-  async #takeBack(address: Address): Promise<boolean> {
+  async #reclaim(address: Address): Promise<boolean> {
     const { ipam } = this.#operator.view()
     const lease = ipam.at(address)
-    const from = ipam.subnets.find(({ prefix }) => holds(prefix, address))?.gateway
+    const from = ipam.subnets.find(({ prefix }) => containsAddress(prefix, address))?.gateway
     if (lease?.attachment.door !== 'docker' || !from) return false
-    if ((await this.#parts.silent([{ address, from }])).length === 0) return false
+    if ((await this.#deps.silent([{ address, from }])).length === 0) return false
     const { attachment } = lease
     return (await this.#operator.command({ type: 'release', attachment, address })).ok
   }
@@ -200,24 +205,24 @@ class Driver {
   /** Returns this host's subnet that `pool` names. Waits if the agent has just started. */
   async #served(pool: string): Promise<SubnetView> {
     const wanted = parsePrefix(pool)
-    if (!wanted) throw new Refused(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
+    if (!wanted) throw new DriverError(`${JSON.stringify(pool)} is not a subnet: ${instead}`)
     await this.#claimed(wanted.family)
     const { subnets } = this.#operator.view().ipam
     const found = subnets.find(({ prefix }) => prefix.text === wanted.text)
     if (found) return found
     const own = subnets.map(({ prefix }) => prefix)
-    throw new Refused(notServed(pool, own))
+    throw new DriverError(notServed(pool, own))
   }
 
   async #claimed(family: Family): Promise<void> {
     const isClaimed = () =>
       this.#operator.view().ipam.subnets.some(({ prefix }) => prefix.family === family)
-    const { clock, closing } = this.#parts
-    await until(clock, () => isClaimed() || closing.aborted, {
+    const { clock, closing } = this.#deps
+    await pollUntil(clock, () => isClaimed() || closing.aborted, {
       everyMs: pollMs,
       withinMs: claimMsMax,
     })
-    if (!isClaimed() && closing.aborted) throw new Refused(again)
+    if (!isClaimed() && closing.aborted) throw new DriverError(again)
   }
 }
 
@@ -238,38 +243,38 @@ function addressIn(body: JsonObject): Address | undefined {
   const [text = ''] = textIn(body, 'Address').split('/')
   if (text === '') return undefined
   const address = parseAddress(text)
-  if (!address) throw new Refused(`${JSON.stringify(text)} is not an address`)
+  if (!address) throw new DriverError(`${JSON.stringify(text)} is not an address`)
   return address
 }
 
 function macIn(options: JsonObject): string {
   const mac = textIn(options, option.mac).toLowerCase()
   if (mac === '' || /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return mac
-  throw new Refused(`${JSON.stringify(mac)} is not a MAC address`)
+  throw new DriverError(`${JSON.stringify(mac)} is not a MAC address`)
 }
 
 function leasesOf(result: CommandResult): readonly Lease[] {
   if (result.ok) return result.leases ?? []
-  throw new Refused(result.message)
+  throw new DriverError(result.message)
 }
 
 /** An error whose message Docker shows to the user. */
-export class Refused extends Error {}
+export class DriverError extends Error {}
 
-/** Parses a request body. An empty string counts as an empty object. Throws a `Refused`. */
+/** Parses a request body. An empty string counts as an empty object. Throws a `DriverError`. */
 export function parseBody(text: string): JsonObject {
   if (text.trim() === '') return {}
   const parsed = parseJson(text)
-  if ('faultAt' in parsed) throw new Refused('the request is not JSON')
+  if ('faultAt' in parsed) throw new DriverError('the request is not JSON')
   return checkedObject(parsed.value, 'the request')
 }
 
-/** Returns a string field, or an empty string if it is missing. Throws a `Refused`. */
+/** Returns a string field, or an empty string if it is missing. Throws a `DriverError`. */
 function textIn(body: JsonObject, name: string): string {
   const value = body[name] ?? ''
-  if (typeof value !== 'string') throw new Refused(`${name} is not text`)
+  if (typeof value !== 'string') throw new DriverError(`${name} is not text`)
   if (value.length > textLengthMax)
-    throw new Refused(`${name} has more than ${textLengthMax} characters`)
+    throw new DriverError(`${name} has more than ${textLengthMax} characters`)
   return value
 }
 
@@ -277,6 +282,6 @@ const textLengthMax = 256
 
 function checkedObject(value: unknown, name: string): JsonObject {
   const object = asObject(value)
-  if (!object) throw new Refused(`${name} is not a JSON object`)
+  if (!object) throw new DriverError(`${name} is not a JSON object`)
   return object
 }

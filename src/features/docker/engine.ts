@@ -1,19 +1,21 @@
-/** Calls dockerd's API over its unix socket. Every failure is an EngineError that names the fix. */
+/** Calls dockerd's API over its unix socket. Every failure is an DockerEngineError that names the fix. */
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { constants } from 'node:os'
 import { CodedError } from '../../ports/thrown.ts'
-import { objectOf } from '../../wire/files/foreign-json.ts'
-import { linesIn } from '../../wire/lines.ts'
+import { objectOrEmpty } from '../../wire/files/foreign-json.ts'
+import { splitLines } from '../../wire/lines.ts'
 
-export class EngineError extends CodedError<'usage' | 'docker-unreachable' | 'docker-refused'> {}
+export class DockerEngineError extends CodedError<
+  'usage' | 'docker-unreachable' | 'docker-refused'
+> {}
 
 /** A 404 from Docker. Only this error proves that an object does not exist. */
-class NotFound extends EngineError {}
+class NotFound extends DockerEngineError {}
 
-export type Labels = ReadonlyMap<string, string>
+export type DockerLabels = ReadonlyMap<string, string>
 
-export interface Network {
+export interface DockerNetwork {
   readonly name: string
   readonly driver: string
   readonly ipamDriver: string
@@ -22,16 +24,16 @@ export interface Network {
   readonly options: ReadonlyMap<string, string>
 }
 
-export interface Container {
+export interface InspectedContainer {
   readonly id: string
   readonly name: string
   /** The id of the container's image. */
   readonly image: string
   /** All labels, including those inherited from the image. */
-  readonly labels: Labels
+  readonly labels: DockerLabels
   /** The id of the container whose network namespace this container shares, or an empty string. */
   readonly networkOwner: string
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly DockerEndpoint[]
   /** The name servers given with `--dns`. */
   readonly resolvers: readonly string[]
   readonly isRunning: boolean
@@ -50,7 +52,7 @@ export interface Container {
 }
 
 /** A container's attachment to one network. */
-export interface Endpoint {
+export interface DockerEndpoint {
   /** The id of the network. */
   readonly network: string
   /** True for Docker's default network, `bridge`. */
@@ -60,50 +62,50 @@ export interface Endpoint {
   readonly aliases: readonly string[]
 }
 
-export type Change =
+export type DockerEvent =
   /** A container started, joined a network or was renamed. */
   | { readonly type: 'container'; readonly id: string }
   | { readonly type: 'disconnected'; readonly id: string; readonly network: string }
   | { readonly type: 'stopped' | 'removed'; readonly id: string }
   /** A container's health changed, or it was paused or resumed. */
-  | { readonly type: 'state'; readonly id: string; readonly state: Partial<Container> }
+  | { readonly type: 'state'; readonly id: string; readonly state: Partial<InspectedContainer> }
   | { readonly type: 'signalled'; readonly id: string; readonly signal: number }
   /** A network was created or removed. */
   | { readonly type: 'networks' }
 
-export type Engine = ReturnType<typeof engineAt>
+export type DockerEngine = ReturnType<typeof createDockerClient>
 
 /** Turns a "not found" error from Docker into undefined. */
-export const unlessGone = <T>(answer: Promise<T>): Promise<T | undefined> =>
+export const ignoreNotFound = <T>(answer: Promise<T>): Promise<T | undefined> =>
   answer.catch((thrown) => {
     if (thrown instanceof NotFound) return undefined
     throw thrown
   })
 
 /** True if Docker responded with an error, as opposed to being unreachable. */
-export const isRefusal = (thrown: unknown): boolean =>
-  thrown instanceof EngineError && thrown.code === 'docker-refused'
+export const isDockerErrorResponse = (thrown: unknown): boolean =>
+  thrown instanceof DockerEngineError && thrown.code === 'docker-refused'
 
 /**
- * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws an EngineError if it is not a unix socket.
+ * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws an DockerEngineError if it is not a unix socket.
  */
-export function engineAt(host: string, withinMs = answerMs) {
+export function createDockerClient(host: string, withinMs = answerMs) {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]
   if (path === undefined) {
     const message = `Docker at ${JSON.stringify(host)} is not on this host: write --docker-host unix:///var/run/docker.sock`
-    throw new EngineError('usage', message)
+    throw new DockerEngineError('usage', message)
   }
   const call = (method: 'GET' | 'POST' | 'DELETE', url: string, body?: object) =>
     exchange({ socketPath: path, method, path: url, signal: AbortSignal.timeout(withinMs) }, body)
   return {
-    version: async () => textOf(objectOf(await call('GET', '/version')).Version),
+    version: async () => textOf(objectOrEmpty(await call('GET', '/version')).Version),
     isRootless: async () =>
-      listOf(objectOf(await unlessGone(call('GET', '/info'))).SecurityOptions).includes(
+      listOf(objectOrEmpty(await ignoreNotFound(call('GET', '/info'))).SecurityOptions).includes(
         'name=rootless',
       ),
     networks: async () => listOf(await call('GET', '/networks')).map(networkOf),
     nameOf: async (id: string) => networkOf(await call('GET', `/networks/${id}`)).name,
-    create: (network: Network) => call('POST', '/networks/create', bodyOf(network)),
+    create: (network: DockerNetwork) => call('POST', '/networks/create', bodyOf(network)),
     remove: (network: string) => call('DELETE', `/networks/${network}`),
     /** The network's containers, including those that are still starting. */
     attached: async (network: string) => attachedTo(await call('GET', `/networks/${network}`)),
@@ -114,8 +116,9 @@ export function engineAt(host: string, withinMs = answerMs) {
       return listOf(listed).map((each) => containerOf(each).id)
     },
     /** The running containers. The list lacks their aliases. */
-    containers: async (): Promise<Pick<Container, 'id' | 'endpoints' | 'networkOwner'>[]> =>
-      listOf(await call('GET', '/containers/json')).map(containerOf),
+    containers: async (): Promise<
+      Pick<InspectedContainer, 'id' | 'endpoints' | 'networkOwner'>[]
+    > => listOf(await call('GET', '/containers/json')).map(containerOf),
     container: async (id: string) => containerOf(await call('GET', `/containers/${id}/json`)),
     imageLabels: async (id: string) => labelsOf(await call('GET', `/images/${id}/json`)),
     /** Streams Docker's events, starting a few seconds in the past. */
@@ -123,7 +126,7 @@ export function engineAt(host: string, withinMs = answerMs) {
   }
 }
 
-async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<Change>> {
+async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
   const query = new URLSearchParams({
     since: String(Math.floor(Date.now() / 1_000) - 5),
     filters: JSON.stringify({
@@ -143,25 +146,25 @@ async function changes(path: string, signal: AbortSignal): Promise<AsyncIterable
   // Stream errors can be ignored here, because they are also thrown to the code that iterates over the events.
   const answer = await send(options, async (events) => events.on('error', () => {}))
   if (answer.statusCode !== 200)
-    throw new EngineError(
+    throw new DockerEngineError(
       'docker-refused',
       `Docker refuses to send events: status ${answer.statusCode}`,
     )
   return changedIn(answer.setEncoding('utf8'))
 }
 
-async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<Change> {
-  for await (const line of linesIn(events, answerBytesMax))
+async function* changedIn(events: AsyncIterable<string>): AsyncGenerator<DockerEvent> {
+  for await (const line of splitLines(events, answerBytesMax))
     yield* [changeOf(parse(line)) ?? []].flat()
 }
 
-function changeOf(event: unknown): Change | undefined {
-  const { Type, Action, Actor } = objectOf(event)
-  const { ID, Attributes } = objectOf(Actor)
+function changeOf(event: unknown): DockerEvent | undefined {
+  const { Type, Action, Actor } = objectOrEmpty(event)
+  const { ID, Attributes } = objectOrEmpty(Actor)
   if (Type === 'container' && Action === 'die') return { type: 'stopped', id: textOf(ID) }
   const [action, health = ''] = textOf(Action).split(': ')
   if (action === 'kill')
-    return { type: 'signalled', id: textOf(ID), signal: Number(objectOf(Attributes).signal) }
+    return { type: 'signalled', id: textOf(ID), signal: Number(objectOrEmpty(Attributes).signal) }
   if (action === 'health_status') return { type: 'state', id: textOf(ID), state: { health } }
   // Pausing makes a container unhealthy without a health event. Docker only reports the next check that passes.
   if (action === 'pause')
@@ -170,7 +173,7 @@ function changeOf(event: unknown): Change | undefined {
   if (Type === 'container' && Action !== 'create')
     return { type: Action === 'destroy' ? 'removed' : 'container', id: textOf(ID) }
   if (Type !== 'network') return undefined
-  const id = textOf(objectOf(Attributes).container)
+  const id = textOf(objectOrEmpty(Attributes).container)
   if (Action === 'disconnect') return { type: 'disconnected', id, network: textOf(ID) }
   return Action === 'connect' ? { type: 'container', id } : { type: 'networks' }
 }
@@ -183,7 +186,7 @@ type Target = RequestOptions & { readonly socketPath: string }
 
 async function exchange(target: Target, body?: object): Promise<unknown> {
   const read = async (message: IncomingMessage) => {
-    const text = await bodyText(message, answerBytesMax)
+    const text = await readBody(message, answerBytesMax)
     if (text === undefined) throw new Error('its answer is too long')
     return { status: message.statusCode ?? 0, text }
   }
@@ -191,8 +194,8 @@ async function exchange(target: Target, body?: object): Promise<unknown> {
   const { status, text } = await send({ ...target, headers }, read, body)
   const answer = parse(text)
   if (status < 300) return answer
-  const message = textOf(objectOf(answer).message) || `status ${status}`
-  throw new (status === 404 ? NotFound : EngineError)('docker-refused', message)
+  const message = textOf(objectOrEmpty(answer).message) || `status ${status}`
+  throw new (status === 404 ? NotFound : DockerEngineError)('docker-refused', message)
 }
 
 /** Reports any failure of the request or of `read` as an unreachable Docker. */
@@ -209,7 +212,7 @@ const send = <T>(
   })
 
 /** Returns undefined as soon as the body exceeds `bytesMax`. */
-export async function bodyText(
+export async function readBody(
   body: AsyncIterable<Buffer>,
   bytesMax: number,
 ): Promise<string | undefined> {
@@ -223,7 +226,10 @@ export async function bodyText(
   return Buffer.concat(chunks).toString('utf8')
 }
 
-function unreachable({ code = '', message }: NodeJS.ErrnoException, path: string): EngineError {
+function unreachable(
+  { code = '', message }: NodeJS.ErrnoException,
+  path: string,
+): DockerEngineError {
   const texts: Readonly<Record<string, string>> = {
     ENOENT: `no Docker runs on ${path}: start it, or name its socket (--docker-host unix://PATH)`,
     ECONNREFUSED: `Docker at ${path} is gone: start it again`,
@@ -231,25 +237,25 @@ function unreachable({ code = '', message }: NodeJS.ErrnoException, path: string
     ABORT_ERR: `Docker at ${path} does not answer within ${answerMs / 1_000} s`,
   }
   const text = texts[code] ?? `cannot talk to Docker at ${path}: ${message}`
-  return new EngineError('docker-unreachable', text)
+  return new DockerEngineError('docker-unreachable', text)
 }
 
 function parse(text: string): unknown {
   try {
     return text.trim() === '' ? {} : JSON.parse(text)
   } catch {
-    throw new EngineError(
+    throw new DockerEngineError(
       'docker-unreachable',
       `the server on that socket is not Docker: ${text.slice(0, 80)}`,
     )
   }
 }
 
-function networkOf(value: unknown): Network {
-  const network = objectOf(value)
-  const ipam = objectOf(network.IPAM)
-  const options = Object.entries(objectOf(network.Options))
-  const subnets = listOf(ipam.Config ?? []).map((config) => textOf(objectOf(config).Subnet))
+function networkOf(value: unknown): DockerNetwork {
+  const network = objectOrEmpty(value)
+  const ipam = objectOrEmpty(network.IPAM)
+  const options = Object.entries(objectOrEmpty(network.Options))
+  const subnets = listOf(ipam.Config ?? []).map((config) => textOf(objectOrEmpty(config).Subnet))
   return {
     name: textOf(network.Name),
     driver: textOf(network.Driver),
@@ -264,27 +270,28 @@ function networkOf(value: unknown): Network {
 }
 
 const attachedTo = (network: unknown) =>
-  Object.values(objectOf(objectOf(network).Containers))
-    .map(objectOf)
+  Object.values(objectOrEmpty(objectOrEmpty(network).Containers))
+    .map(objectOrEmpty)
     .map(({ Name, IPv4Address, IPv6Address }) => ({
       name: textOf(Name),
       addresses: [IPv4Address, IPv6Address].map((each) => textOf(each).replace(/\/.*/, '')),
     }))
 
-function containerOf(value: unknown): Container {
-  const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOf(value)
-  const { StopSignal, StopTimeout } = objectOf(Config)
-  const health = textOf(objectOf(objectOf(State).Health).Status)
+function containerOf(value: unknown): InspectedContainer {
+  const { Id, Name, Image, Config, HostConfig, State, NetworkSettings } = objectOrEmpty(value)
+  const { StopSignal, StopTimeout } = objectOrEmpty(Config)
+  const health = textOf(objectOrEmpty(objectOrEmpty(State).Health).Status)
   const stopSeconds = typeof StopTimeout === 'number' ? StopTimeout : 10
-  const networks = Object.entries(objectOf(objectOf(NetworkSettings).Networks))
+  const networks = Object.entries(objectOrEmpty(objectOrEmpty(NetworkSettings).Networks))
   return {
     id: textOf(Id),
     name: textOf(Name).replace(/^\//, ''),
     image: textOf(Image),
     labels: labelsOf(value),
-    networkOwner: /^container:(.*)/.exec(textOf(objectOf(HostConfig).NetworkMode))?.[1] ?? '',
+    networkOwner: /^container:(.*)/.exec(textOf(objectOrEmpty(HostConfig).NetworkMode))?.[1] ?? '',
     endpoints: networks.map(([name, endpoint]) => {
-      const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } = objectOf(endpoint)
+      const { NetworkID, IPAddress, GlobalIPv6Address, MacAddress, Aliases } =
+        objectOrEmpty(endpoint)
       return {
         network: textOf(NetworkID),
         isDefault: name === 'bridge',
@@ -293,18 +300,20 @@ function containerOf(value: unknown): Container {
         aliases: listOf(Aliases).map(textOf),
       }
     }),
-    resolvers: listOf(objectOf(HostConfig).Dns).map(textOf),
-    isRunning: objectOf(State).Running === true,
-    isPaused: objectOf(State).Paused === true,
-    startedAt: textOf(objectOf(State).StartedAt),
+    resolvers: listOf(objectOrEmpty(HostConfig).Dns).map(textOf),
+    isRunning: objectOrEmpty(State).Running === true,
+    isPaused: objectOrEmpty(State).Paused === true,
+    startedAt: textOf(objectOrEmpty(State).StartedAt),
     hasHealthCheck: health !== '',
     health,
     stop: {
       signal: signalOf(textOf(StopSignal) || 'SIGTERM'),
       timeoutMs: stopSeconds < 0 ? Number.POSITIVE_INFINITY : 1_000 * stopSeconds,
     },
-    restarts: !['', 'no'].includes(textOf(objectOf(objectOf(HostConfig).RestartPolicy).Name)),
-    error: textOf(objectOf(State).Error),
+    restarts: !['', 'no'].includes(
+      textOf(objectOrEmpty(objectOrEmpty(HostConfig).RestartPolicy).Name),
+    ),
+    error: textOf(objectOrEmpty(State).Error),
   }
 }
 
@@ -318,12 +327,14 @@ function signalOf(text: string): number {
   return (numbers.get(`SIG${name}`) ?? Number(name)) + Number(offset)
 }
 
-function labelsOf(inspected: unknown): Labels {
-  const labels = Object.entries(objectOf(objectOf(objectOf(inspected).Config).Labels))
+function labelsOf(inspected: unknown): DockerLabels {
+  const labels = Object.entries(
+    objectOrEmpty(objectOrEmpty(objectOrEmpty(inspected).Config).Labels),
+  )
   return new Map(labels.map(([key, value]) => [key, textOf(value)]))
 }
 
-const bodyOf = (network: Network): object => ({
+const bodyOf = (network: DockerNetwork): object => ({
   Name: network.name,
   Driver: network.driver,
   // Before Docker 25, two networks can have the same name without this option.

@@ -1,22 +1,22 @@
 /** Gives Docker's containers addresses, as its IPAM driver. */
 
-import { grouped, one } from '../../config/field.ts'
-import { absolutePath, type Parser, wrong } from '../../config/parsers.ts'
-import { feature } from '../feature.ts'
+import { groupSettings, scalarSetting } from '../../config/field.ts'
+import { absolutePathParser, parseError, type SettingParser } from '../../config/parsers.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
 /** Accepts a path that ends in .sock, which Docker requires of plugin sockets. `none` becomes undefined. */
 const socketOrNone =
-  (usual: string): Parser<string | undefined> =>
+  (usual: string): SettingParser<string | undefined> =>
   (written) => {
     if (written.toLowerCase() === 'none') return { value: undefined }
-    const path = absolutePath(107)(written)
+    const path = absolutePathParser(107)(written)
     if ('fix' in path || /[^/]\.sock$/.test(path.value)) return path
-    return wrong('does not end in .sock', `write ${usual}`)
+    return parseError('does not end in .sock', `write ${usual}`)
   }
 
-const settings = grouped('Process', {
-  dockerPlugin: one(socketOrNone('/run/docker/plugins/starling.sock'), {
+const settings = groupSettings('Process', {
+  dockerPlugin: scalarSetting(socketOrNone('/run/docker/plugins/starling.sock'), {
     value: 'path',
     default: ['none'],
     about: 'Socket where Docker asks for addresses. Its file name is the name of the IPAM driver.',
@@ -25,7 +25,7 @@ const settings = grouped('Process', {
     suggested: '/run/docker/plugins/starling.sock',
     isPlace: true,
   }),
-  dockerSocket: one(socketOrNone('/run/docker.sock'), {
+  dockerSocket: scalarSetting(socketOrNone('/run/docker.sock'), {
     value: 'path',
     default: ['/run/docker.sock'],
     about: "Socket of Docker's API, where the agent reads the names and the state of containers.",
@@ -34,9 +34,9 @@ const settings = grouped('Process', {
   }),
 })
 
-export type Own = typeof settings
+export type DockerSettings = typeof settings
 
-export const docker = feature({
+export const docker = defineFeature({
   title: 'Docker',
   settings,
   check(parsed, refuse) {

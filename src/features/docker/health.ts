@@ -2,23 +2,23 @@
 
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
-import type { Operator } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { daemonJson, globalDns, networkMemo } from './dockerd.ts'
-import { type Engine, isRefusal, type Network } from './engine.ts'
+import { daemonJson, findGlobalDnsKeys, networkNameFile } from './dockerd.ts'
+import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
-export interface HealthParts {
-  readonly engine: Pick<Engine, 'networks' | 'stopped' | 'container'>
+export interface DockerHealthDeps {
+  readonly engine: Pick<DockerEngine, 'networks' | 'stopped' | 'container'>
   readonly driver: string
   readonly stateDir: string
-  readonly operator: Pick<Operator, 'view'>
+  readonly operator: Pick<AgentControl, 'view'>
   readonly reportProblem: (report: ProblemReport) => void
 }
 
 type Reporter = ReturnType<typeof problemReporter>
 
 export class DockerHealth {
-  readonly #parts: HealthParts
+  readonly #deps: DockerHealthDeps
   readonly #reportDown: Reporter
   readonly #reportDns: Reporter
   #reportNetwork: Reporter = () => undefined
@@ -27,11 +27,11 @@ export class DockerHealth {
   /** The name that the driver's network last had. Empty if it never existed. */
   #name = ''
   /** Undefined while Docker's networks are unknown. */
-  #networks: readonly Network[] | undefined
+  #networks: readonly DockerNetwork[] | undefined
 
-  constructor(parts: HealthParts) {
-    const { reportProblem } = parts
-    this.#parts = parts
+  constructor(deps: DockerHealthDeps) {
+    const { reportProblem } = deps
+    this.#deps = deps
     this.#reportDown = problemReporter(reportProblem, {
       code: 'docker-containers-down',
       subject: 'Docker',
@@ -47,48 +47,48 @@ export class DockerHealth {
    * containers before it serves its API.
    */
   async connected(): Promise<void> {
-    const { engine, operator, stateDir, driver } = this.#parts
+    const { engine, operator, stateDir, driver } = this.#deps
     const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
-    this.#reportDns(await globalDns(gateways))
+    this.#reportDns(await findGlobalDnsKeys(gateways))
     // If the file is missing or unreadable, the only consequence is that a removed network is not reported.
-    this.#rename((await readFile(networkMemo(stateDir), 'utf8').catch(() => this.#name)).trim())
+    this.#rename((await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#name)).trim())
     await this.readNetworks()
     for (const id of this.#name === '' ? [] : await engine.stopped(this.#name)) {
       // Skip a stopped container that Docker cannot inspect, so that it does not block the others.
       const container = await engine.container(id).catch((thrown) => {
-        if (!isRefusal(thrown)) throw thrown
+        if (!isDockerErrorResponse(thrown)) throw thrown
       })
       const { name = '', restarts, error = '' } = container ?? {}
       if (restarts && (error.includes(driver) || /ipam/i.test(error))) this.#down.set(id, name)
     }
-    this.#judgeDown()
+    this.#updateDownReport()
   }
 
   disconnected(): void {
     this.#networks = undefined
     this.#down.clear()
-    this.#judgeDown()
-    this.judgeNetwork()
+    this.#updateDownReport()
+    this.checkNetwork()
   }
 
   /** Called when a container runs or is removed. */
   recovered(id: string): void {
-    if (this.#down.delete(id)) this.#judgeDown()
+    if (this.#down.delete(id)) this.#updateDownReport()
   }
 
   async readNetworks(): Promise<void> {
-    const { engine, driver, stateDir } = this.#parts
+    const { engine, driver, stateDir } = this.#deps
     this.#networks = (await engine.networks()).filter(({ ipamDriver }) => ipamDriver === driver)
     const [{ name } = { name: this.#name }] = this.#networks
     const isNew = name !== this.#name
     this.#rename(name)
-    this.judgeNetwork()
+    this.checkNetwork()
     // Ignore write errors: disk problems are reported elsewhere, and the name stays in memory.
-    if (isNew) await writeFile(networkMemo(stateDir), `${name}\n`).catch(() => undefined)
+    if (isNew) await writeFile(networkNameFile(stateDir), `${name}\n`).catch(() => undefined)
   }
 
-  judgeNetwork(): void {
-    const own = this.#parts.operator.view().ipam.subnets.map(({ prefix }) => prefix)
+  checkNetwork(): void {
+    const own = this.#deps.operator.view().ipam.subnets.map(({ prefix }) => prefix)
     const [network] = this.#networks ?? []
     const isOutdated = (subnet: string) =>
       own.some(({ family, text }) => (family === 6) === subnet.includes(':') && text !== subnet)
@@ -101,10 +101,10 @@ export class DockerHealth {
     this.#name = name
     this.#reportNetwork(undefined)
     const condition = { code: 'docker-network-missing', subject: name } as const
-    this.#reportNetwork = problemReporter(this.#parts.reportProblem, condition)
+    this.#reportNetwork = problemReporter(this.#deps.reportProblem, condition)
   }
 
-  #judgeDown(): void {
+  #updateDownReport(): void {
     this.#reportDown([...this.#down.values()].sort().join(' '))
   }
 }

@@ -8,31 +8,31 @@ import { rm } from 'node:fs/promises'
 import { replaceFile } from '../../adapters/host/whole-file.ts'
 import { workloadOf } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import { sharedRun } from '../../ports/shared-run.ts'
-import { objectIn, objectOf } from '../../wire/files/foreign-json.ts'
-import type { Labelled } from './workload.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
+import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
+import type { WorkloadLabels } from './workload.ts'
 
 export class LabelOrigins {
   /** Resolves once the latest change is on the disk. */
   written = Promise.resolve()
-  readonly #byId: Map<string, Labelled>
+  readonly #byId: Map<string, WorkloadLabels>
   readonly #write: () => Promise<void>
 
   constructor(file: string) {
     this.#byId = read(file)
     // Ignore write errors: disk problems are reported elsewhere, and the data stays in memory.
-    this.#write = sharedRun(() => write(file, this.#byId).catch(() => undefined))
+    this.#write = coalesceRuns(() => write(file, this.#byId).catch(() => undefined))
   }
 
   get ids(): string[] {
     return [...this.#byId.keys()]
   }
 
-  of(id: string): Labelled | undefined {
+  of(id: string): WorkloadLabels | undefined {
     return this.#byId.get(id)
   }
 
-  set(id: string, { project, service, labels, imageLabels }: Labelled): void {
+  set(id: string, { project, service, labels, imageLabels }: WorkloadLabels): void {
     const labelled = workloadOf({ project, service, labels, imageLabels })
     if (isEqual(labelled, this.of(id))) return
     this.#byId.set(id, labelled)
@@ -44,10 +44,10 @@ export class LabelOrigins {
   }
 }
 
-function read(file: string): Map<string, Labelled> {
+function read(file: string): Map<string, WorkloadLabels> {
   try {
-    const entries = Object.entries(objectIn(readFileSync(file, 'utf8')))
-    return new Map(entries.map(([id, labelled]) => [id, objectOf(labelled)]))
+    const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
+    return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
   } catch {
     // Start empty. The labels of a container whose image was deleted then grant no access, which `starling status`
     // reports.
@@ -55,7 +55,7 @@ function read(file: string): Map<string, Labelled> {
   }
 }
 
-const write = (file: string, byId: ReadonlyMap<string, Labelled>): Promise<void> =>
+const write = (file: string, byId: ReadonlyMap<string, WorkloadLabels>): Promise<void> =>
   byId.size === 0
     ? rm(file, { force: true })
     : replaceFile(

@@ -1,27 +1,33 @@
 /** Opens the socket for Docker's IPAM plugin (JSON over HTTP), and reports and retries failures. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { gracefully } from '../../api/socket.ts'
+import { withGracefulClose } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/event.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { type Call, createCalls, type DriverParts, parseBody, Refused } from './driver.ts'
-import { bodyText } from './engine.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import {
+  createDriverHandlers,
+  type DriverDeps,
+  DriverError,
+  type DriverHandler,
+  parseBody,
+} from './driver.ts'
+import { readBody } from './engine.ts'
 
 /**
  * Starts the IPAM plugin's server, and resolves after the first attempt to listen. `listen` binds the server to its
  * socket.
  */
 export async function listenForDocker(
-  options: Omit<DriverParts, 'closing'> & {
+  options: Omit<DriverDeps, 'closing'> & {
     readonly listen: (server: Server) => Promise<void>
     readonly reportProblem: (report: ProblemReport) => void
   },
-): Promise<Listener> {
+): Promise<ClosableListener> {
   const { listen, clock, reportProblem } = options
   const closing = new AbortController()
-  const calls = createCalls({ ...options, closing: closing.signal })
+  const calls = createDriverHandlers({ ...options, closing: closing.signal })
   const report = { code: 'door-shut', subject: 'Docker' } as const
   const server = createServer(
     // Disconnects clients that send nothing.
@@ -31,14 +37,14 @@ export async function listenForDocker(
   // Never close idle connections: dockerd reuses them, and cannot retry a request that races with the close.
   server.keepAliveTimeout = 0
   server.maxConnections = connectionsMax
-  const { close } = gracefully(server, clock)
-  const opening = repeat(clock, async () => {
+  const { close } = withGracefulClose(server, clock)
+  const opening = runRepeatedly(clock, async () => {
     try {
       await listen(server)
       reportProblem({ ...report, reason: '', active: false })
       return undefined
     } catch (thrown) {
-      reportProblem({ ...report, reason: reasonOf(thrown), active: true })
+      reportProblem({ ...report, reason: errorMessageOf(thrown), active: true })
       return retryMs
     }
   })
@@ -59,7 +65,7 @@ const bodyBytesMax = 65_536
 const contentType = 'application/vnd.docker.plugins.v1.1+json'
 
 async function answerCall(
-  calls: ReadonlyMap<string, Call>,
+  calls: ReadonlyMap<string, DriverHandler>,
   request: IncomingMessage,
   response: ServerResponse,
 ): Promise<void> {
@@ -69,8 +75,8 @@ async function answerCall(
     const call = calls.get((request.url ?? '').slice(1))
     if (!call) return answer(response, 404, { Err: `there is no call ${request.url}` })
     // Do not destroy the request if it is too long, so that the client still receives the error.
-    const text = await bodyText(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
-    if (text === undefined) throw new Refused(`the request has more than ${bodyBytesMax} bytes`)
+    const text = await readBody(request.iterator({ destroyOnReturn: false }), bodyBytesMax)
+    if (text === undefined) throw new DriverError(`the request has more than ${bodyBytesMax} bytes`)
     answer(response, 200, await call(parseBody(text)))
   } catch (thrown) {
     answer(response, 500, { Err: `starling: ${textOf(thrown)}` })
@@ -83,4 +89,4 @@ function answer(response: ServerResponse, status: number, body: object): void {
 }
 
 const textOf = (thrown: unknown): string =>
-  thrown instanceof Refused ? thrown.message : `internal error: ${reasonOf(thrown)}`
+  thrown instanceof DriverError ? thrown.message : `internal error: ${errorMessageOf(thrown)}`

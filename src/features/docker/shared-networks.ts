@@ -14,7 +14,7 @@ interface Sharer {
   readonly labels: readonly Label[]
 }
 
-export class SharedNetworks {
+export class SharedNetworkWarnings {
   /** The running containers that share a network namespace, by id. */
   readonly #sharers = new Map<string, Sharer>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
@@ -35,15 +35,15 @@ export class SharedNetworks {
   set(id: string, sharer: Sharer | undefined): void {
     if (sharer) this.#sharers.set(id, sharer)
     else this.#sharers.delete(id)
-    this.judge()
+    this.updateReport()
   }
 
   keepOnly(ids: readonly string[]): void {
     for (const id of this.#sharers.keys()) if (!ids.includes(id)) this.#sharers.delete(id)
-    this.judge()
+    this.updateReport()
   }
 
-  judge(): void {
+  updateReport(): void {
     const names = [...this.#sharers.values()].flatMap(({ name, networkOwner, labels }) => {
       const counting = this.#labelsOf(networkOwner)
       const counts = (label: Label) => counting?.some((each) => isEqual(each, label))

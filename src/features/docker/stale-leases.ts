@@ -1,16 +1,16 @@
 /** Releases the addresses that Docker failed to release because the agent or the host was down. */
 
 import type { Lease } from '../../core/addresses/lease.ts'
-import { isAmong } from '../../core/ip/address.ts'
+import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import type { Operator } from '../../ports/operator.ts'
-import type { FindSilent } from './driver.ts'
-import { type Engine, unlessGone } from './engine.ts'
+import type { AgentControl } from '../../ports/operator.ts'
+import type { FindSilentAddresses } from './driver.ts'
+import { type DockerEngine, ignoreNotFound } from './engine.ts'
 
-export interface StaleLeaseParts {
-  readonly engine: Pick<Engine, 'networks' | 'attached'>
-  readonly operator: Operator
-  readonly silent: FindSilent
+export interface StaleLeaseDeps {
+  readonly engine: Pick<DockerEngine, 'networks' | 'attached'>
+  readonly operator: AgentControl
+  readonly silent: FindSilentAddresses
   readonly signal: AbortSignal
 }
 
@@ -19,8 +19,8 @@ export interface StaleLeaseParts {
  * afterwards. Docker's list alone is not enough: a container appears in it only after requesting its address, and the
  * socket may belong to another dockerd.
  */
-export async function releaseStale(parts: StaleLeaseParts): Promise<void> {
-  const { engine, operator, silent, signal } = parts
+export async function releaseStaleLeases(deps: StaleLeaseDeps): Promise<void> {
+  const { engine, operator, silent, signal } = deps
   const { ipam } = operator.view()
   // Skip leases without a MAC address, which are `--aux-address` reservations.
   const all = ipam.leases().filter(({ attachment, mac }) => attachment.door === 'docker' && mac)
@@ -30,7 +30,7 @@ export async function releaseStale(parts: StaleLeaseParts): Promise<void> {
     unlisted.map(({ address, subnet }) => ({ address, from: gatewayOf(subnet) })),
   )
   if (signal.aborted) return
-  const stale = unlisted.filter(({ address }) => isAmong(unanswered, address))
+  const stale = unlisted.filter(({ address }) => includesAddress(unanswered, address))
   const releases = (await unlistedOf(stale, engine)).flatMap((lease) => {
     const { attachment, address } = lease
     return ipam.at(address) === lease
@@ -42,14 +42,14 @@ export async function releaseStale(parts: StaleLeaseParts): Promise<void> {
 
 async function unlistedOf(
   leases: readonly Lease[],
-  engine: StaleLeaseParts['engine'],
+  engine: StaleLeaseDeps['engine'],
 ): Promise<readonly Lease[]> {
   if (leases.length === 0) return []
   const subnets = new Set(leases.map(({ subnet }) => subnet.text))
   const listed = new Set<string>()
   for (const network of await engine.networks()) {
     if (!network.subnets.some((subnet) => subnets.has(subnet))) continue
-    for (const { addresses } of (await unlessGone(engine.attached(network.name))) ?? [])
+    for (const { addresses } of (await ignoreNotFound(engine.attached(network.name))) ?? [])
       for (const address of addresses) listed.add(address)
   }
   return leases.filter(({ address }) => !listed.has(address.text))

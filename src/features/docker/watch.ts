@@ -5,26 +5,26 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainer, DockerContainers } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
-import { Descriptions, mayBeDockers } from './descriptions.ts'
-import type { FindSilent } from './driver.ts'
-import type { Change, Engine } from './engine.ts'
+import { ContainerDescriber, mayBeDockerLease } from './descriptions.ts'
+import type { FindSilentAddresses } from './driver.ts'
+import type { DockerEngine, DockerEvent } from './engine.ts'
 import { DockerHealth } from './health.ts'
-import { releaseStale } from './stale-leases.ts'
+import { releaseStaleLeases } from './stale-leases.ts'
 
-export interface DockerWatchParts
+export interface DockerWatchDeps
   extends Pick<DaemonContext, 'operator' | 'effects' | 'clock' | 'reportProblem'> {
-  readonly engine: Engine
+  readonly engine: DockerEngine
   /** Returns an identifier of the running dockerd, or an empty string if none is running. */
   readonly instance: () => Promise<string>
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
   readonly stateDir: string
-  readonly silent: FindSilent
+  readonly silent: FindSilentAddresses
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -35,24 +35,24 @@ const pollMs = 2_000
  */
 const stoppingMs = 30_000
 /** The longest time that a new container's DNS queries are held while waiting for Docker to describe it. */
-const patienceMs = 10_000
+const describeTimeoutMs = 10_000
 
 /**
  * Follows Docker's events. Any new connection would make systemd start a dockerd that the operator has stopped, so this
  * class connects only while dockerd is known to run, and sends no queries when containers exit.
  */
-export class DockerWatch implements Listener, DockerContainers {
-  readonly #parts: DockerWatchParts
-  readonly #descriptions: Descriptions
+export class DockerWatch implements ClosableListener, DockerContainers {
+  readonly #deps: DockerWatchDeps
+  readonly #descriptions: ContainerDescriber
   readonly #index: ContainerIndex
   readonly #health: DockerHealth
   readonly #reportProblem: (thrown: unknown) => void
   readonly #unsubscribe: () => void
-  readonly #checking: ReturnType<typeof repeat>
+  readonly #checking: ReturnType<typeof runRepeatedly>
   /** For each leased address that Docker has not described yet, the deadline for holding its DNS queries. */
   readonly #unnamed = new Map<string, Millis>()
   /** The pending requests to Docker, each with a deadline for holding DNS queries. */
-  readonly #asked = new Set<{ readonly until: Millis }>()
+  readonly #pendingRequests = new Set<{ readonly until: Millis }>()
   #connection: AbortController | undefined
   #hasListed = false
   /** The dockerd that was tried last, and when it may be tried again. */
@@ -62,28 +62,28 @@ export class DockerWatch implements Listener, DockerContainers {
   #failures = 0
   #isClosed = false
 
-  constructor(parts: DockerWatchParts) {
-    const { operator, clock, reportProblem } = parts
-    this.#parts = parts
-    this.#descriptions = new Descriptions({
-      ...parts,
+  constructor(deps: DockerWatchDeps) {
+    const { operator, clock, reportProblem } = deps
+    this.#deps = deps
+    this.#descriptions = new ContainerDescriber({
+      ...deps,
       described: (address) => this.#unnamed.delete(address),
     })
     this.#index = this.#descriptions.index
-    this.#health = new DockerHealth(parts)
+    this.#health = new DockerHealth(deps)
     // Without DNS, names are only used for display, so missing names are not a problem.
     this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
       code: 'docker-names-missing',
       subject: 'Docker',
     })
-    this.#unsubscribe = parts.effects.subscribe({
+    this.#unsubscribe = deps.effects.subscribe({
       'lease-granted': ({ lease }) => this.#granted(lease),
       'lease-released': ({ lease }) => this.#unnamed.delete(lease.address.text),
-      'bridge-configured': () => this.#health.judgeNetwork(),
+      'bridge-configured': () => this.#health.checkNetwork(),
     })
-    const leases = operator.view().ipam.leases().filter(mayBeDockers)
+    const leases = operator.view().ipam.leases().filter(mayBeDockerLease)
     for (const lease of leases) if (!lease.naming) this.#expect(lease)
-    this.#checking = repeat(clock, () => this.#check().then(() => pollMs))
+    this.#checking = runRepeatedly(clock, () => this.#check().then(() => pollMs))
   }
 
   get revision(): number {
@@ -99,13 +99,16 @@ export class DockerWatch implements Listener, DockerContainers {
   }
 
   isPending(text: string): boolean {
-    if (this.#failures > 0 || this.#unnamed.size + this.#asked.size === 0) return false
-    const { clock, operator } = this.#parts
+    if (this.#failures > 0 || this.#unnamed.size + this.#pendingRequests.size === 0) return false
+    const { clock, operator } = this.#deps
     const now = clock.now()
     const address = parseAddress(text)
     if (address && operator.view().ipam.at(address)) return now < (this.#unnamed.get(text) ?? 0)
     // An unknown address may belong to a starting container that sends its query from one of its other networks.
-    const untils = [...this.#unnamed.values(), ...[...this.#asked].map(({ until }) => until)]
+    const untils = [
+      ...this.#unnamed.values(),
+      ...[...this.#pendingRequests].map(({ until }) => until),
+    ]
     return !this.#index.at(text) && untils.some((until) => now < until)
   }
 
@@ -118,8 +121,8 @@ export class DockerWatch implements Listener, DockerContainers {
   }
 
   #granted({ address, attachment }: Lease): void {
-    if (!mayBeDockers({ attachment })) return
-    const lease = this.#parts.operator.view().ipam.at(address)
+    if (!mayBeDockerLease({ attachment })) return
+    const lease = this.#deps.operator.view().ipam.at(address)
     if (lease) this.#expect(lease)
     if (attachment.door === 'docker') this.#isExpected ||= !this.#isConnected
     // Docker sends no event for a container that the agent discovered on its bridge, so reconnect to list all
@@ -134,7 +137,7 @@ export class DockerWatch implements Listener, DockerContainers {
    * a container.
    */
   #expect({ address, mac }: Lease): void {
-    if (mac !== '') this.#unnamed.set(address.text, this.#parts.clock.now() + patienceMs)
+    if (mac !== '') this.#unnamed.set(address.text, this.#deps.clock.now() + describeTimeoutMs)
   }
 
   get #isConnected(): boolean {
@@ -142,14 +145,14 @@ export class DockerWatch implements Listener, DockerContainers {
   }
 
   async #check(): Promise<void> {
-    if (this.#isConnected) return this.#askAgain()
-    const instance = await this.#parts.instance()
+    if (this.#isConnected) return this.#retryFailedReads()
+    const instance = await this.#deps.instance()
     if (this.#unnamed.size === 0) {
       this.#isExpected = false
       this.#reportProblem(undefined)
     }
     if (this.#isConnected || this.#isClosed || (instance === '' && !this.#isExpected)) return
-    if (instance === this.#tried.instance && this.#parts.clock.now() < this.#tried.againAt) return
+    if (instance === this.#tried.instance && this.#deps.clock.now() < this.#tried.againAt) return
     const connection = new AbortController()
     this.#connection = connection
     this.#tried = { instance, againAt: 0 }
@@ -157,7 +160,7 @@ export class DockerWatch implements Listener, DockerContainers {
     this.#follow(connection).catch((thrown) => this.#failed(connection, thrown))
   }
 
-  #askAgain(): void {
+  #retryFailedReads(): void {
     const connection = this.#connection
     if (!connection) return
     void this.#descriptions.expireStops()
@@ -168,27 +171,27 @@ export class DockerWatch implements Listener, DockerContainers {
   async #follow(connection: AbortController): Promise<never> {
     const { signal } = connection
     const failed = (thrown: unknown) => this.#failed(connection, thrown)
-    const changes = await this.#asking(() => this.#list(signal))
+    const changes = await this.#trackRequest(() => this.#list(signal))
     this.#hasListed = true
     this.#isExpected = false
     this.#failures = 0
     this.#reportProblem(undefined)
     await this.#health.connected()
     this.#descriptions.prune().catch(failed)
-    releaseStale({ ...this.#parts, signal }).catch(failed)
+    releaseStaleLeases({ ...this.#deps, signal }).catch(failed)
     // Handle events concurrently, because inspecting a container blocks until it has started.
     for await (const change of changes) this.#changed(change).catch(failed)
     throw new Error('Docker closed the connection')
   }
 
   /** Reads the running containers, and returns the changes from then on. */
-  async #list(signal: AbortSignal): Promise<AsyncIterable<Change>> {
-    const changes = await this.#parts.engine.changes(signal)
+  async #list(signal: AbortSignal): Promise<AsyncIterable<DockerEvent>> {
+    const changes = await this.#deps.engine.changes(signal)
     await this.#descriptions.readAll()
     return changes
   }
 
-  async #changed(change: Change): Promise<void> {
+  async #changed(change: DockerEvent): Promise<void> {
     switch (change.type) {
       case 'container':
         return this.#read(change.id)
@@ -210,10 +213,10 @@ export class DockerWatch implements Listener, DockerContainers {
     }
   }
 
-  async #asking<T>(ask: () => Promise<T>): Promise<T> {
-    const question = { until: this.#parts.clock.now() + patienceMs }
-    this.#asked.add(question)
-    return ask().finally(() => this.#asked.delete(question))
+  async #trackRequest<T>(ask: () => Promise<T>): Promise<T> {
+    const question = { until: this.#deps.clock.now() + describeTimeoutMs }
+    this.#pendingRequests.add(question)
+    return ask().finally(() => this.#pendingRequests.delete(question))
   }
 
   #failed(connection: AbortController, thrown: unknown): void {
@@ -222,13 +225,13 @@ export class DockerWatch implements Listener, DockerContainers {
     // Count consecutive failures. A single failure is not reported, because Docker may be restarting.
     this.#failures = this.#hasListed ? 0 : this.#failures + 1
     const waitMs = this.#hasListed ? stoppingMs : backoffMs(backoff, this.#failures)
-    this.#tried.againAt = this.#parts.clock.now() + waitMs
+    this.#tried.againAt = this.#deps.clock.now() + waitMs
     this.#health.disconnected()
     if (this.#failures > 1 && this.#unnamed.size > 0) this.#reportProblem(thrown)
   }
 
   #read(id: string): Promise<void> {
-    return this.#asking(async () => {
+    return this.#trackRequest(async () => {
       if (await this.#descriptions.read(id)) this.#health.recovered(id)
     })
   }

@@ -4,17 +4,17 @@
  */
 
 import {
-  addedHostname,
   type ContainerState,
-  chosenAliases,
+  explicitAliases,
+  runtimeAddedHostname,
   starlingLabels,
   type Workload,
   workloadOf,
 } from '../../core/addresses/workload.ts'
-import type { Container, Labels } from './engine.ts'
+import type { DockerLabels, InspectedContainer } from './engine.ts'
 
 /** The part of a workload that follows from labels. */
-export type Labelled = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
+export type WorkloadLabels = Pick<Workload, 'project' | 'service' | 'labels' | 'imageLabels'>
 
 const compose = (key: string): string => `com.docker.compose.${key}`
 
@@ -22,7 +22,10 @@ const compose = (key: string): string => `com.docker.compose.${key}`
  * Separates a container's own labels from inherited ones. `image` holds the image's labels, or is undefined if the
  * image was deleted.
  */
-export function labelledOf(container: Container, image: Labels | undefined): Labelled {
+export function workloadLabelsOf(
+  container: InspectedContainer,
+  image: DockerLabels | undefined,
+): WorkloadLabels {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
   // Detect Compose by these labels, because images built by Compose carry the project and service labels too. An image
@@ -42,7 +45,7 @@ export function labelledOf(container: Container, image: Labels | undefined): Lab
 }
 
 /** Detects Compose from the container's name or aliases, which an image cannot forge. */
-function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
+function isNamedByCompose({ name, labels, endpoints }: InspectedContainer): boolean {
   const [project, service = ''] = ['project', 'service'].map((key) => labels.get(compose(key)))
   return (
     ['-', '_'].some((mark) => name.startsWith([project, service, ''].join(mark))) ||
@@ -50,8 +53,8 @@ function isNamedByCompose({ name, labels, endpoints }: Container): boolean {
   )
 }
 
-export function stateOf(
-  { labels, isRunning, isPaused, hasHealthCheck, health }: Container,
+export function containerStateOf(
+  { labels, isRunning, isPaused, hasHealthCheck, health }: InspectedContainer,
   { isStopping }: { readonly isStopping: boolean },
 ): ContainerState | undefined {
   if (labels.get(compose('oneoff'))?.toLowerCase() === 'true') return 'one-off'
@@ -63,15 +66,15 @@ export function stateOf(
 
 /** Builds the workload of a container. `aliases` are its aliases on starling's network. */
 export function dockerWorkload(
-  { id, name }: Container,
-  { project, service, labels, imageLabels }: Labelled,
+  { id, name }: InspectedContainer,
+  { project, service, labels, imageLabels }: WorkloadLabels,
   { aliases, sideAddresses }: Record<'aliases' | 'sideAddresses', readonly string[]>,
 ): Workload {
-  const chosen = chosenAliases(aliases, { id, name, project: project ?? '' })
+  const chosen = explicitAliases(aliases, { id, name, project: project ?? '' })
   return workloadOf({
     name,
     aliases: chosen,
-    hostname: addedHostname(aliases, id),
+    hostname: runtimeAddedHostname(aliases, id),
     project,
     service,
     labels,

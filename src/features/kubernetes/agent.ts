@@ -4,17 +4,17 @@
  */
 
 import { readFile } from 'node:fs/promises'
-import { servesAll } from '../../core/addresses/readiness.ts'
+import { isFullyReady } from '../../core/addresses/readiness.ts'
 import type { Family } from '../../core/ip/address.ts'
-import { listed } from '../../core/text/listed.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import { type Clock, repeat } from '../../ports/clock.ts'
+import { formatShortList } from '../../core/text/listed.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { type Clock, runRepeatedly } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { ApiServer } from './api-server.ts'
-import { Nodes } from './nodes.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { KubernetesClient } from './api-server.ts'
+import { KubernetesNodes } from './nodes.ts'
 import { Reflector } from './reflector.ts'
-import { Retries } from './retries.ts'
+import { ApiRetries } from './retries.ts'
 
 /** Runs a periodic task once, and returns the delay until the next run in ms. */
 type Task = () => Promise<number>
@@ -25,12 +25,12 @@ export { fetchSharedSettings as prepare } from './shared-settings.ts'
 
 export const core = { hasInventory: true }
 
-export async function start(context: DaemonContext): Promise<Running> {
+export async function start(context: DaemonContext): Promise<RunningFeature> {
   const { config, clock, deliver, reportProblem } = context
   const stop = new AbortController()
   const changed = coalesced(clock, () => deliver({ type: 'hosts-listed', hosts: nodes.hosts }))
-  const server = new ApiServer(stop.signal)
-  const nodes: Nodes = new Nodes(server, {
+  const server = new KubernetesClient(stop.signal)
+  const nodes: KubernetesNodes = new KubernetesNodes(server, {
     clock,
     rng: Math.random,
     reportProblem,
@@ -41,7 +41,7 @@ export async function start(context: DaemonContext): Promise<Running> {
     markNode(nodes, context),
     ...checkPolicies(server, context),
     ...config.pools.map(({ prefix }) => checkBridgeNetfilter(prefix.family, reportProblem)),
-  ].map((task) => repeat(clock, task))
+  ].map((task) => runRepeatedly(clock, task))
   return {
     async close() {
       stop.abort()
@@ -66,9 +66,12 @@ function coalesced(clock: Clock, act: () => void): () => void {
  * Clears the Node's NetworkUnavailable condition, which cloud providers set and which blocks scheduling. Other agents
  * also use the condition to choose their seeds.
  */
-function markNode(nodes: Nodes, { config, operator, reportProblem }: DaemonContext): Task {
-  const retries = new Retries('clear NetworkUnavailable', reportProblem, Math.random)
-  return () => retries.attempt(() => nodes.mark(config.name, () => servesAll(operator.view())))
+function markNode(
+  nodes: KubernetesNodes,
+  { config, operator, reportProblem }: DaemonContext,
+): Task {
+  const retries = new ApiRetries('clear NetworkUnavailable', reportProblem, Math.random)
+  return () => retries.attempt(() => nodes.mark(config.name, () => isFullyReady(operator.view())))
 }
 
 /**
@@ -76,7 +79,7 @@ function markNode(nodes: Nodes, { config, operator, reportProblem }: DaemonConte
  * set explicitly.
  */
 function checkPolicies(
-  server: ApiServer,
+  server: KubernetesClient,
   { settings, clock, reportProblem }: DaemonContext,
 ): Task[] {
   if (!settings.some(({ key, from }) => key === 'isolate' && from === 'default')) return []
@@ -93,7 +96,7 @@ function checkPolicies(
       rng: Math.random,
       // Ignore failures: older manifests do not permit this request, and routing does not need it.
       reportProblem: () => undefined,
-      changed: () => report(listed([...policies.objects.keys()].sort())),
+      changed: () => report(formatShortList([...policies.objects.keys()].sort())),
     },
   )
   return [() => policies.round()]
@@ -103,7 +106,9 @@ function checkBridgeNetfilter(family: Family, reportProblem: DaemonContext['repo
   const subject = `net.bridge.bridge-nf-call-${family === 4 ? 'iptables' : 'ip6tables'}`
   const report = problemReporter(reportProblem, { code: 'bridge-netfilter-off', subject })
   return async () => {
-    const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(codeOf)
+    const value = await readFile(`/proc/sys/${subject.replaceAll('.', '/')}`, 'utf8').catch(
+      errorCodeOf,
+    )
     if (value === 'ENOENT') report('br_netfilter is not loaded')
     else report(value.trim() === '0' ? `${subject} is 0` : undefined)
     return 5_000

@@ -8,18 +8,18 @@ import { pipeline, type Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { createGunzip } from 'node:zlib'
 import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
-import { objectIn } from '../../wire/files/foreign-json.ts'
-import { linesIn } from '../../wire/lines.ts'
+import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
+import { splitLines } from '../../wire/lines.ts'
 import { readList } from './read-list.ts'
 
-export const answerMs = 15_000
+export const requestTimeoutMs = 15_000
 /**
  * The timeout for a list. The server sends nothing while it builds the list, and times out by itself after a minute.
  * Like client-go we rely on that, so this timeout only detects a dead server.
  */
-const listMs = 60_000 + answerMs
+const listMs = 60_000 + requestTimeoutMs
 
-export interface Endpoint {
+export interface KubernetesEndpoint {
   /** The address of the Service `kubernetes`. Empty outside a Pod. */
   readonly host: string
   readonly port: string | undefined
@@ -27,7 +27,7 @@ export interface Endpoint {
   readonly account: string
 }
 
-const inPod = (): Endpoint => ({
+const inPod = (): KubernetesEndpoint => ({
   host: process.env.KUBERNETES_SERVICE_HOST ?? '',
   port: process.env.KUBERNETES_SERVICE_PORT,
   account: '/var/run/secrets/kubernetes.io/serviceaccount',
@@ -38,15 +38,15 @@ interface WatchEvent<T> {
   readonly object: T
 }
 
-export interface Watch<T> {
-  /** Throws a StatusError for an ERROR event. */
+export interface KubernetesWatch<T> {
+  /** Throws a KubernetesStatusError for an ERROR event. */
   readonly events: AsyncIterable<WatchEvent<T>>
   /** Closes the connection, and makes `events` throw. */
   fail(error: Error): void
 }
 
 /** The server answered with an HTTP error, or sent an ERROR event. */
-export class StatusError extends Error {
+export class KubernetesStatusError extends Error {
   readonly status: number
   /** The delay that the server requested with Retry-After, or 0. */
   readonly retryAfterMs: number
@@ -64,11 +64,11 @@ export class StatusError extends Error {
 }
 
 /** A client for the Kubernetes API. Paths include the API group, as in `/api/v1/nodes`. */
-export class ApiServer {
-  readonly #endpoint: Endpoint
+export class KubernetesClient {
+  readonly #endpoint: KubernetesEndpoint
   readonly #signal: AbortSignal
   /** Sequential requests reuse one connection, which is closed after being idle for `timeout`. */
-  readonly #connections = new Agent({ keepAlive: true, timeout: answerMs })
+  readonly #connections = new Agent({ keepAlive: true, timeout: requestTimeoutMs })
 
   constructor(signal: AbortSignal, endpoint = inPod()) {
     this.#signal = signal
@@ -104,7 +104,7 @@ export class ApiServer {
    * Opens a watch. It has no idle timeout, because a watch can be quiet for a long time, so the caller must limit its
    * duration.
    */
-  async watch<T>(path: string): Promise<Watch<T>> {
+  async watch<T>(path: string): Promise<KubernetesWatch<T>> {
     const response = await this.#send(path)
     response.socket?.setTimeout(0)
     return { events: eventsIn(bodyOf(response)), fail: (error) => response.destroy(error) }
@@ -117,7 +117,7 @@ export class ApiServer {
   /** Sends a request. `silenceMs` is the idle timeout once the request has been sent. */
   async #send(
     path: string,
-    { changes, silenceMs = answerMs }: { changes?: object; silenceMs?: number } = {},
+    { changes, silenceMs = requestTimeoutMs }: { changes?: object; silenceMs?: number } = {},
   ): Promise<IncomingMessage> {
     // Read both files for each request, because kubelet replaces them while the Pod runs.
     const [ca, token] = await Promise.all([this.#read('ca.crt'), this.#read('token')])
@@ -134,7 +134,7 @@ export class ApiServer {
       },
       ca,
       agent: this.#connections,
-      timeout: answerMs,
+      timeout: requestTimeoutMs,
       signal: this.#signal,
     })
     sent.on('finish', () => sent.setTimeout(silenceMs))
@@ -145,9 +145,9 @@ export class ApiServer {
     sent.on('error', (error) => response.destroy(error))
     const { statusCode: code = 0, statusMessage, headers } = response
     if (code < 300) return response
-    const status: Status = objectIn(await text(bodyOf(response)))
+    const status: Status = parseObjectOrEmpty(await text(bodyOf(response)))
     const message = status.message ?? `${code} ${statusMessage}`
-    throw new StatusError({ ...status, code, message }, headers['retry-after'])
+    throw new KubernetesStatusError({ ...status, code, message }, headers['retry-after'])
   }
 }
 
@@ -158,9 +158,9 @@ function bodyOf(response: IncomingMessage): Readable {
 }
 
 async function* eventsIn<T>(body: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
-  for await (const line of linesIn(body)) {
+  for await (const line of splitLines(body)) {
     const event = JSON.parse(line)
-    if (event.type === 'ERROR') throw new StatusError(event.object)
+    if (event.type === 'ERROR') throw new KubernetesStatusError(event.object)
     yield event
   }
 }

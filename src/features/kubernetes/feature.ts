@@ -1,9 +1,9 @@
 /** Takes seeds, key and pool from Kubernetes, and follows its Nodes. */
 
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-export const kubernetes = feature({
+export const kubernetes = defineFeature({
   title: 'Kubernetes',
   codes,
   isOn: (config) => config.kubernetes,

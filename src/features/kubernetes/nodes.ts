@@ -4,10 +4,15 @@ import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { ListedHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
-import { nodeNameOf } from '../../core/records/node-name.ts'
+import { shortenNodeName } from '../../core/records/node-name.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import type { ApiServer } from './api-server.ts'
-import { type Kind, type Reflected, Reflector, type ReflectorOptions } from './reflector.ts'
+import type { KubernetesClient } from './api-server.ts'
+import {
+  type ReflectedObject,
+  Reflector,
+  type ReflectorOptions,
+  type ResourceKind,
+} from './reflector.ts'
 
 export interface KubernetesNode extends ListedHost {
   readonly fullName: string
@@ -22,21 +27,21 @@ const networkIsUp = {
   reason: 'StarlingIsUp',
 } as const
 
-export const nodeKind: Kind<Node, KubernetesNode> = {
+export const nodeKind: ResourceKind<Node, KubernetesNode> = {
   plural: 'Nodes',
   path: '/api/v1/nodes',
   factsOf,
 }
 
-export class Nodes {
-  readonly #server: ApiServer
+export class KubernetesNodes {
+  readonly #server: KubernetesClient
   readonly #reflector: Reflector<Node, KubernetesNode>
   /** The names of Nodes that disappeared because etcd was restored from a backup, until they register again. */
   readonly #lost = new Set<string>()
   /** The resource version of our Node at the time of the last patch. */
   #patched: string | undefined
 
-  constructor(server: ApiServer, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
+  constructor(server: KubernetesClient, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
     this.#server = server
     this.#reflector = new Reflector(server, nodeKind, {
       ...options,
@@ -58,7 +63,7 @@ export class Nodes {
   get hosts(): ListedHost[] {
     const lost = [...this.#lost].map(
       (name): ListedHost => ({
-        name: nodeNameOf(name),
+        name: shortenNodeName(name),
         addresses: [],
         subnets: [],
         state: 'unready',
@@ -90,7 +95,7 @@ export class Nodes {
     this.#patched = own.version
   }
 
-  get #present(): Reflected<KubernetesNode>[] {
+  get #present(): ReflectedObject<KubernetesNode>[] {
     return [...this.#reflector.objects.values()]
   }
 }
@@ -103,7 +108,7 @@ function factsOf({ metadata, spec, status }: Node): KubernetesNode {
     isEqual({ type, status, reason }, networkIsUp),
   )
   return {
-    name: nodeNameOf(fullName),
+    name: shortenNodeName(fullName),
     fullName,
     addresses: ['InternalIP', 'ExternalIP']
       .flatMap((wanted) => addresses.filter(({ type }) => type === wanted))

@@ -1,11 +1,17 @@
 /** Chooses the pools of a new installation. */
 
 import type { ConfigMap } from 'kubernetes-types/core/v1.d.ts'
-import { bitsOf, parseAddress } from '../../core/ip/address.ts'
-import { clearPool } from '../../core/ip/clear-pool.ts'
+import { addressBits, parseAddress } from '../../core/ip/address.ts'
+import { findUnusedPool } from '../../core/ip/clear-pool.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { contains, hostPrefix, type Prefix, parseInterface, prefix } from '../../core/ip/prefix.ts'
-import { type ApiServer, StatusError } from './api-server.ts'
+import {
+  contains,
+  hostPrefix,
+  type Prefix,
+  parseInterfaceAddress,
+  prefix,
+} from '../../core/ip/prefix.ts'
+import { type KubernetesClient, KubernetesStatusError } from './api-server.ts'
 import type { KubernetesNode } from './nodes.ts'
 
 type NodeFacts = Pick<KubernetesNode, 'addresses' | 'subnets' | 'podsMax'>
@@ -17,7 +23,7 @@ const declarations = [
 ] as const
 
 /** Returns the Pod network that kubeadm or kube-proxy declares, or an empty list if neither can be read. */
-export async function declaredNetwork(server: ApiServer): Promise<Prefix[]> {
+export async function readDeclaredPodNetwork(server: KubernetesClient): Promise<Prefix[]> {
   for (const [name, field] of declarations) {
     try {
       const { data = {} } = await server.get<ConfigMap>(
@@ -25,17 +31,18 @@ export async function declaredNetwork(server: ApiServer): Promise<Prefix[]> {
       )
       const line = new RegExp(`^ *${field}: *["']?([^"'#\\n]*)`, 'm')
       const texts = line.exec(Object.values(data).join('\n'))?.[1]?.split(',') ?? []
-      const prefixes = texts.flatMap((text) => parseInterface(text.trim())?.prefix ?? [])
+      const prefixes = texts.flatMap((text) => parseInterfaceAddress(text.trim())?.prefix ?? [])
       if (prefixes.length > 0) return prefixes
     } catch (thrown) {
-      if (!(thrown instanceof StatusError && [403, 404].includes(thrown.status))) throw thrown
+      if (!(thrown instanceof KubernetesStatusError && [403, 404].includes(thrown.status)))
+        throw thrown
     }
   }
   return []
 }
 
 /** Returns the /16 or /48 around the Nodes' podCIDRs, or a broader prefix if they need it. */
-export function assumedNetwork(nodes: readonly NodeFacts[]): Prefix[] {
+export function guessPodNetwork(nodes: readonly NodeFacts[]): Prefix[] {
   const byFamily = Map.groupBy(
     nodes.flatMap(({ subnets }) => subnets),
     ({ family }) => family,
@@ -55,13 +62,16 @@ export function assumedNetwork(nodes: readonly NodeFacts[]): Prefix[] {
  * Returns the default pools in `usual`, or another pool if they contain a Node's address or the Service address
  * `service`.
  */
-export function unusedNetwork(
+export function chooseUnusedNetwork(
   usual: readonly Prefix[],
   nodes: readonly NodeFacts[],
   service: string,
 ): readonly Prefix[] {
   const texts = [service, ...nodes.flatMap(({ addresses }) => addresses)]
-  const pool = clearPool(texts.flatMap((text) => parseAddress(text) ?? []).map(hostPrefix), usual)
+  const pool = findUnusedPool(
+    texts.flatMap((text) => parseAddress(text) ?? []).map(hostPrefix),
+    usual,
+  )
   return pool ? [pool] : usual
 }
 
@@ -69,11 +79,11 @@ export function unusedNetwork(
  * Chooses a pool's subnet length: that of the Nodes' podCIDRs, or else at least 256 addresses. The subnets always have
  * room for kubelet's maximum number of Pods.
  */
-export function withRoom(
+export function sizeSubnetsForPods(
   { prefix: pool, subnetLength: usual }: Pool,
   nodes: readonly NodeFacts[],
 ): Pool {
-  const bits = bitsOf(pool.family)
+  const bits = addressBits(pool.family)
   const assigned = nodes.flatMap(({ subnets }) => subnets).find((each) => contains(pool, each))
   const pods = Math.max(0, ...nodes.map(({ podsMax }) => podsMax))
   // The network, gateway and broadcast addresses are not for Pods.

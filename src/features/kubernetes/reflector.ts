@@ -11,14 +11,14 @@ import type { ProblemReport } from '../../core/event.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { Millis, Rng } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { type ApiServer, answerMs, StatusError } from './api-server.ts'
-import { Retries } from './retries.ts'
+import { type KubernetesClient, KubernetesStatusError, requestTimeoutMs } from './api-server.ts'
+import { ApiRetries } from './retries.ts'
 
 interface ApiObject {
   readonly metadata?: ObjectMeta
 }
 
-export interface Kind<T extends ApiObject, Facts> {
+export interface ResourceKind<T extends ApiObject, Facts> {
   /** The name for messages, such as `Nodes`. */
   readonly plural: string
   /** The path of the collection across all namespaces, such as `/api/v1/nodes`. */
@@ -27,7 +27,7 @@ export interface Kind<T extends ApiObject, Facts> {
   readonly factsOf: (object: T) => Facts
 }
 
-export interface Reflected<Facts> {
+export interface ReflectedObject<Facts> {
   readonly facts: Facts
   /** The object's resource version. */
   readonly version: string
@@ -70,25 +70,29 @@ const auditMsMin = 1_800_000
 const pageSize = 500
 
 export class Reflector<T extends ApiObject, Facts> {
-  readonly #server: ApiServer
-  readonly #kind: Kind<T, Facts>
+  readonly #server: KubernetesClient
+  readonly #kind: ResourceKind<T, Facts>
   readonly #options: ReflectorOptions<Facts>
-  readonly #retries: Retries
-  #objects = new Map<string, Reflected<Facts>>()
+  readonly #retries: ApiRetries
+  #objects = new Map<string, ReflectedObject<Facts>>()
   /** The resource version of the mirrored objects. To the server, 0 means any version. */
   #version = '0'
   #next: Step = 'list'
   #auditAt: Millis | undefined
 
-  constructor(server: ApiServer, kind: Kind<T, Facts>, options: ReflectorOptions<Facts>) {
+  constructor(
+    server: KubernetesClient,
+    kind: ResourceKind<T, Facts>,
+    options: ReflectorOptions<Facts>,
+  ) {
     this.#server = server
     this.#kind = kind
     this.#options = options
-    this.#retries = new Retries(`read ${kind.plural}`, options.reportProblem, options.rng)
+    this.#retries = new ApiRetries(`read ${kind.plural}`, options.reportProblem, options.rng)
   }
 
   /** The mirrored objects, keyed by `name` or `namespace/name`. */
-  get objects(): ReadonlyMap<string, Reflected<Facts>> {
+  get objects(): ReadonlyMap<string, ReflectedObject<Facts>> {
     return this.#objects
   }
 
@@ -154,9 +158,9 @@ export class Reflector<T extends ApiObject, Facts> {
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)
     const openedAt = clock.now()
     const timers = [
-      clock.schedule(openedAt + openMs, () => this.#retries.improved()),
+      clock.schedule(openedAt + openMs, () => this.#retries.clearProblem()),
       clock.schedule(openedAt + steadyMs, () => this.#retries.succeeded()),
-      clock.schedule(openedAt + seconds * 1_000 + answerMs, () =>
+      clock.schedule(openedAt + seconds * 1_000 + requestTimeoutMs, () =>
         fail(new Error(`${this.#server.host} does not answer`)),
       ),
     ]
@@ -168,7 +172,7 @@ export class Reflector<T extends ApiObject, Facts> {
     const lastedMs = clock.now() - openedAt
     if (lastedMs < openMs) throw new Error('the server ends each watch at once')
     // A server that shuts down ends its watches early, and without an error.
-    if (lastedMs < seconds * 1_000 - answerMs) return
+    if (lastedMs < seconds * 1_000 - requestTimeoutMs) return
     this.#auditAt = auditAt
     if (auditAt !== undefined && clock.now() >= auditAt) this.#next = 'audit'
     else if (this.#version !== from) this.#next = 'watch'
@@ -191,8 +195,8 @@ export class Reflector<T extends ApiObject, Facts> {
 
 /** Reads the objects once, from the server's cache, which may lag. */
 export async function listOnce<T extends ApiObject, Facts>(
-  server: ApiServer,
-  kind: Kind<T, Facts>,
+  server: KubernetesClient,
+  kind: ResourceKind<T, Facts>,
 ): Promise<Facts[]> {
   const { objects } = await list(server, kind, notOlderThan('0'))
   return [...objects.values()].map(({ facts }) => facts)
@@ -200,12 +204,12 @@ export async function listOnce<T extends ApiObject, Facts>(
 
 /** Fetches all pages of a list. Never returns a partial list, which would look like deletions. */
 async function list<T extends ApiObject, Facts>(
-  server: ApiServer,
-  { path, factsOf }: Kind<T, Facts>,
+  server: KubernetesClient,
+  { path, factsOf }: ResourceKind<T, Facts>,
   query: string,
-  known?: ReadonlyMap<string, Reflected<Facts>>,
-): Promise<{ objects: Map<string, Reflected<Facts>>; version: string }> {
-  const objects = new Map<string, Reflected<Facts>>()
+  known?: ReadonlyMap<string, ReflectedObject<Facts>>,
+): Promise<{ objects: Map<string, ReflectedObject<Facts>>; version: string }> {
+  const objects = new Map<string, ReflectedObject<Facts>>()
   const take = (object: T): void => {
     const version = object.metadata?.resourceVersion ?? ''
     const key = keyOf(object)
@@ -226,7 +230,7 @@ const unlessEqual = <Facts>(known: Facts | undefined, fresh: Facts): Facts =>
 
 /** Returns the step to try after the server rejected our resource version, or undefined for any other error. */
 function stepAfter(step: Step, thrown: unknown): Step | undefined {
-  if (!(thrown instanceof StatusError)) return undefined
+  if (!(thrown instanceof KubernetesStatusError)) return undefined
   if (thrown.isVersionTooLarge) return 'start-over'
   if (thrown.status !== 410) return undefined
   return step === 'watch' || step === 'verify' ? 'list' : 'start-over'

@@ -4,7 +4,7 @@ import type { ProblemReport } from '../../core/event.ts'
 import { type Backoff, backoffMs } from '../../core/step/backoff.ts'
 import type { Rng } from '../../core/step/rng.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { StatusError } from './api-server.ts'
+import { KubernetesStatusError } from './api-server.ts'
 
 /** The backoff keeps a thousand agents from overloading a server that has just recovered. */
 const backoff: Backoff = { minMs: 1_000, maxMs: 30_000 }
@@ -13,7 +13,7 @@ const failuresMin = 4
 /** The cap on Retry-After, so that a misconfigured proxy cannot stall the agent for a day. */
 const retryAfterMsMax = 300_000
 
-export class Retries {
+export class ApiRetries {
   readonly #report: (thrown: unknown) => void
   readonly #rng: Rng
   #failures = 0
@@ -33,23 +33,26 @@ export class Retries {
     } catch (thrown) {
       this.#failures += 1
       if (this.#failures >= failuresMin) this.#report(thrown)
-      return Math.max(backoffMs(backoff, this.#failures, this.#rng), askedMs(thrown, this.#rng))
+      return Math.max(
+        backoffMs(backoff, this.#failures, this.#rng),
+        retryAfterDelayMs(thrown, this.#rng),
+      )
     }
   }
 
   /** Clears the problem but keeps the backoff, in case the current attempt still fails. */
-  improved(): void {
+  clearProblem(): void {
     this.#report(undefined)
   }
 
   succeeded(): void {
     this.#failures = 0
-    this.improved()
+    this.clearProblem()
   }
 }
 
 /** Returns the server's Retry-After delay plus up to 50% jitter, because all agents receive the same value. */
-export const askedMs = (thrown: unknown, rng: Rng): number =>
-  thrown instanceof StatusError
+export const retryAfterDelayMs = (thrown: unknown, rng: Rng): number =>
+  thrown instanceof KubernetesStatusError
     ? Math.min(thrown.retryAfterMs, retryAfterMsMax) * (1 + rng() / 2)
     : 0

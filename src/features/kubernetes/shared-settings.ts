@@ -4,36 +4,41 @@ import { randomBytes } from 'node:crypto'
 import { mkdir } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Secret } from 'kubernetes-types/core/v1.d.ts'
-import { probe } from '../../adapters/host/probe.ts'
-import { DurableFile, pathOf, readPresent } from '../../adapters/store/durable-file.ts'
+import { probeTcp } from '../../adapters/host/probe.ts'
+import { DurableFile, pathOf, readIfPresent } from '../../adapters/store/durable-file.ts'
 import { readIdentity } from '../../adapters/store/identity.ts'
-import { readStored } from '../../adapters/store/store.ts'
+import { readStoredState } from '../../adapters/store/store.ts'
 import { type Log, logTelemetry } from '../../adapters/telemetry/log.ts'
-import { installationFile, isGiven, loadConfig } from '../../config/config.ts'
+import { isExplicitlySet, kubernetesSettingsFile, loadConfig } from '../../config/config.ts'
 import { type Config, zipPools } from '../../config/derived.ts'
-import { printFile, readFile } from '../../config/file.ts'
-import type { Schema } from '../../config/schema.ts'
+import { formatSettingsFile, readSettingsFile } from '../../config/file.ts'
+import type { SettingsSchema } from '../../config/schema.ts'
 import type { LoadedConfig } from '../../config/source.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { recordIn } from '../../core/records/record.ts'
 import { backoffMs, dialBackoff } from '../../core/step/backoff.ts'
-import type { Outcome } from '../../daemon/hooks.ts'
-import { describeBase } from '../../messages/catalogue.ts'
+import type { AgentExit } from '../../daemon/hooks.ts'
+import { describeBaseNote } from '../../messages/catalogue.ts'
 import { systemClock } from '../../ports/system-clock.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { ApiServer, StatusError } from './api-server.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
 import { type KubernetesNode, nodeKind } from './nodes.ts'
-import { assumedNetwork, declaredNetwork, unusedNetwork, withRoom } from './pools.ts'
+import {
+  chooseUnusedNetwork,
+  guessPodNetwork,
+  readDeclaredPodNetwork,
+  sizeSubnetsForPods,
+} from './pools.ts'
 import { listOnce } from './reflector.ts'
-import { askedMs } from './retries.ts'
+import { retryAfterDelayMs } from './retries.ts'
 
 /** The settings that only a new installation gets. */
-const newSettings = ({ keysWhere, fieldOf }: Schema): Shared =>
+const newSettings = ({ keysWhere, fieldOf }: SettingsSchema): Shared =>
   Object.fromEntries(
     keysWhere(({ inKubernetes }) => inKubernetes).map((key) => [key, fieldOf(key).inKubernetes]),
   )
 /** Only these settings are shared, so that no node can reconfigure the others. */
-const sharedKeys = (schema: Schema): string[] => [
+const sharedKeys = (schema: SettingsSchema): string[] => [
   'clusterKey',
   'pool',
   'prefixLength',
@@ -43,7 +48,7 @@ const sharedKeys = (schema: Schema): string[] => [
 type Shared = Readonly<Partial<Record<string, string>>>
 
 /** How long a node that has run before waits for the API server, before it starts with its cached settings. */
-const patienceMs = 3_000
+const fetchTimeoutMs = 3_000
 
 /**
  * Fetches the shared settings into the local file that `loadConfig` reads. Returns undefined if the agent can start, or
@@ -52,10 +57,10 @@ const patienceMs = 3_000
 export async function fetchSharedSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
-): Promise<Outcome | undefined> {
-  const log = logTelemetry({ ...loaded.config.log, clock: systemClock, describe: describeBase })
+): Promise<AgentExit | undefined> {
+  const log = logTelemetry({ ...loaded.config.log, clock: systemClock, describe: describeBaseNote })
   try {
-    if (new ApiServer(stop).host === '') {
+    if (new KubernetesClient(stop).host === '') {
       log.error(
         'kubernetes is set, but the agent is not in a Pod: unset it, or see docs/guides/kubernetes.md',
       )
@@ -64,7 +69,7 @@ export async function fetchSharedSettings(
     await updateCopy(loaded, log, stop)
     return stop.reason
   } catch (thrown) {
-    log.error(reasonOf(thrown))
+    log.error(errorMessageOf(thrown))
     return 1
   } finally {
     log.close()
@@ -74,15 +79,15 @@ export async function fetchSharedSettings(
 /** Updates the local copy of the shared settings. A node without earlier settings retries until `stop` aborts. */
 async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Promise<void> {
   const { schema } = loaded
-  const place = { directory: loaded.config.stateDir, name: installationFile }
-  const copy = (await readPresent(place))?.toString()
+  const place = { directory: loaded.config.stateDir, name: kubernetesSettingsFile }
+  const copy = (await readIfPresent(place))?.toString()
   const former = copy ? readCopy(schema, pathOf(place)) : await storedPools(loaded.config)
-  const server = new ApiServer(stop)
+  const server = new KubernetesClient(stop)
   let shared: Shared | undefined
   for (let failures = 1; !shared && !stop.aborted; failures += 1) {
     try {
       const first = await readSecret(
-        former ? new ApiServer(AbortSignal.timeout(patienceMs)) : server,
+        former ? new KubernetesClient(AbortSignal.timeout(fetchTimeoutMs)) : server,
       )
       shared = await agree(server, schema, first, () => propose(server, loaded, former))
     } catch (thrown) {
@@ -90,10 +95,10 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
       const next = former
         ? "starting with this node's copy"
         : "a new node needs the API server and this node's kube-proxy, and tries again"
-      log.warn(`cannot get key and pool from Kubernetes: ${reasonOf(thrown)}; ${next}`)
+      log.warn(`cannot get key and pool from Kubernetes: ${errorMessageOf(thrown)}; ${next}`)
       const pauseMs = Math.max(
         backoffMs(dialBackoff, failures, Math.random),
-        askedMs(thrown, Math.random),
+        retryAfterDelayMs(thrown, Math.random),
       )
       if (!former) await Promise.allSettled([sleep(pauseMs, 0, { signal: stop })])
     }
@@ -106,10 +111,10 @@ async function updateCopy(loaded: LoadedConfig, log: Log, stop: AbortSignal): Pr
   await new DurableFile(place).replace(() => Buffer.from(text))
 }
 
-const secretPath = async (server: ApiServer): Promise<string> =>
+const secretPath = async (server: KubernetesClient): Promise<string> =>
   `/api/v1/namespaces/${await server.namespace()}/secrets/starling-cluster`
 
-const readSecret = async (server: ApiServer): Promise<Secret> =>
+const readSecret = async (server: KubernetesClient): Promise<Secret> =>
   server.get(await secretPath(server))
 
 /**
@@ -117,8 +122,8 @@ const readSecret = async (server: ApiServer): Promise<Secret> =>
  * Secret immutable. An empty proposal leaves the choice to another node.
  */
 async function agree(
-  server: ApiServer,
-  schema: Schema,
+  server: KubernetesClient,
+  schema: SettingsSchema,
   secret: Secret,
   proposal: () => Promise<Shared>,
 ): Promise<Shared> {
@@ -130,7 +135,7 @@ async function agree(
     await server.patch(await secretPath(server), { metadata, stringData, immutable: true })
     return stringData
   } catch (thrown) {
-    if (!(thrown instanceof StatusError && thrown.status === 409)) throw thrown
+    if (!(thrown instanceof KubernetesStatusError && thrown.status === 409)) throw thrown
     return agree(server, schema, await readSecret(server), proposal)
   }
 }
@@ -140,7 +145,7 @@ async function agree(
  * installation exists, because it may be left over.
  */
 async function propose(
-  server: ApiServer,
+  server: KubernetesClient,
   loaded: LoadedConfig,
   former: Shared | undefined,
 ): Promise<Shared> {
@@ -168,21 +173,22 @@ async function propose(
 }
 
 async function choosePools(
-  server: ApiServer,
+  server: KubernetesClient,
   loaded: LoadedConfig,
   nodes: readonly KubernetesNode[],
 ): Promise<Shared> {
   const { config } = loaded
   const own = config.pools.map(({ prefix }) => prefix)
-  const known = isGiven(loaded, 'pool')
+  const known = isExplicitlySet(loaded, 'pool')
     ? [own]
-    : [await declaredNetwork(server), assumedNetwork(nodes)]
-  const network = known.find(({ length }) => length > 0) ?? unusedNetwork(own, nodes, server.host)
-  const lengths = isGiven(loaded, 'prefixLength')
+    : [await readDeclaredPodNetwork(server), guessPodNetwork(nodes)]
+  const network =
+    known.find(({ length }) => length > 0) ?? chooseUnusedNetwork(own, nodes, server.host)
+  const lengths = isExplicitlySet(loaded, 'prefixLength')
     ? config.pools.map((pool) => pool.subnetLength)
     : []
   const pools = zipPools(network, lengths).map((pool, at) =>
-    at < lengths.length ? pool : withRoom(pool, nodes),
+    at < lengths.length ? pool : sizeSubnetsForPods(pool, nodes),
   )
   const chosen = poolSettings(pools)
   const checked = loadConfig({
@@ -203,14 +209,16 @@ async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Pro
   const hosts = nodes.flatMap(({ state, addresses }) =>
     state === 'unready' ? [] : addresses.slice(0, 1),
   )
-  const answers = await Promise.all(hosts.slice(0, 16).map((host) => probe({ host, port }, 2_000)))
+  const answers = await Promise.all(
+    hosts.slice(0, 16).map((host) => probeTcp({ host, port }, 2_000)),
+  )
   return answers.some(({ outcome }) => outcome === 'answered')
 }
 
 /** Returns the pools in the node's stored record, so that a node that ran before `kubernetes` was set keeps them. */
 async function storedPools({ stateDir }: Config): Promise<Shared | undefined> {
   const keys = await readIdentity(stateDir)
-  const record = keys && recordIn((await readStored(stateDir, keys.id)).own.entry)
+  const record = keys && recordIn((await readStoredState(stateDir, keys.id)).own.entry)
   return record && poolSettings(record.pools)
 }
 
@@ -219,22 +227,22 @@ const poolSettings = (pools: readonly Pool[]): { pool: string; prefixLength: str
   prefixLength: pools.map(({ subnetLength }) => subnetLength).join(),
 })
 
-const sharedFrom = (schema: Schema, read: (key: string) => string | undefined): Shared =>
+const sharedFrom = (schema: SettingsSchema, read: (key: string) => string | undefined): Shared =>
   Object.fromEntries(
     sharedKeys(schema)
       .map((key) => [key, read(key)])
       .filter(([, value]) => value),
   )
 
-const sharedIn = (schema: Schema, { data }: Secret): Shared =>
+const sharedIn = (schema: SettingsSchema, { data }: Secret): Shared =>
   sharedFrom(schema, (key) =>
     Buffer.from(data?.[key] ?? '', 'base64')
       .toString()
       .trim(),
   )
 
-function readCopy(schema: Schema, path: string): Shared {
-  const { readings } = readFile(schema, path, 'kubernetes')
+function readCopy(schema: SettingsSchema, path: string): Shared {
+  const { readings } = readSettingsFile(schema, path, 'kubernetes')
   return sharedFrom(schema, (key) =>
     readings
       .get(key)
@@ -243,12 +251,12 @@ function readCopy(schema: Schema, path: string): Shared {
   )
 }
 
-function fileText(schema: Schema, shared: Shared): string {
+function fileText(schema: SettingsSchema, shared: Shared): string {
   const values = new Map<string, string[]>()
   for (const key of sharedKeys(schema)) {
     const value = shared[key]
     if (value) values.set(key, value.split(','))
   }
   // A cluster key would enable multicast discovery, which is unnecessary because Kubernetes lists the Nodes.
-  return printFile(schema, shared.clusterKey ? values.set('discover', ['off']) : values)
+  return formatSettingsFile(schema, shared.clusterKey ? values.set('discover', ['off']) : values)
 }

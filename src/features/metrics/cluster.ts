@@ -1,24 +1,24 @@
 /** Metrics about the cluster: convergence, problems, nodes, claims and the pool. */
 
-import { digestWord } from '../../api/views.ts'
+import { formatDigestMatch } from '../../api/views.ts'
 import { poolUsage } from '../../core/claims/subnets.ts'
 import { subnetCount } from '../../core/ip/pool.ts'
 import type { ClaimView, NodeView } from '../../core/view.ts'
 import {
-  all,
+  allLabelValues,
+  countByLabel,
   counter,
   gauge,
   type Metric,
   type Sample,
-  type Scrape,
-  samples,
-  tally,
+  type ScrapeData,
+  samplesByLabel,
 } from './metric.ts'
 
-export const families = ['ipv4', 'ipv6'] as const
-export const familyOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
+export const familyLabels = ['ipv4', 'ipv6'] as const
+export const familyLabelOf = (family: 4 | 6): 'ipv4' | 'ipv6' => (family === 4 ? 'ipv4' : 'ipv6')
 
-const liveness = all<NodeView['liveness']>({
+const liveness = allLabelValues<NodeView['liveness']>({
   alive: true,
   suspect: true,
   'agent-down': true,
@@ -26,16 +26,23 @@ const liveness = all<NodeView['liveness']>({
   displaced: true,
 })
 const digests = ['equal', 'different', 'unknown']
-const claimStates = all<ClaimView['claim']['state']>({ tentative: true, confirmed: true })
-const standings = all<ClaimView['standing']>({ winner: true, yielding: true, fenced: true })
+const claimStates = allLabelValues<ClaimView['claim']['state']>({
+  tentative: true,
+  confirmed: true,
+})
+const standings = allLabelValues<ClaimView['standing']>({
+  winner: true,
+  yielding: true,
+  fenced: true,
+})
 const transitions = {
-  joined: ({ notes }: Scrape) => notes.byCode.get('node-joined') ?? 0,
-  back: ({ notes }: Scrape) => notes.byCode.get('node-back') ?? 0,
-  'agent-down': ({ notes }: Scrape) => notes.down['agent-down'],
-  'host-down': ({ notes }: Scrape) => notes.down['host-down'],
-  displaced: ({ notes }: Scrape) => notes.down.displaced,
-  left: ({ notes }: Scrape) => notes.byCode.get('node-left') ?? 0,
-  evicted: ({ notes }: Scrape) => notes.byCode.get('node-evicted') ?? 0,
+  joined: ({ notes }: ScrapeData) => notes.byCode.get('node-joined') ?? 0,
+  back: ({ notes }: ScrapeData) => notes.byCode.get('node-back') ?? 0,
+  'agent-down': ({ notes }: ScrapeData) => notes.down['agent-down'],
+  'host-down': ({ notes }: ScrapeData) => notes.down['host-down'],
+  displaced: ({ notes }: ScrapeData) => notes.down.displaced,
+  left: ({ notes }: ScrapeData) => notes.byCode.get('node-left') ?? 0,
+  evicted: ({ notes }: ScrapeData) => notes.byCode.get('node-evicted') ?? 0,
 }
 
 export const clusterMetrics: readonly Metric[] = [
@@ -78,12 +85,12 @@ export const clusterMetrics: readonly Metric[] = [
   counter('starling_events_total', {
     labels: { code: 'an event of [codes.md](codes.md)' },
     help: 'Events since the start. There is no sample for those that never happened.',
-    read: ({ notes }) => samples('code', notes.byCode),
+    read: ({ notes }) => samplesByLabel('code', notes.byCode),
   }),
   gauge('starling_nodes', {
     labels: { liveness },
     help: 'Nodes of the cluster as this node sees them, itself included.',
-    read: ({ nodes }) => tally('liveness', liveness, nodes, (node) => node.liveness),
+    read: ({ nodes }) => countByLabel('liveness', liveness, nodes, (node) => node.liveness),
   }),
   gauge('starling_nodes_other_version', {
     help: 'Nodes with another version than this one.',
@@ -100,8 +107,8 @@ export const clusterMetrics: readonly Metric[] = [
     labels: { digest: digests },
     help: 'Connected nodes, by whether they have the digest of this node.',
     read: ({ nodes }) =>
-      tally('digest', digests, nodes, (node) =>
-        node.connected ? digestWord(node.digestEqual) : undefined,
+      countByLabel('digest', digests, nodes, (node) =>
+        node.connected ? formatDigestMatch(node.digestEqual) : undefined,
       ),
   }),
   gauge('starling_claims', {
@@ -110,7 +117,7 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ claims }) =>
       claimStates.flatMap((state) => {
         const found = claims.filter(({ claim }) => claim.state === state)
-        return tally('standing', standings, found, ({ standing }) => standing, { state })
+        return countByLabel('standing', standings, found, ({ standing }) => standing, { state })
       }),
   }),
   gauge('starling_claim_conflicts', {
@@ -122,16 +129,16 @@ export const clusterMetrics: readonly Metric[] = [
     read: ({ notes }) => notes.byCode.get('claim-lost') ?? 0,
   }),
   gauge('starling_pool_subnets_capacity', {
-    labels: { family: families },
+    labels: { family: familyLabels },
     help: 'Subnets that the pool of this node is divided into.',
     read: ({ own }) =>
       own.pools.map((pool) => ({
-        labels: { family: familyOf(pool.prefix.family) },
+        labels: { family: familyLabelOf(pool.prefix.family) },
         value: Number(subnetCount(pool)),
       })),
   }),
   gauge('starling_pool_subnets', {
-    labels: { family: families, state: ['claimed', 'excluded', 'free'] },
+    labels: { family: familyLabels, state: ['claimed', 'excluded', 'free'] },
     help: 'Subnets of the pool, by state. Excluded ones overlap networks of hosts.',
     read: poolSubnets,
   }),
@@ -140,7 +147,7 @@ export const clusterMetrics: readonly Metric[] = [
 /** 12 hex digits are 48 bits, which a double represents exactly. */
 const digestDigits = 12
 
-function problems(scrape: Scrape): Sample[] {
+function problems(scrape: ScrapeData): Sample[] {
   const samples = new Map<string, { labels: Record<string, string>; value: number }>()
   for (const problem of scrape.problems) {
     const { code } = problem
@@ -152,12 +159,12 @@ function problems(scrape: Scrape): Sample[] {
   return [...samples.values()]
 }
 
-function poolSubnets({ own, claims, nodes }: Scrape): Sample[] {
+function poolSubnets({ own, claims, nodes }: ScrapeData): Sample[] {
   const prefixes = claims.map(({ claim }) => claim.prefix)
   const exclusions = nodes.map(({ record }) => record.exclusions)
   return own.pools.flatMap((pool) =>
     Object.entries(poolUsage(pool, prefixes, exclusions)).map(([state, count]) => ({
-      labels: { family: familyOf(pool.prefix.family), state },
+      labels: { family: familyLabelOf(pool.prefix.family), state },
       value: Number(count),
     })),
   )

@@ -1,12 +1,12 @@
 /** Formats metrics for scrapers. */
 
 import Registry from 'prom-client/lib/registry.js'
-import type { Durations } from '../../ports/durations.ts'
-import type { Metric, Reading, Sample, Scrape } from './metric.ts'
+import type { DurationHistogram } from '../../ports/durations.ts'
+import type { Metric, MetricValue, Sample, ScrapeData } from './metric.ts'
 
-export async function expose(
+export async function formatMetrics(
   metrics: readonly Metric[],
-  scrape: Scrape,
+  scrape: ScrapeData,
   accept: string,
 ): Promise<{ contentType: string; text: string }> {
   // Create a registry per scrape, because a registry supports only one format and renames its metrics to suit it.
@@ -42,12 +42,12 @@ function prefersOpenMetrics(accept: string): boolean {
 
 type Value = Sample & { readonly metricName?: string }
 
-function valuesOf(name: string, reading: Reading): readonly Value[] {
+function valuesOf(name: string, reading: MetricValue): readonly Value[] {
   if (typeof reading === 'number') return [{ labels: {}, value: reading }]
   return 'counts' in reading ? histogram(name, reading) : reading
 }
 
-function histogram(name: string, { boundsMs, counts, sumMs }: Durations): Value[] {
+function histogram(name: string, { boundsMs, counts, sumMs }: DurationHistogram): Value[] {
   let total = 0
   const buckets = counts.map((count, index) => {
     total += count

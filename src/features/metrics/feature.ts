@@ -1,18 +1,18 @@
 /** Serves metrics for Prometheus, and health and readiness. */
 
-import { grouped, webListener } from '../../config/field.ts'
-import { feature } from '../feature.ts'
+import { groupSettings, webListenerSetting } from '../../config/field.ts'
+import { defineFeature } from '../feature.ts'
 
-const settings = grouped('Process', {
-  metricsListen: webListener({
+const settings = groupSettings('Process', {
+  metricsListen: webListenerSetting({
     about: 'Address and port of `/metrics`, `/healthz` and `/readyz`.',
     trade: 'Anyone who reaches it sees figures of the cluster, but no names.',
   }),
 })
 
-export type Own = typeof settings
+export type MetricsSettings = typeof settings
 
-export const metrics = feature({
+export const metrics = defineFeature({
   title: 'Metrics',
   settings,
   isOn: ({ metricsListen }) => metricsListen !== undefined,

@@ -1,23 +1,23 @@
 /** Metrics about this host: routes, addresses and leases. */
 
-import type { Grantor } from '../../core/addresses/lease.ts'
-import type { WrapReason } from '../../core/kernel/route.ts'
+import type { LeaseSource } from '../../core/addresses/lease.ts'
+import type { EncapsulationReason } from '../../core/kernel/route.ts'
 import type { RouteState, RouteView, SubnetView } from '../../core/view.ts'
-import { families, familyOf } from './cluster.ts'
+import { familyLabelOf, familyLabels } from './cluster.ts'
 import {
-  all,
+  allLabelValues,
+  countByLabel,
   counter,
   gauge,
   histogram,
   type Metric,
   type NoteCode,
   type Sample,
-  type Scrape,
-  samples,
-  tally,
+  type ScrapeData,
+  samplesByLabel,
 } from './metric.ts'
 
-const routeStates = all<RouteState>({
+const routeStates = allLabelValues<RouteState>({
   installed: true,
   shadowed: true,
   dead: true,
@@ -29,7 +29,7 @@ const routeStates = all<RouteState>({
   leftover: true,
 })
 
-const wrapReasons = all<WrapReason>({
+const wrapReasons = allLabelValues<EncapsulationReason>({
   'behind-router': true,
   'other-family': true,
   always: true,
@@ -38,7 +38,7 @@ const wrapReasons = all<WrapReason>({
   encrypted: true,
 })
 
-const grantors = all<Grantor>({ cni: true, docker: true, grpc: true, manual: true })
+const grantors = allLabelValues<LeaseSource>({ cni: true, docker: true, grpc: true, manual: true })
 
 const repairs: Readonly<Record<string, NoteCode>> = {
   route: 'route-drifted',
@@ -57,30 +57,32 @@ const addressStates: Readonly<Record<string, (subnet: SubnetView) => number>> = 
 
 export const hostMetrics: readonly Metric[] = [
   gauge('starling_rib_routes', {
-    labels: { family: families },
+    labels: { family: familyLabels },
     help: 'Routes that this node wants in its kernel.',
     read: ({ routes }) =>
-      tally('family', families, routes, (route) => route.wanted && familyOfRoute(route)),
+      countByLabel('family', familyLabels, routes, (route) => route.wanted && familyOfRoute(route)),
   }),
   gauge('starling_tunnel_routes', {
     labels: { reason: wrapReasons },
     help: 'Routes whose packets go through a tunnel, by the reason that `starling routes` shows.',
-    read: ({ routes }) => tally('reason', wrapReasons, routes, ({ wrapped }) => wrapped),
+    read: ({ routes }) => countByLabel('reason', wrapReasons, routes, ({ wrapped }) => wrapped),
   }),
   gauge('starling_fib_routes', {
-    labels: { family: families },
+    labels: { family: familyLabels },
     help: 'Routes of this node that its kernel has.',
-    read: ({ routes }) => tally('family', families, routes.filter(isOwned), familyOfRoute),
+    read: ({ routes }) =>
+      countByLabel('family', familyLabels, routes.filter(isOwned), familyOfRoute),
   }),
   gauge('starling_routes', {
     labels: { state: routeStates },
     help: 'Routes that nodes announce, by their state here.',
-    read: ({ routes }) => tally('state', routeStates, routes, ({ state }) => state),
+    read: ({ routes }) => countByLabel('state', routeStates, routes, ({ state }) => state),
   }),
   counter('starling_routes_written_total', {
     labels: { change: ['added', 'removed'] },
     help: 'Routes added to the kernel or removed from it.',
-    read: ({ notes: { added, removed } }) => samples('change', Object.entries({ added, removed })),
+    read: ({ notes: { added, removed } }) =>
+      samplesByLabel('change', Object.entries({ added, removed })),
   }),
   histogram('starling_route_apply_duration_seconds', {
     help: 'How long each write of one or many routes took.',
@@ -100,12 +102,12 @@ export const hostMetrics: readonly Metric[] = [
       })),
   }),
   gauge('starling_addresses_capacity', {
-    labels: { family: families },
+    labels: { family: familyLabels },
     help: 'Addresses that containers can have in the subnet of this node.',
     read: (scrape) => ofSubnets(scrape, ({ size }) => Number(size)),
   }),
   gauge('starling_addresses', {
-    labels: { family: families, state: Object.keys(addressStates) },
+    labels: { family: familyLabels, state: Object.keys(addressStates) },
     help: 'Addresses of the subnet, by state: resting after a release, withheld for containers of other nodes, or reserved for explicit requests.',
     read: (scrape) =>
       Object.entries(addressStates).flatMap(([state, count]) =>
@@ -116,13 +118,15 @@ export const hostMetrics: readonly Metric[] = [
       ),
   }),
   gauge('starling_leases', {
-    labels: { family: families, door: grantors },
+    labels: { family: familyLabels, door: grantors },
     help: 'Addresses of containers, by how they were requested.',
     read: ({ ipam }) => {
       const leases = ipam.leases()
-      return families.flatMap((family) => {
-        const found = leases.filter(({ address }) => familyOf(address.family) === family)
-        return tally('door', grantors, found, ({ attachment }) => attachment.door, { family })
+      return familyLabels.flatMap((family) => {
+        const found = leases.filter(({ address }) => familyLabelOf(address.family) === family)
+        return countByLabel('door', grantors, found, ({ attachment }) => attachment.door, {
+          family,
+        })
       })
     },
   }),
@@ -142,10 +146,10 @@ export const hostMetrics: readonly Metric[] = [
 
 const isOwned = ({ kernel }: RouteView) => kernel?.owned
 
-const familyOfRoute = ({ prefix }: RouteView) => familyOf(prefix.family)
+const familyOfRoute = ({ prefix }: RouteView) => familyLabelOf(prefix.family)
 
-const ofSubnets = ({ ipam }: Scrape, count: (subnet: SubnetView) => number): Sample[] =>
+const ofSubnets = ({ ipam }: ScrapeData, count: (subnet: SubnetView) => number): Sample[] =>
   ipam.subnets.map((subnet) => ({
-    labels: { family: familyOf(subnet.prefix.family) },
+    labels: { family: familyLabelOf(subnet.prefix.family) },
     value: count(subnet),
   }))

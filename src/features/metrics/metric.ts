@@ -2,33 +2,33 @@
 
 import type { Note } from '../../core/note.ts'
 import type { AgentView } from '../../core/view.ts'
-import type { FeatureMetric, Sample } from '../../daemon/hooks.ts'
-import type { Describe } from '../../messages/catalogue.ts'
-import type { Durations } from '../../ports/durations.ts'
-import type { Operator } from '../../ports/operator.ts'
-import type { Traffic } from '../../ports/traffic.ts'
+import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
+import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { DurationHistogram } from '../../ports/durations.ts'
+import type { AgentControl } from '../../ports/operator.ts'
+import type { TrafficCounters } from '../../ports/traffic.ts'
 
 /** A metric's definition. Label values must never contain strings that other nodes supply. */
 export interface Metric extends Omit<FeatureMetric, 'type' | 'read'> {
   readonly type: 'gauge' | 'counter' | 'histogram'
-  read(scrape: Scrape): Reading
+  read(scrape: ScrapeData): MetricValue
 }
 
 /** A number, a number for each set of labels, or a histogram. */
-export type Reading = number | readonly Sample[] | Durations
+export type MetricValue = number | readonly MetricSample[] | DurationHistogram
 
-export type { Sample }
+export type { MetricSample as Sample }
 
 /** The data for one scrape. Each part of the agent's view is read only once. */
-export interface Scrape
+export interface ScrapeData
   extends Pick<
     AgentView,
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
-  readonly describe: Describe
+  readonly describe: DescribeNote
   readonly notes: Readonly<ReturnType<typeof countNotes>['counts']>
-  readonly traffic: Traffic
-  readonly applied: Durations
+  readonly traffic: TrafficCounters
+  readonly applied: DurationHistogram
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
@@ -49,24 +49,26 @@ export const counter = metricOf('counter')
 export const histogram = metricOf('histogram')
 
 /** Lists all values of a string union. It takes a record, so that the compiler reports missing values. */
-export const all = <T extends string>(values: Readonly<Record<T, true>>): readonly T[] =>
+export const allLabelValues = <T extends string>(values: Readonly<Record<T, true>>): readonly T[] =>
   Object.keys(values) as T[]
 
 /** One sample for each value of `label`. */
-export const samples = (label: string, values: Iterable<readonly [string, number]>): Sample[] =>
-  Array.from(values, ([key, value]) => ({ labels: { [label]: key }, value }))
+export const samplesByLabel = (
+  label: string,
+  values: Iterable<readonly [string, number]>,
+): MetricSample[] => Array.from(values, ([key, value]) => ({ labels: { [label]: key }, value }))
 
 /**
  * Counts the items in `found` for each value of `label`, including zero counts. `others` are labels added to every
  * sample.
  */
-export function tally<Value extends string, Thing>(
+export function countByLabel<Value extends string, Thing>(
   label: string,
   values: readonly Value[],
   found: readonly Thing[],
   of: (thing: Thing) => Value | undefined,
-  others: Sample['labels'] = {},
-): Sample[] {
+  others: MetricSample['labels'] = {},
+): MetricSample[] {
   const groups = Map.groupBy(found, of)
   return values.map((value) => ({
     labels: { ...others, [label]: value },
@@ -75,7 +77,7 @@ export function tally<Value extends string, Thing>(
 }
 
 /** Counts notes between scrapes, and the routes that they report as added and removed. */
-export function countNotes(watch: Operator['watch']) {
+export function countNotes(watch: AgentControl['watch']) {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }

@@ -2,11 +2,16 @@
 
 import type { PathView } from '../../core/paths/findings.ts'
 import type { RouteView } from '../../core/view.ts'
-import { all, gauge, type Metric, type Scrape, tally } from './metric.ts'
+import { allLabelValues, countByLabel, gauge, type Metric, type ScrapeData } from './metric.ts'
 
 /** The path states in order of priority: if there are too many paths to list, silent paths come first. */
-const states = all<PathView['state']>({ silent: true, works: true, untested: true })
-const kinds = all<PathView['kind']>({ direct: true, vxlan: true, wireguard: true, relay: true })
+const states = allLabelValues<PathView['state']>({ silent: true, works: true, untested: true })
+const kinds = allLabelValues<PathView['kind']>({
+  direct: true,
+  vxlan: true,
+  wireguard: true,
+  relay: true,
+})
 /** The most paths that get their own series. Without a limit, a thousand hosts would produce millions of series. */
 const listedMax = 64
 
@@ -15,7 +20,7 @@ export const pathMetrics: readonly Metric[] = [
     labels: { state: states },
     help: 'Paths to other hosts, one per host and family, by what probes showed.',
     read: ({ nodes }) =>
-      tally(
+      countByLabel(
         'state',
         states,
         nodes.flatMap(({ paths }) => paths),
@@ -52,7 +57,7 @@ function ofEach(name: string, help: string, read: (path: PathView) => number | u
   })
 }
 
-const listed = ({ routes }: Scrape): RouteView[] =>
+const listed = ({ routes }: ScrapeData): RouteView[] =>
   states
     .flatMap((state) =>
       routes.filter(({ kind, path }) => kind === 'claim' && path?.state === state),

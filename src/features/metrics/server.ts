@@ -1,16 +1,16 @@
 /** Serves /metrics, /healthz and /readyz. */
 
 import type { RequestListener, ServerResponse } from 'node:http'
-import { listenOnWeb, reply, type WebEndpoint } from '../../adapters/web/listener.ts'
+import { listenOnWeb, replyWithText, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { Listener } from '../../ports/listener.ts'
-import type { Operator } from '../../ports/operator.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 import { clusterMetrics } from './cluster.ts'
-import { expose } from './exposition.ts'
+import { formatMetrics } from './exposition.ts'
 import { hostMetrics } from './host.ts'
-import { countNotes, type Metric, type Scrape } from './metric.ts'
+import { countNotes, type Metric, type ScrapeData } from './metric.ts'
 import { pathMetrics } from './paths.ts'
 import { trafficMetrics } from './traffic.ts'
 
@@ -20,16 +20,16 @@ export interface MetricsOptions
     'traffic' | 'applied' | 'kernelWaitMs' | 'clock' | 'metrics' | 'offers' | 'describe'
   > {
   readonly endpoint: WebEndpoint
-  readonly operator: Pick<Operator, 'view' | 'watch'>
+  readonly operator: Pick<AgentControl, 'view' | 'watch'>
   readonly linesLost: () => number
   readonly software: string
 }
 
 /** Rejects with a WebError if it cannot listen. */
-export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
+export async function serveMetrics(options: MetricsOptions): Promise<ClosableListener> {
   const { endpoint, operator, kernelWaitMs } = options
   const { counts, stop } = countNotes(operator.watch)
-  const isReady = readiness(operator.view)
+  const isReady = createReadinessCheck(operator.view)
   const scrape = scraper(options, counts, () => isReady() === undefined)
   const exposition = async (accept = '') => {
     const added = await Promise.all(
@@ -38,33 +38,33 @@ export async function serveMetrics(options: MetricsOptions): Promise<Listener> {
         return { ...metric, read: () => samples }
       }),
     )
-    return expose(Object.values(metricGroups(added)).flat(), scrape(), accept)
+    return formatMetrics(Object.values(metricGroups(added)).flat(), scrape(), accept)
   }
   const answers: Readonly<Record<string, RequestListener>> = {
     '/metrics': (request, response) => {
       exposition(request.headers.accept).then(
         ({ contentType, text }) =>
           response.writeHead(200, { 'content-type': contentType }).end(text),
-        () => reply(response, 500, 'The agent could not answer.'),
+        () => replyWithText(response, 500, 'The agent could not answer.'),
       )
     },
-    '/healthz': (_, response) => judge(response, liveness(kernelWaitMs())),
-    '/readyz': (_, response) => judge(response, isReady()),
+    '/healthz': (_, response) => replyWithHealth(response, checkLiveness(kernelWaitMs())),
+    '/readyz': (_, response) => replyWithHealth(response, isReady()),
   }
   const listener = await listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
     const [path = ''] = (request.url ?? '').split('?')
     const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
     if (answer) answer(request, response)
-    else reply(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
+    else replyWithText(response, 404, `There are ${Object.keys(answers).join(', ')}.`)
   })
   return { close: () => listener.close().finally(stop) }
 }
 
 function scraper(
   { operator, traffic, applied, linesLost, software, clock, describe }: MetricsOptions,
-  notes: Scrape['notes'],
+  notes: ScrapeData['notes'],
   isReady: () => boolean,
-): () => Scrape {
+): () => ScrapeData {
   let changed = { to: false, at: clock.now() }
   return () => {
     const { claims, convergence, ipam, kept, nodes, own, problems, root, routes } = operator.view()
@@ -92,8 +92,8 @@ function scraper(
   }
 }
 
-const judge = (response: ServerResponse, verdict: HealthProblem): void =>
-  verdict === undefined ? reply(response, 200, 'ok') : reply(response, 503, verdict)
+const replyWithHealth = (response: ServerResponse, verdict: HealthProblem): void =>
+  verdict === undefined ? replyWithText(response, 200, 'ok') : replyWithText(response, 503, verdict)
 
 /** One line that explains why a health check fails. Undefined if the check passes. */
 export type HealthProblem = string | undefined
@@ -108,7 +108,7 @@ const kernelWaitMsMax = 30_000
  * The liveness check, which does not depend on other nodes. `kernelWaitMs` is the age of the pending kernel request, or
  * undefined while the agent is stopping.
  */
-export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
+export function checkLiveness(kernelWaitMs: Millis | undefined): HealthProblem {
   if (kernelWaitMs === undefined) return 'the agent is stopping'
   if (kernelWaitMs < kernelWaitMsMax) return undefined
   const seconds = Math.round(kernelWaitMs / 1_000)
@@ -119,7 +119,7 @@ export function liveness(kernelWaitMs: Millis | undefined): HealthProblem {
  * Creates the readiness check. Once ready, the agent stays ready: later problems appear in the metrics, and a restart
  * would not fix them.
  */
-export function readiness(view: () => AgentView): () => HealthProblem {
+export function createReadinessCheck(view: () => AgentView): () => HealthProblem {
   let isReady = false
   return () => {
     if (isReady) return undefined

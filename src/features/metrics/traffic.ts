@@ -1,11 +1,11 @@
 /** Metrics about communication with other nodes and about the process itself. */
 
 import { performance } from 'node:perf_hooks'
-import { type Flow, noTraffic, type SyncKind } from '../../ports/traffic.ts'
-import { counter, gauge, type Metric, type Sample, type Scrape } from './metric.ts'
+import { emptyTrafficCounters, type MessageCounter, type SyncKind } from '../../ports/traffic.ts'
+import { counter, gauge, type Metric, type Sample, type ScrapeData } from './metric.ts'
 
 const directions = ['sent', 'received'] as const
-const words = Object.keys(noTraffic().sync.sent) as SyncKind[]
+const words = Object.keys(emptyTrafficCounters().sync.sent) as SyncKind[]
 const verdicts = ['accept', 'ignore', 'reject'] as const
 
 export const trafficMetrics: readonly Metric[] = [
@@ -60,13 +60,13 @@ export const trafficMetrics: readonly Metric[] = [
   }),
 ]
 
-const gossip = ({ traffic }: Scrape, unit: keyof Flow): Sample[] =>
+const gossip = ({ traffic }: ScrapeData, unit: keyof MessageCounter): Sample[] =>
   directions.map((direction) => ({
     labels: { direction },
     value: traffic.gossip[direction][unit],
   }))
 
-const sync = ({ traffic }: Scrape, unit: keyof Flow): Sample[] =>
+const sync = ({ traffic }: ScrapeData, unit: keyof MessageCounter): Sample[] =>
   directions.flatMap((direction) =>
     Object.entries(traffic.sync[direction]).map(([type, flow]) => ({
       labels: { direction, type },

@@ -1,22 +1,24 @@
 /** Runs the DNS server on this host's gateway addresses, and rebinds it when they change. */
 
-import { domain, nameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { codeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
 import { dnsListenPort } from './core/table.ts'
-import type { Own } from './feature.ts'
-import { Forwarder } from './forwarder.ts'
-import { type Listener, listen } from './listener.ts'
-import { Resolvers } from './resolvers.ts'
+import type { NamesSettings } from './feature.ts'
+import { DnsForwarder } from './forwarder.ts'
+import { type DnsListener, listenForDns } from './listener.ts'
+import { HostResolvers } from './resolvers.ts'
 import { NameResponder } from './responder.ts'
 
 const followMs = 1_000
 
-export async function start(context: DaemonContext<Own>): Promise<Running | undefined> {
+export async function start(
+  context: DaemonContext<NamesSettings>,
+): Promise<RunningFeature | undefined> {
   const { config, operator, clock, offers, deliver, reportProblem } = context
   const { docker } = offers
   const view = operator.view()
@@ -24,15 +26,15 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
   if (!names) return undefined
   const written = config.dnsResolver
   const chosen = written.length > 0 ? written.filter((each) => each !== 'none') : undefined
-  const forwarder = new Forwarder(clock, 53)
-  const resolvers = new Resolvers(forwarder, chosen, deliver)
+  const forwarder = new DnsForwarder(clock, 53)
+  const resolvers = new HostResolvers(forwarder, chosen, deliver)
   const responder = new NameResponder({ names, clock, docker, view, forwarder })
   const report = problemReporter(reportProblem, {
     code: 'dns-failed',
     subject: `port ${dnsListenPort}`,
   })
   /** For each gateway address, its listener or the error code of the failed bind. */
-  const listeners = new Map<string, Listener | string>()
+  const listeners = new Map<string, DnsListener | string>()
 
   // Returns the addresses to listen on. Includes the gateways of lost subnets, which their containers still query.
   const gateways = (): Map<string, Address> => {
@@ -49,7 +51,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
     }
     for (const [text, gateway] of wanted) {
       if (typeof listeners.get(text) === 'object') continue
-      listeners.set(text, await listen(gateway, dnsListenPort, responder).catch(codeOf))
+      listeners.set(text, await listenForDns(gateway, dnsListenPort, responder).catch(errorCodeOf))
     }
     for (const listener of listeners.values()) if (typeof listener === 'object') listener.beat()
     const [failed] = [...listeners].filter(([, state]) => isFailure(state))
@@ -63,7 +65,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
 
   const unsubscribe = context.effects.subscribe({ 'bridge-configured': () => void follow() })
   let reportedRevision = 0
-  const following = repeat(clock, async () => {
+  const following = runRepeatedly(clock, async () => {
     const own = gateways()
     await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
     await follow()
@@ -81,7 +83,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running | unde
       const all = new Set(leases.map(({ subnet }) => gatewayOf(subnet).text))
       const nameservers = [...all].filter((gateway) => !isFailure(listeners.get(gateway)))
       if (nameservers.length === 0 || names.lacksRedirect) return undefined
-      return { nameservers, search: [...new Set([domain, ...resolvers.search])] }
+      return { nameservers, search: [...new Set([clusterDomain, ...resolvers.search])] }
     },
   }
   return {

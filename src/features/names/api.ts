@@ -1,11 +1,11 @@
 /** Shows the names of the cluster's containers in the API. */
 
-import { Refused } from '../../api/answer.ts'
+import { CallRefusedError } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
-import { inTurns } from '../../api/in-turns.ts'
+import { collectInBatches } from '../../api/in-turns.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { domain, nameserver } from '../../core/addresses/naming.ts'
-import { compareTexts } from '../../core/text/order.ts'
+import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
+import { compareStrings } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { NameMessage } from './proto/starling.ts'
@@ -23,14 +23,15 @@ export const status: FeatureApi['status'] = ({ names, ipam }) => {
   const gateways = ipam.subnets.map(({ gateway }) => gateway)
   const addresses = gateways.map(({ text }) => text)
   const nameservers = gateways.map(({ family }) => nameserver[family].text)
-  return { dns: names ? { addresses, domain, nameservers } : null }
+  return { dns: names ? { addresses, domain: clusterDomain, nameservers } : null }
 }
 
 async function nameMessages({ names, services, nodes, own }: AgentView): Promise<NameMessage[]> {
-  if (!names) throw new Refused('dns-off', 'this agent keeps no names: start it with --dns')
+  if (!names)
+    throw new CallRefusedError('dns-off', 'this agent keeps no names: start it with --dns')
   const records = [own, ...nodes.map(({ record }) => record)]
   const nodeNames = new Map(records.map(({ origin, name }) => [origin, name]))
-  const messages = await inTurns(
+  const messages = await collectInBatches(
     Iterator.from(names.all()).flatMap(({ names: all, addresses, node }) => {
       return all.map((name) => {
         const ofService = services?.addressesOf(name) ?? []
@@ -40,6 +41,6 @@ async function nameMessages({ names, services, nodes, own }: AgentView): Promise
     }),
   )
   return messages.sort(
-    (a, b) => compareTexts(a.name, b.name) || compareTexts(a.nodeName, b.nodeName),
+    (a, b) => compareStrings(a.name, b.name) || compareStrings(a.nodeName, b.nodeName),
   )
 }

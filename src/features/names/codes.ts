@@ -1,8 +1,8 @@
 /** Codes about the names of containers. */
 
-import { problem, type Reported, warn } from '../../core/codes/code.ts'
-import type { Blockage } from '../../core/kernel/resources.ts'
-import { counted } from '../../core/text/listed.ts'
+import { defineProblem, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import type { FirewallBlockage } from '../../core/kernel/resources.ts'
+import { formatCountedNoun } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -11,7 +11,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'dns-failed': problem<Reported>({
+  'dns-failed': defineProblem<ReportedFacts>({
     meaning:
       "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",
     examples: [{ subject: 'port 7853', reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)' }],
@@ -24,7 +24,7 @@ export const codes = {
     fix: 'Free the port; the agent tries again every second. Restart the containers that started meanwhile.',
   }),
   /** `subject`: where the resolvers are listed. */
-  'dns-no-resolver': problem<Reported>({
+  'dns-no-resolver': defineProblem<ReportedFacts>({
     meaning:
       'The agent has no resolver that answers, so containers that use it find only the names of the cluster.',
     examples: [
@@ -38,7 +38,7 @@ export const codes = {
     check: '`dig @ADDRESS example.com`',
     fix: 'Repair the resolver, or set `dnsResolver`. The agent tries again every few seconds. In a container it sees the copy of `/etc/resolv.conf` that its runtime made.',
   }),
-  'dns-dropped': problem<{ bridge: string } & Pick<Blockage, 'family' | 'rule'>>({
+  'dns-dropped': defineProblem<{ bridge: string } & Pick<FirewallBlockage, 'family' | 'rule'>>({
     meaning:
       "The host's firewall drops the queries that containers send to their gateway, as ufw does by default. They cannot look up any name.",
     examples: [
@@ -52,13 +52,13 @@ export const codes = {
     check: '`iptables -S INPUT`; `nft list ruleset`',
     fix: 'Accept UDP and TCP port 53 from the bridge. With firewalld, add the service `dns` to the zone of the bridge. A container with several networks sends its queries through the one with its default route.',
   }),
-  'names-left-out': problem<{ containers: number }>({
+  'names-left-out': defineProblem<{ containers: number }>({
     meaning:
       "Agents before 0.3.0 get only 12 KiB of a host's names, and so do hosts that reach it only through them. They cannot look up its newest containers. Later agents get 2 MiB.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
       warn(
-        `some hosts cannot look up ${counted(containers, 'container')} of this host, because its list of names is too long for them`,
+        `some hosts cannot look up ${formatCountedNoun(containers, 'container')} of this host, because its list of names is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),
     check: '`starling ip list`',

@@ -4,17 +4,17 @@ import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 import {
-  framed,
+  type DnsTransport,
+  frameForTcp,
   headerBytes,
   isQuery,
   questionEnd,
   rcode,
   rcodeOf,
-  type Transport,
-  unframed,
+  readTcpMessages,
 } from './message.ts'
 
-export interface Exchange {
+export interface DnsExchange {
   /** The response, with the original query's id restored. Undefined after a failure or `close`. */
   readonly response: Promise<Buffer | undefined>
   close(): void
@@ -25,7 +25,7 @@ interface Server {
   readonly port: number
 }
 
-export function exchange(original: Buffer, server: Server, transport: Transport): Exchange {
+export function sendQuery(original: Buffer, server: Server, transport: DnsTransport): DnsExchange {
   const { promise, resolve } = Promise.withResolvers<Buffer | undefined>()
   // Replace the id, because the client's may be easy to guess (RFC 5452, 9.2).
   const query = Buffer.from(original)
@@ -80,9 +80,9 @@ function overUdp({ host, port, query, receive, fail }: Call): () => void {
 
 function overTcp({ host, port, query, receive, fail }: Call): () => void {
   const socket = connect({ host, port })
-  socket.write(framed(query))
+  socket.write(frameForTcp(query))
   const read = async () => {
-    for await (const response of unframed(socket)) receive(response)
+    for await (const response of readTcpMessages(socket)) receive(response)
   }
   read().then(fail, fail)
   return () => socket.destroy()

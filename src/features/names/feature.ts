@@ -1,29 +1,29 @@
 /** Lets containers find each other by name, on all hosts. */
 
-import { grouped, many, onOff } from '../../config/field.ts'
-import { orNone, type Parser, wrong } from '../../config/parsers.ts'
+import { booleanSetting, groupSettings, listSetting } from '../../config/field.ts'
+import { orNone, parseError, type SettingParser } from '../../config/parsers.ts'
 import { type Address, isLoopback, isUnroutable, parseAddress } from '../../core/ip/address.ts'
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { dnsTable } from './core/table.ts'
 
 /** Accepts the address of a server. */
-const serverAddress: Parser<Address> = (written) => {
+const serverAddress: SettingParser<Address> = (written) => {
   const value = parseAddress(written)
   return value && (isLoopback(value) || !isUnroutable(value))
     ? { value }
-    : wrong('is not the IP address of a server', 'write an address without a port, or none')
+    : parseError('is not the IP address of a server', 'write an address without a port, or none')
 }
 
-const settings = grouped('Host network', {
-  dns: onOff({
+const settings = groupSettings('Host network', {
+  dns: booleanSetting({
     about:
       "Publishes the names of this host's containers, and answers their DNS queries (docs/guides/names.md).",
     trade: 'Needs nft, and port 7853 of the gateway.',
     bounds: 'true or false; not with kubernetes or bridge none',
     suggested: 'true',
   }),
-  dnsResolver: many(orNone(serverAddress), 3, {
+  dnsResolver: listSetting(orNone(serverAddress), 3, {
     value: 'address',
     defaultText: 'those of /etc/resolv.conf',
     about: 'Resolver for names outside the cluster. `none`: this host has no resolver.',
@@ -31,9 +31,9 @@ const settings = grouped('Host network', {
   }),
 })
 
-export type Own = typeof settings
+export type NamesSettings = typeof settings
 
-export const names = feature({
+export const names = defineFeature({
   title: 'Names of containers',
   settings,
   check(parsed, refuse) {

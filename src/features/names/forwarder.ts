@@ -3,18 +3,18 @@
 import packet from 'dns-packet'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { type Exchange, exchange } from './exchange.ts'
-import { rcode, rcodeOf, type Transport } from './message.ts'
+import { type DnsExchange, sendQuery } from './exchange.ts'
+import { type DnsTransport, rcode, rcodeOf } from './message.ts'
 import type { ResolverOptions } from './resolv-conf.ts'
-import { Shares } from './shares.ts'
+import { ClientConcurrencyLimit } from './shares.ts'
 
 /** How long to wait before also querying the next resolver, unless resolv.conf sets a timeout. */
-const patienceMs = 1_000
+const failoverMs = 1_000
 /**
  * The timeout of one query, which is below the 5 s after which glibc retries. A longer timeout in resolv.conf overrides
  * it.
  */
-const answerMs = 4_000
+const queryTimeoutMs = 4_000
 /**
  * The interval between probes of an unresponsive resolver. Probing detects recovery without delaying client queries.
  */
@@ -33,11 +33,11 @@ interface Resolver {
   probeAt: Millis
 }
 
-export class Forwarder {
+export class DnsForwarder {
   readonly #clock: Clock
   readonly #port: number
-  readonly #shares = new Shares({ each: 512, all: 1_024 })
-  readonly #exchanges = new Set<Exchange>()
+  readonly #shares = new ClientConcurrencyLimit({ each: 512, all: 1_024 })
+  readonly #exchanges = new Set<DnsExchange>()
   #resolvers: readonly Resolver[] = []
   #options: ResolverOptions = {}
 
@@ -62,8 +62,12 @@ export class Forwarder {
   }
 
   /** Resolves with undefined if no resolver answers, or the client has too many open queries. */
-  async forward(query: Buffer, client: string, transport: Transport): Promise<Buffer | undefined> {
-    return this.#shares.during(client, () => this.#askAll(query, transport))
+  async forward(
+    query: Buffer,
+    client: string,
+    transport: DnsTransport,
+  ): Promise<Buffer | undefined> {
+    return this.#shares.during(client, () => this.#queryAll(query, transport))
   }
 
   close(): void {
@@ -71,16 +75,16 @@ export class Forwarder {
     for (const each of this.#exchanges) each.close()
   }
 
-  async #askAll(query: Buffer, transport: Transport): Promise<Buffer | undefined> {
+  async #queryAll(query: Buffer, transport: DnsTransport): Promise<Buffer | undefined> {
     const clock = this.#clock
-    const { timeoutMs = patienceMs } = this.#options
-    const asked: Exchange[] = []
+    const { timeoutMs = failoverMs } = this.#options
+    const exchanges: DnsExchange[] = []
     const final = Promise.withResolvers<Buffer>()
     let found: Buffer | undefined
     for (const resolver of this.#resolvers.toSorted((a, b) => rankOf(a) - rankOf(b))) {
       if (!this.#resolvers.includes(resolver)) continue
-      const one = this.#ask(resolver, query, transport)
-      asked.push(one)
+      const one = this.#query(resolver, query, transport)
+      exchanges.push(one)
       const turn = Promise.withResolvers<undefined>()
       const cancel = clock.schedule(clock.now() + timeoutMs, () => turn.resolve(undefined))
       void one.response.then((response) => response && isFinal(response) && final.resolve(response))
@@ -90,25 +94,28 @@ export class Forwarder {
       found = response && isFinal(response) ? response : undefined
       if (found) break
     }
-    const all = Promise.all(asked.map(({ response }) => response))
+    const all = Promise.all(exchanges.map(({ response }) => response))
     found ??= await Promise.race([final.promise, all.then((each) => each.find(Boolean))])
-    for (const each of asked) each.close()
+    for (const each of exchanges) each.close()
     return found
   }
 
-  #ask(resolver: Resolver, query: Buffer, transport: Transport): Exchange {
+  #query(resolver: Resolver, query: Buffer, transport: DnsTransport): DnsExchange {
     const clock = this.#clock
     const { isTcpOnly, timeoutMs = 0 } = this.#options
     const server = { host: resolver.address, port: this.#port }
-    const asked = exchange(query, server, isTcpOnly ? 'tcp' : transport)
-    const cancel = clock.schedule(clock.now() + Math.max(answerMs, timeoutMs), asked.close)
-    this.#exchanges.add(asked)
-    void asked.response.then((response) => {
+    const exchanges = sendQuery(query, server, isTcpOnly ? 'tcp' : transport)
+    const cancel = clock.schedule(
+      clock.now() + Math.max(queryTimeoutMs, timeoutMs),
+      exchanges.close,
+    )
+    this.#exchanges.add(exchanges)
+    void exchanges.response.then((response) => {
       cancel()
-      this.#exchanges.delete(asked)
+      this.#exchanges.delete(exchanges)
       if (response) resolver.state = 'up'
     })
-    return asked
+    return exchanges
   }
 
   /**
@@ -124,7 +131,7 @@ export class Forwarder {
     const isDue = resolver.state !== 'up' && resolver.probeAt <= this.#clock.now()
     if (!isDue || !this.#resolvers.includes(resolver)) return
     resolver.probeAt = Number.POSITIVE_INFINITY
-    const isAnswered = await this.#ask(resolver, probeQuery, 'udp').response
+    const isAnswered = await this.#query(resolver, probeQuery, 'udp').response
     resolver.probeAt = isAnswered ? 0 : this.#clock.now() + probeMs
     if (!isAnswered && resolver.state !== 'up') resolver.state = 'down'
   }

@@ -5,16 +5,16 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import { framed, type Transport, unframed } from './message.ts'
-import { Shares } from './shares.ts'
+import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
+import { ClientConcurrencyLimit } from './shares.ts'
 
-export interface Responder {
+export interface DnsResponder {
   admits(client: string): boolean | Promise<boolean>
   /** Returns the response, or undefined to send none. Never throws or rejects. */
   respond(
     query: Buffer,
     client: string,
-    transport: Transport,
+    transport: DnsTransport,
   ): Buffer | undefined | Promise<Buffer | undefined>
 }
 
@@ -32,18 +32,18 @@ const unsentMax = 1_024
 /** The maximum number of concurrent queries on one TCP connection. */
 const pipelinedMax = 16
 
-export interface Listener {
+export interface DnsListener {
   /** Sends the heartbeat: a datagram to the listener itself, which tells the nftables rules that the agent is alive. */
   beat(): void
   close(): void
 }
 
 /** Rejects if either socket cannot be bound. */
-export async function listen(
+export async function listenForDns(
   { family, text: host }: Address,
   port: number,
-  responder: Responder,
-): Promise<Listener> {
+  responder: DnsResponder,
+): Promise<DnsListener> {
   const udp = createSocket({
     type: `udp${family}`,
     // Skip the default address lookup, which would delay each response by one turn of the event loop.
@@ -78,12 +78,12 @@ export async function listen(
     if (inTurn <= promptMax) answerAll()
   })
   const connections = new Set<Socket>()
-  const shares = new Shares({ each: 32, all: 256 })
+  const shares = new ClientConcurrencyLimit({ each: 32, all: 256 })
   const tcp = createServer({ allowHalfOpen: true, noDelay: true }, async (socket) => {
     const client = socket.remoteAddress ?? ''
     connections.add(socket)
     socket.on('error', ignore).setTimeout(idleMs, () => socket.destroy())
-    await shares.during(client, () => converse(socket, client, responder).catch(ignore))
+    await shares.during(client, () => serveConnection(socket, client, responder).catch(ignore))
     socket.destroy()
     connections.delete(socket)
   })
@@ -109,16 +109,20 @@ export async function listen(
 /**
  * Serves one TCP connection. Responds out of order, so that a slow query does not delay the next (RFC 7766, 6.2.1.1).
  */
-async function converse(socket: Socket, client: string, responder: Responder): Promise<void> {
+async function serveConnection(
+  socket: Socket,
+  client: string,
+  responder: DnsResponder,
+): Promise<void> {
   if (!(await responder.admits(client))) return
   const answer = async (query: Buffer): Promise<void> => {
     const response = await responder.respond(query, client, 'tcp')
     if (!response) return void socket.destroy()
-    await new Promise((written) => socket.write(framed(response), written))
+    await new Promise((written) => socket.write(frameForTcp(response), written))
   }
   const open = new Set<Promise<unknown>>()
   // A client may close its side and still wait for the responses.
-  for await (const query of unframed(socket.iterator({ destroyOnReturn: false }))) {
+  for await (const query of readTcpMessages(socket.iterator({ destroyOnReturn: false }))) {
     if (socket.destroyed) return
     const answering: Promise<unknown> = answer(query).then(() => open.delete(answering))
     open.add(answering)

@@ -1,13 +1,19 @@
 /** Decodes queries and encodes responses. */
 
 import packet, { type Answer, type Question } from 'dns-packet'
-import { domain } from '../../core/addresses/naming.ts'
+import { clusterDomain } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
-import { type Data, type Finding, type OtherData, soa, ttlSeconds } from './zone.ts'
+import {
+  type DnsLookupResult,
+  type DnsRecordData,
+  type NonAddressRecordData,
+  soa,
+  ttlSeconds,
+} from './zone.ts'
 
-export type Transport = 'udp' | 'tcp'
+export type DnsTransport = 'udp' | 'tcp'
 
-export interface Query {
+export interface DnsQuery {
   readonly bytes: Buffer
   /**
    * The offset at which the question ends. Responses copy the raw bytes up to here, because the DNS library would
@@ -63,7 +69,7 @@ export function questionEnd(bytes: Buffer): number | undefined {
 }
 
 /** Decodes a query. If it is malformed or unsupported, returns the encoded error response. */
-export function decodeQuery(bytes: Buffer): Query | Buffer {
+export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
   const id = bytes.readUInt16BE(0)
   const flags = bytes.readUInt16BE(2)
   const refuse = (code: number) =>
@@ -92,7 +98,7 @@ export function decodeQuery(bytes: Buffer): Query | Buffer {
  * The fast path for an A or AAAA query without EDNS options. Nearly all queries are of this form, and the library is
  * several times slower.
  */
-function usualQuery(bytes: Buffer, end: number): Query | undefined {
+function usualQuery(bytes: Buffer, end: number): DnsQuery | undefined {
   const code = bytes.readUInt16BE(end - 4)
   const type = code === addressType[4] ? 'A' : code === addressType[6] ? 'AAAA' : undefined
   const additionals = bytes.readUInt16BE(10)
@@ -113,7 +119,7 @@ function usualQuery(bytes: Buffer, end: number): Query | undefined {
 const dotted = Buffer.alloc(headerBytes + nameBytesMax)
 
 /** Decodes an OPT record of EDNS version 0 without options. Returns undefined for anything else. */
-function bareOpt(bytes: Buffer, at: number): Query['edns'] {
+function bareOpt(bytes: Buffer, at: number): DnsQuery['edns'] {
   if (
     bytes.readUIntBE(at, 3) !== optType ||
     bytes[at + 6] !== 0 ||
@@ -126,23 +132,27 @@ function bareOpt(bytes: Buffer, at: number): Query['edns'] {
   }
 }
 
-export const encodeFailure = (query: Query, code: number): Buffer => encode(query, { code })
+export const encodeFailure = (query: DnsQuery, code: number): Buffer => encode(query, { code })
 
 /**
  * Replaces a response that exceeds the client's UDP limit with a truncated one, which makes the client retry over TCP.
  */
-export function fitted(query: Query, response: Buffer, transport: Transport): Buffer {
+export function truncateIfTooLong(
+  query: DnsQuery,
+  response: Buffer,
+  transport: DnsTransport,
+): Buffer {
   if (transport === 'tcp' || response.length <= udpBytesOf(query)) return response
   return encode(query, { code: rcodeOf(response), flags: packet.TRUNCATED_RESPONSE })
 }
 
-const udpBytesOf = ({ edns }: Query): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
+const udpBytesOf = ({ edns }: DnsQuery): number => Math.max(plainUdpBytes, edns?.udpBytes ?? 0)
 
 /** Encodes an authoritative response. Omits the answers that do not fit, and then sets the TC flag. */
-export function encodeFinding(
-  query: Query,
-  { answers, zone }: Finding,
-  transport: Transport,
+export function encodeLookupResult(
+  query: DnsQuery,
+  { answers, zone }: DnsLookupResult,
+  transport: DnsTransport,
 ): Buffer {
   const flags = packet.AUTHORITATIVE_ANSWER
   const records = (answers ?? []).map(answerOf)
@@ -152,7 +162,7 @@ export function encodeFinding(
     return encode(query, {
       code,
       flags,
-      authorities: [zone === domain ? ownSoa : recordOf(zone, soa)],
+      authorities: [zone === clusterDomain ? ownSoa : recordOf(zone, soa)],
     })
   }
   const udpBytes = Math.min(udpBytesMax, udpBytesOf(query))
@@ -171,7 +181,7 @@ interface Contents {
   readonly authorities?: readonly Buffer[]
 }
 
-function encode({ bytes, end, edns }: Query, contents: Contents): Buffer {
+function encode({ bytes, end, edns }: DnsQuery, contents: Contents): Buffer {
   const { code, flags = 0, answers = [], authorities = [] } = contents
   const additionals = edns ? [optRecord(code, edns.flags)] : []
   const records = [...answers, ...authorities, ...additionals]
@@ -196,7 +206,7 @@ function encode({ bytes, end, edns }: Query, contents: Contents): Buffer {
  * Encodes an answer record. The library cannot compress names, so the record is encoded for the root name, which is
  * then replaced by a pointer to the question.
  */
-const answerOf = (data: Data): Buffer =>
+const answerOf = (data: DnsRecordData): Buffer =>
   'family' in data
     ? addressRecord(data)
     : Buffer.concat([toQuestion, recordOf('.', data).subarray(1)])
@@ -224,23 +234,23 @@ function optRecord(code: number, flags: number): Buffer {
   return record
 }
 
-const recordOf = (name: string, data: OtherData): Buffer =>
+const recordOf = (name: string, data: NonAddressRecordData): Buffer =>
   packet.encode({ answers: [{ name, ttl: ttlSeconds, ...data } as Answer] }).subarray(headerBytes)
 
 /**
  * Precomputed, because clients query both families, so in a single-stack cluster every second response carries this
  * SOA.
  */
-const ownSoa = recordOf(domain, soa)
+const ownSoa = recordOf(clusterDomain, soa)
 
 /** Prefixes a message with its length, as DNS over TCP requires. */
-export function framed(message: Buffer): Buffer {
+export function frameForTcp(message: Buffer): Buffer {
   const length = Buffer.alloc(2)
   length.writeUInt16BE(message.length)
   return Buffer.concat([length, message])
 }
 
-export async function* unframed(stream: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+export async function* readTcpMessages(stream: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   let rest = Buffer.alloc(0)
   for await (const chunk of stream) {
     rest = Buffer.concat([rest, chunk])

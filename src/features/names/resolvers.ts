@@ -8,8 +8,8 @@ import { readLinkNames } from '../../api/link-names.ts'
 import type { Event } from '../../core/event.ts'
 import { type Address, isLoopback, parseAddress } from '../../core/ip/address.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { writtenText } from '../../wire/files/text.ts'
-import type { Forwarder } from './forwarder.ts'
+import { decodeText } from '../../wire/files/text.ts'
+import type { DnsForwarder } from './forwarder.ts'
 import { parseResolvConf, type ResolvConf, resolvConfPath } from './resolv-conf.ts'
 
 /** The C library also uses at most three resolvers. */
@@ -19,8 +19,8 @@ const loopback = '127.0.0.1'
 
 type Read = (path: string) => Promise<ResolvConf | undefined>
 
-export class Resolvers {
-  readonly #forwarder: Pick<Forwarder, 'follow' | 'usable'>
+export class HostResolvers {
+  readonly #forwarder: Pick<DnsForwarder, 'follow' | 'usable'>
   readonly #setting: readonly string[] | undefined
   readonly #deliver: (event: Event) => void
   readonly #read: Read
@@ -30,7 +30,7 @@ export class Resolvers {
 
   /** If `setting` is given, it overrides the resolvers in resolv.conf. */
   constructor(
-    forwarder: Pick<Forwarder, 'follow' | 'usable'>,
+    forwarder: Pick<DnsForwarder, 'follow' | 'usable'>,
     setting: readonly Address[] | undefined,
     deliver: (event: Event) => void,
     read: Read = readResolvConf,
@@ -114,6 +114,6 @@ const addressesIn = (texts: readonly string[]): Address[] =>
 
 const readResolvConf: Read = (path) =>
   readFile(path).then(
-    (bytes) => parseResolvConf(writtenText(bytes)),
+    (bytes) => parseResolvConf(decodeText(bytes)),
     () => undefined,
   )

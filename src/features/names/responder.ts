@@ -4,27 +4,27 @@ import type { Lease } from '../../core/addresses/lease.ts'
 import { parseAddressFast } from '../../core/ip/fast-parser.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
-import { type Clock, until } from '../../ports/clock.ts'
+import { type Clock, pollUntil } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
-import type { Forwarder } from './forwarder.ts'
-import type { Responder } from './listener.ts'
+import type { DnsForwarder } from './forwarder.ts'
+import type { DnsResponder } from './listener.ts'
 import {
+  type DnsQuery,
+  type DnsTransport,
   decodeQuery,
   encodeFailure,
-  encodeFinding,
-  fitted,
+  encodeLookupResult,
   isQuery,
-  type Query,
   rcode,
-  type Transport,
+  truncateIfTooLong,
 } from './message.ts'
-import { Shares } from './shares.ts'
-import { lookUp, mayBeOurs } from './zone.ts'
+import { ClientConcurrencyLimit } from './shares.ts'
+import { answerQuestion, mayBeClusterName } from './zone.ts'
 
-export interface ResponderParts {
+export interface NameResponderDeps {
   readonly view: Pick<AgentView, 'self' | 'ipam' | 'services'>
   readonly names: NamesView
-  readonly forwarder: Pick<Forwarder, 'forward'>
+  readonly forwarder: Pick<DnsForwarder, 'forward'>
   readonly clock: Clock
   readonly docker: DockerContainers | undefined
 }
@@ -45,10 +45,10 @@ const joiningMs = 3_000
 const recheckMs = 20
 const cachedMax = 4_096
 
-export class NameResponder implements Responder {
-  readonly #parts: ResponderParts
+export class NameResponder implements DnsResponder {
+  readonly #deps: NameResponderDeps
   readonly #joinedBy: Millis
-  readonly #waiting = new Shares({ each: 32, all: 1_024 })
+  readonly #waiting = new ClientConcurrencyLimit({ each: 32, all: 1_024 })
   /**
    * The revision of the names and Docker containers for which the caches are valid. They are cleared when it changes.
    */
@@ -59,46 +59,50 @@ export class NameResponder implements Responder {
   #composeAliases: ReadonlySet<string> | undefined
   #turn = 0
 
-  constructor(parts: ResponderParts) {
-    this.#parts = parts
-    this.#joinedBy = parts.clock.now() + joiningMs
+  constructor(deps: NameResponderDeps) {
+    this.#deps = deps
+    this.#joinedBy = deps.clock.now() + joiningMs
   }
 
   async admits(client: string): Promise<boolean> {
-    await until(
-      this.#parts.clock,
+    await pollUntil(
+      this.#deps.clock,
       () => this.#clientAt(client) !== undefined || !this.#isPending(client),
       { everyMs: recheckMs },
     )
     return this.#clientAt(client) !== undefined
   }
 
-  respond(bytes: Buffer, client: string, transport: Transport): ReturnType<Responder['respond']> {
+  respond(
+    bytes: Buffer,
+    client: string,
+    transport: DnsTransport,
+  ): ReturnType<DnsResponder['respond']> {
     if (!isQuery(bytes)) return undefined
     const known = this.#clientAt(client)
     const isEarly = this.#isEarly(client)
     const query = decodeQuery(bytes)
     if (Buffer.isBuffer(query)) return query
-    if (known ? isEarly && mayBeOurs(query.question) : this.#isPending(client))
+    if (known ? isEarly && mayBeClusterName(query.question) : this.#isPending(client))
       return this.#waiting.during(client, () => this.#respondLater(bytes, client, transport))
     if (!known) return encodeFailure(query, rcode.refused)
     if (query.question.class !== 'IN') return encodeFailure(query, rcode.notImp)
     this.#turn += 1
-    const found = lookUp(this.#parts.names, query.question, {
+    const found = answerQuestion(this.#deps.names, query.question, {
       project: known.project,
       turn: this.#turn,
-      services: this.#parts.view.services,
+      services: this.#deps.view.services,
       onOwnNetworks: (name) => known.container?.resolve(name) ?? [],
-      isLeased: ({ text }) => this.#parts.docker?.at(text)?.leased !== undefined,
+      isLeased: ({ text }) => this.#deps.docker?.at(text)?.leased !== undefined,
       isOthersInDocker: (name) => known.isOfCompose && this.#isComposeAlias(name),
     })
     if (!found) return this.#forward(query, client, transport)
-    return encodeFinding(query, found, transport)
+    return encodeLookupResult(query, found, transport)
   }
 
   /** Returns undefined for a client that is neither this host nor one of its containers. */
   #clientAt(client: string): Client | undefined {
-    const { view, names, docker } = this.#parts
+    const { view, names, docker } = this.#deps
     const revision = names.revision + (docker?.revision ?? 0)
     if (revision !== this.#revision) {
       this.#revision = revision
@@ -121,32 +125,34 @@ export class NameResponder implements Responder {
 
   #isComposeAlias(name: string): boolean {
     this.#composeAliases ??= new Set(
-      this.#parts.view.ipam.leases().filter(isOfCompose).flatMap(aliasesOf),
+      this.#deps.view.ipam.leases().filter(isOfCompose).flatMap(aliasesOf),
     )
     return this.#composeAliases.has(name)
   }
 
   #isEarly(client: string): boolean {
-    const { names, clock } = this.#parts
+    const { names, clock } = this.#deps
     return (!names.isInSync && clock.now() < this.#joinedBy) || this.#isPending(client)
   }
 
   #isPending(client: string): boolean {
-    return this.#parts.docker?.isPending(client) ?? false
+    return this.#deps.docker?.isPending(client) ?? false
   }
 
   async #respondLater(
     bytes: Buffer,
     client: string,
-    transport: Transport,
+    transport: DnsTransport,
   ): Promise<Buffer | undefined> {
-    await until(this.#parts.clock, () => !this.#isEarly(client), { everyMs: recheckMs })
+    await pollUntil(this.#deps.clock, () => !this.#isEarly(client), { everyMs: recheckMs })
     return this.respond(bytes, client, transport)
   }
 
-  async #forward(query: Query, client: string, transport: Transport): Promise<Buffer> {
-    const response = await this.#parts.forwarder.forward(query.bytes, client, transport)
-    return response ? fitted(query, response, transport) : encodeFailure(query, rcode.servFail)
+  async #forward(query: DnsQuery, client: string, transport: DnsTransport): Promise<Buffer> {
+    const response = await this.#deps.forwarder.forward(query.bytes, client, transport)
+    return response
+      ? truncateIfTooLong(query, response, transport)
+      : encodeFailure(query, rcode.servFail)
   }
 }
 

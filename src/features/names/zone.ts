@@ -1,22 +1,22 @@
 /** Answers questions about the cluster's names and addresses. */
 
 import type { Answer, Question } from 'dns-packet'
-import { domain, isName } from '../../core/addresses/naming.ts'
+import { clusterDomain, isDnsName } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NamesView, ServicesView } from '../offers.ts'
 
 /** The data of an answer record. The record's name is always the queried name. */
-export type Data = Address | OtherData
-export type OtherData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
+export type DnsRecordData = Address | NonAddressRecordData
+export type NonAddressRecordData = Pick<Answer & { type: 'PTR' | 'SOA' }, 'type' | 'data'>
 
-export interface Finding {
+export interface DnsLookupResult {
   /** Undefined if the name does not exist. */
-  readonly answers: readonly Data[] | undefined
+  readonly answers: readonly DnsRecordData[] | undefined
   /** The zone whose SOA record goes in a negative response. */
   readonly zone: string
 }
 
-export interface Asker {
+export interface DnsClientContext {
   readonly project: string
   readonly services?: ServicesView | undefined
   /** A counter that changes with each query, to spread clients over the containers that share a name. */
@@ -33,9 +33,9 @@ export interface Asker {
 export const ttlSeconds = 1
 
 /** The SOA record, which tells caches how long to keep a negative response. */
-export const soa: OtherData = {
+export const soa: NonAddressRecordData = {
   type: 'SOA',
-  data: { mname: domain, rname: domain, serial: 1, minimum: ttlSeconds },
+  data: { mname: clusterDomain, rname: clusterDomain, serial: 1, minimum: ttlSeconds },
 }
 
 /**
@@ -45,21 +45,26 @@ export const soa: OtherData = {
 const nowhere = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
 /** Whether the answer to a question may depend on the cluster's names. */
-export function mayBeOurs({ name, type }: Question): boolean {
+export function mayBeClusterName({ name, type }: Question): boolean {
   return type === 'PTR' || relativeOf(name.toLowerCase()) !== undefined || isBare(name, type)
 }
 
 /** Answers a question from the cluster's names. Returns undefined if it must be forwarded to the host's resolvers. */
-export function lookUp(names: NamesView, question: Question, asker: Asker): Finding | undefined {
+export function answerQuestion(
+  names: NamesView,
+  question: Question,
+  asker: DnsClientContext,
+): DnsLookupResult | undefined {
   const { type } = question
   const name = question.name.toLowerCase()
   const relative = relativeOf(name)
-  if (relative === '') return { answers: isAsked('SOA', type) ? [soa] : [], zone: domain }
+  if (relative === '')
+    return { answers: matchesQueryType('SOA', type) ? [soa] : [], zone: clusterDomain }
   if (relative !== undefined) {
     const answers = addressRecords(names, relative, type, asker)
     // A name with children must not get NXDOMAIN, which would deny the children too (RFC 8020).
-    const isParent = () => isName(relative) && names.hasBelow({ ...asker, name: relative })
-    return { answers: answers ?? (isParent() ? [] : undefined), zone: domain }
+    const isParent = () => isDnsName(relative) && names.hasBelow({ ...asker, name: relative })
+    return { answers: answers ?? (isParent() ? [] : undefined), zone: clusterDomain }
   }
   if (isBare(name, type)) {
     const answers = addressRecords(names, name, type, asker)
@@ -72,18 +77,21 @@ export function lookUp(names: NamesView, question: Question, asker: Asker): Find
   const zone = name.slice(name.indexOf('.') + 1)
   if (found === undefined) return { answers: undefined, zone }
   return {
-    answers: isAsked('PTR', type) ? [{ type: 'PTR', data: `${found}.${domain}` }] : [],
+    answers: matchesQueryType('PTR', type)
+      ? [{ type: 'PTR', data: `${found}.${clusterDomain}` }]
+      : [],
     zone,
   }
 }
 
 /** Whether a record type matches the queried type. RFC 8482 lets a server answer ANY with a single type. */
-const isAsked = (type: string, asked: string): boolean => asked === type || asked === 'ANY'
+const matchesQueryType = (type: string, queryType: string): boolean =>
+  queryType === type || queryType === 'ANY'
 
-const inDomain = `.${domain}`
+const inDomain = `.${clusterDomain}`
 
 function relativeOf(name: string): string | undefined {
-  if (name === domain) return ''
+  if (name === clusterDomain) return ''
   return name.endsWith(inDomain) ? name.slice(0, -inDomain.length) : undefined
 }
 
@@ -104,18 +112,18 @@ const isBare = (name: string, type: string): boolean =>
 function addressRecords(
   names: NamesView,
   name: string,
-  asked: string,
-  asker: Asker,
-): Data[] | undefined {
+  queryType: string,
+  asker: DnsClientContext,
+): DnsRecordData[] | undefined {
   const all = addressesOf(names, name, asker)
   if (all.length === 0) return undefined
-  const type = asked === 'AAAA' ? 'AAAA' : 'A'
-  if (!isAsked(type, asked)) return []
+  const type = queryType === 'AAAA' ? 'AAAA' : 'A'
+  if (!matchesQueryType(type, queryType)) return []
   const ofFamily = all.filter(({ family }) => family === (type === 'A' ? 4 : 6))
   return ofFamily.length > 1 ? shuffled(ofFamily) : ofFamily
 }
 
-function addressesOf(names: NamesView, name: string, asker: Asker): readonly Address[] {
+function addressesOf(names: NamesView, name: string, asker: DnsClientContext): readonly Address[] {
   const { project, services } = asker
   const ofProject =
     project === '' ? undefined : services?.answerFor(`${name}.${project}`, asker.turn)
@@ -125,9 +133,9 @@ function addressesOf(names: NamesView, name: string, asker: Asker): readonly Add
   // Ignore a match on the client's other networks if those containers are about to join the service. Docker lists a
   // container shortly before its labels are known.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
-  const found = isName(name) ? names.resolve({ name, project, services }, asker.turn) : []
+  const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found
-  if (isName(name) && tasks.test(name))
+  if (isDnsName(name) && tasks.test(name))
     return names.resolve({ name: name.replace(tasks, ''), project }, asker.turn)
   return asker.isOthersInDocker(name) ? nowhere : []
 }

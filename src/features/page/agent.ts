@@ -1,23 +1,25 @@
 /** Starts the server for the web status page. */
 
-import { clusterHealth } from '../../api/cluster-health.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import type { Own } from './feature.ts'
-import { openPage } from './server.ts'
+import { queryClusterHealth } from '../../api/cluster-health.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import type { PageSettings } from './feature.ts'
+import { servePage } from './server.ts'
 import { followSnapshots } from './snapshot.ts'
 
-export async function listen(context: DaemonContext<Own>): Promise<Running | undefined> {
+export async function listen(
+  context: DaemonContext<PageSettings>,
+): Promise<RunningFeature | undefined> {
   const { config, operator, clock, log, recent, explain } = context
   const { uiListen: at, web } = config
   if (!at) return undefined
-  const page = await openPage({
+  const page = await servePage({
     ...(await followSnapshots(context)),
     clock,
     recent,
     watch: operator.watch,
     explainAddress: explain,
     wallMs: Date.now,
-    health: () => clusterHealth(operator),
+    health: () => queryClusterHealth(operator),
     endpoint: { host: at.host.text, port: at.port, ...web },
     failed: (thrown) => log.warn(`the page failed: ${String(thrown)}`),
   })

@@ -1,20 +1,20 @@
 /** Finds the differences between two states of the snapshot, so that viewers get only changes. */
 
-import { printable } from '../../core/text/printable.ts'
+import { toPrintable } from '../../core/text/printable.ts'
 
 /** A snapshot as the diff sees it: a header object, and named lists of keyed rows. */
-export interface Snapshot {
+export interface DiffableSnapshot {
   readonly head: object
   readonly lists: Readonly<Record<string, ReadonlyMap<string, object>>>
 }
 
 /** A snapshot with each row serialized as JSON, so that rows are easy to compare. */
-export interface SnapshotText {
+export interface SerializedSnapshot {
   readonly head: string
   readonly lists: ReadonlyMap<string, ReadonlyMap<string, string>>
 }
 
-export function snapshotText({ head, lists }: Snapshot): SnapshotText {
+export function serializeSnapshot({ head, lists }: DiffableSnapshot): SerializedSnapshot {
   return {
     head: JSON.stringify(head),
     lists: new Map(
@@ -37,8 +37,8 @@ function textOf(row: object): string {
 
 const texts = new WeakMap<object, string>()
 
-/** Returns everything, in the format of `changes`. */
-export function wholeSnapshot({ head, lists }: SnapshotText): string {
+/** Returns everything, in the format of `diffSnapshots`. */
+export function formatFullSnapshot({ head, lists }: SerializedSnapshot): string {
   const parts = [...lists].map(([name, rows]) => part(name, [...rows], []))
   return `{"head":${printableJson(head)},"lists":{${parts.join(',')}}}`
 }
@@ -47,7 +47,10 @@ export function wholeSnapshot({ head, lists }: SnapshotText): string {
  * Returns JSON of the form `{ head?, lists: { NAME: { set: [[key, row]...], gone: [key...] } } }`, or undefined if
  * nothing changed.
  */
-export function changes(before: SnapshotText, after: SnapshotText): string | undefined {
+export function diffSnapshots(
+  before: SerializedSnapshot,
+  after: SerializedSnapshot,
+): string | undefined {
   const parts: string[] = []
   for (const [name, rows] of after.lists) {
     const old = before.lists.get(name) ?? new Map<string, string>()
@@ -60,7 +63,7 @@ export function changes(before: SnapshotText, after: SnapshotText): string | und
   return `{${head}"lists":{${parts.join(',')}}}`
 }
 
-export const printableText = (value: object): string => printableJson(JSON.stringify(value))
+export const toSafeJson = (value: object): string => printableJson(JSON.stringify(value))
 
 function part(
   name: string,
@@ -77,7 +80,7 @@ function part(
  */
 function printableJson(json: string): string {
   if (plain.test(json)) return json
-  return printable(
+  return toPrintable(
     json.replace(/\\(?:[bfnrt]|u00[01][0-9a-f]|(.))/g, (sequence, other: string | undefined) =>
       other === undefined ? '?' : sequence,
     ),

@@ -1,18 +1,18 @@
 /** Serves a web page that shows the cluster. */
 
-import { grouped, webListener } from '../../config/field.ts'
-import { feature } from '../feature.ts'
+import { groupSettings, webListenerSetting } from '../../config/field.ts'
+import { defineFeature } from '../feature.ts'
 
-const settings = grouped('Process', {
-  uiListen: webListener({
+const settings = groupSettings('Process', {
+  uiListen: webListenerSetting({
     about: 'Address and port of the web page that shows the cluster.',
     trade: 'Whoever reaches it sees names, addresses and leases of the whole cluster.',
   }),
 })
 
-export type Own = typeof settings
+export type PageSettings = typeof settings
 
-export const page = feature({
+export const page = defineFeature({
   title: 'The page',
   settings,
   isOn: ({ uiListen }) => uiListen !== undefined,

@@ -1,9 +1,9 @@
 /** The messages that the agent sends to the browser. */
 
 import type * as api from '../../wire/proto/starling.ts'
-import type { PlaceMessage, PoolMessage } from './pool-map.ts'
+import type { CellRange, PoolMessage } from './pool-map.ts'
 
-export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
+export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
   readonly pools: readonly PoolMessage[]
   /** The full length of each list, which may be longer than what is sent. */
@@ -15,10 +15,10 @@ export interface HeadMessage extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly hasMoreNames: boolean
 }
 
-export type PlacedClaim = api.ClaimMessage & PlaceMessage
+export type PlacedClaim = api.ClaimMessage & CellRange
 
 /** A part of a pool that is excluded because hosts use it for other networks. */
-export interface ExcludedMessage extends PlaceMessage {
+export interface ExcludedMessage extends CellRange {
   readonly prefix: string
   /** The names of the first few nodes that exclude the prefix. */
   readonly by: readonly string[]
@@ -26,7 +26,7 @@ export interface ExcludedMessage extends PlaceMessage {
 }
 
 /** One container with all of its names. */
-export interface NamedMessage {
+export interface NamedContainerRow {
   readonly names: readonly string[]
   readonly addresses: readonly string[]
   readonly node: string
@@ -47,12 +47,12 @@ export type SnapshotLists = {
   readonly excluded: ReadonlyMap<string, ExcludedMessage>
   readonly routes: ReadonlyMap<string, api.RouteMessage>
   readonly leases: ReadonlyMap<string, api.LeaseMessage>
-  readonly names: ReadonlyMap<string, NamedMessage>
+  readonly names: ReadonlyMap<string, NamedContainerRow>
   readonly services: ReadonlyMap<string, ServiceRow>
 }
 
-export interface Snapshot {
-  readonly head: HeadMessage
+export interface PageSnapshot {
+  readonly head: SnapshotHeader
   readonly lists: SnapshotLists
 }
 

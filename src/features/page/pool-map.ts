@@ -1,6 +1,6 @@
 /** Lays out the used part of a pool as a map of up to 4096 equal cells, and locates prefixes on it. */
 
-import { bitsOf } from '../../core/ip/address.ts'
+import { addressBits } from '../../core/ip/address.ts'
 import { type Pool, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.ts'
 
@@ -19,7 +19,7 @@ export interface PoolMessage {
 }
 
 /** A range of cells on a pool's map. `pool` is the pool's index, or -1 if the prefix is on no map. */
-export interface PlaceMessage {
+export interface CellRange {
   readonly pool: number
   readonly at: number
   readonly span: number
@@ -51,10 +51,10 @@ function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Pre
   return part
 }
 
-export function placeIn(pools: readonly PoolMessage[], prefix: Prefix): PlaceMessage {
+export function cellRangeOf(pools: readonly PoolMessage[], prefix: Prefix): CellRange {
   for (const [index, { family, first, cellBits, cellLength }] of pools.entries()) {
     if (family !== prefix.family) continue
-    const size = BigInt(bitsOf(family) - cellLength)
+    const size = BigInt(addressBits(family) - cellLength)
     const from = (prefix.first - BigInt(first)) >> size
     const to = (prefix.last - BigInt(first)) >> size
     const cells = 1n << BigInt(cellBits)

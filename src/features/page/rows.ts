@@ -7,7 +7,7 @@ interface Made<T, R> {
   readonly row: R
 }
 
-export class Rows<T extends object, R extends object> {
+export class RowCache<T extends object, R extends object> {
   #made: ReadonlyMap<string, Made<T, R>> = new Map()
   #context: object = {}
 

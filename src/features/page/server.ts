@@ -3,11 +3,16 @@
 import { existsSync, readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
-import { listenOnWeb, reply, type WebEndpoint, WebError } from '../../adapters/web/listener.ts'
+import {
+  listenOnWeb,
+  replyWithText,
+  type WebEndpoint,
+  WebError,
+} from '../../adapters/web/listener.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import type { Listener } from '../../ports/listener.ts'
-import { printableText } from './changes.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import { toSafeJson } from './changes.ts'
 import { type PageSource, PageStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
 
@@ -21,18 +26,18 @@ export interface PageOptions extends PageSource {
 }
 
 /** Rejects with a WebError if it cannot listen or the page is not built. */
-export async function openPage(options: PageOptions): Promise<Listener> {
+export async function servePage(options: PageOptions): Promise<ClosableListener> {
   const files = readPageFiles(options.directory)
   const stream = new PageStream(options)
   const explain = explainer(options)
   const health = healthSharer(options)
   try {
     const listener = await listenOnWeb(options.endpoint, '--ui-listen', (request, response) => {
-      for (const [name, value] of Object.entries(cautions)) response.setHeader(name, value)
+      for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
       const { pathname, searchParams } = new URL(`http://page${request.url ?? '/'}`)
       const file = files.get(pathname)
       if (file) sendFile(request, response, file)
-      else if (!pathname.startsWith('/api/')) reply(response, 404, 'Not found.')
+      else if (!pathname.startsWith('/api/')) replyWithText(response, 404, 'Not found.')
       // Reject cross-site requests. The other site could not read the response, but the request would still consume
       // resources.
       else if (isForeign(request))
@@ -40,7 +45,7 @@ export async function openPage(options: PageOptions): Promise<Listener> {
       else if (pathname === '/api/watch') watch(stream, request, response)
       else if (pathname === '/api/health') void health(response)
       else if (pathname === '/api/explain') void explain(searchParams.get('of') ?? '', response)
-      else reply(response, 404, 'Not found.')
+      else replyWithText(response, 404, 'Not found.')
     })
     return {
       close: () => {
@@ -58,7 +63,7 @@ export async function openPage(options: PageOptions): Promise<Listener> {
  * Security headers. They allow only same-origin resources, forbid inline code, and use Trusted Types to prevent HTML
  * injection.
  */
-const cautions: Readonly<Record<string, string>> = {
+const securityHeaders: Readonly<Record<string, string>> = {
   'content-security-policy': [
     "default-src 'none'",
     "script-src 'self'",
@@ -95,8 +100,7 @@ function sendFile(request: IncomingMessage, response: ServerResponse, file: Page
 function watch(stream: PageStream, request: IncomingMessage, response: ServerResponse): void {
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
-  else if (stream.isFull)
-    response.end(`event: refused\ndata: ${printableText({ problem: full })}\n\n`)
+  else if (stream.isFull) response.end(`event: refused\ndata: ${toSafeJson({ problem: full })}\n\n`)
   else stream.join(response)
 }
 
@@ -149,7 +153,7 @@ const explainsMax = 8
 
 function answer(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { 'content-type': 'application/json; charset=utf-8' })
-  response.end(printableText(body))
+  response.end(toSafeJson(body))
 }
 
 export interface PageFile {

@@ -11,24 +11,24 @@ import {
   routeMessage,
   statusMessage,
 } from '../../api/views.ts'
-import { domain } from '../../core/addresses/naming.ts'
-import { exclusionsIn } from '../../core/claims/subnets.ts'
+import { clusterDomain } from '../../core/addresses/naming.ts'
+import { respectedExclusionsInPools } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import type { Describe } from '../../messages/catalogue.ts'
-import type { Noted } from '../../ports/telemetry.ts'
+import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { TimestampedNote } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { NamesView, ServicesView } from '../offers.ts'
 import type {
   ExcludedMessage,
-  NamedMessage,
+  NamedContainerRow,
+  PageSnapshot,
   PlacedClaim,
-  Snapshot,
   SnapshotEvent,
 } from './messages.ts'
-import { type PoolMessage, placeIn, poolMessage } from './pool-map.ts'
-import { Rows, rowsMax } from './rows.ts'
+import { cellRangeOf, type PoolMessage, poolMessage } from './pool-map.ts'
+import { RowCache, rowsMax } from './rows.ts'
 
 interface HostSide {
   readonly links: LinkNames
@@ -55,13 +55,13 @@ export async function followSnapshots({
   return {
     /** Starts to follow the agent. The returned function gives the present snapshot. */
     follow: () => {
-      const snapshot = snapshotMaker(describe)
+      const snapshot = createSnapshotBuilder(describe)
       return () => {
         if (clock.now() >= readAt + hostMs) void refresh()
         return snapshot(view(), host)
       }
     },
-    event: (noted: Noted): SnapshotEvent | undefined => {
+    event: (noted: TimestampedNote): SnapshotEvent | undefined => {
       const { fields, dropped, ...event } = eventMessage(noted, describe)
       return event.level === 'debug' ? undefined : event
     },
@@ -70,10 +70,12 @@ export async function followSnapshots({
 }
 
 /** Creates successive snapshots of one agent. Unchanged rows are the same objects as before. */
-export function snapshotMaker(describe: Describe): (live: AgentView, host: HostSide) => Snapshot {
-  const nodes = new Rows<NodeView, api.PeerMessage>()
-  const claims = new Rows<ClaimView, PlacedClaim>()
-  const routes = new Rows<RouteView, api.RouteMessage>()
+export function createSnapshotBuilder(
+  describe: DescribeNote,
+): (live: AgentView, host: HostSide) => PageSnapshot {
+  const nodes = new RowCache<NodeView, api.PeerMessage>()
+  const claims = new RowCache<ClaimView, PlacedClaim>()
+  const routes = new RowCache<RouteView, api.RouteMessage>()
   let named = namedIn(undefined)
   let served = servedIn(undefined)
   return (live, host) => {
@@ -94,7 +96,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
         inabilities,
         problems: problems.slice(0, problemsMax),
         problemsTotal: problems.length,
-        domain: view.names ? domain : '',
+        domain: view.names ? clusterDomain : '',
         hasMoreNames: named.hasMore,
         bootedAtMs: own.bootedAtMs,
         pools,
@@ -118,7 +120,7 @@ export function snapshotMaker(describe: Describe): (live: AgentView, host: HostS
           },
           {
             key: ({ claim, origin }) => `${claim.prefix.text} ${origin}`,
-            row: (claim) => ({ ...claimMessage(claim), ...placeIn(pools, claim.claim.prefix) }),
+            row: (claim) => ({ ...claimMessage(claim), ...cellRangeOf(pools, claim.claim.prefix) }),
           },
         ),
         excluded: new Map(excluded.entries().take(rowsMax)),
@@ -152,7 +154,7 @@ function namedIn(view: NamesView | undefined) {
     .toArray()
   const rows = first
     .slice(0, containersMax)
-    .map(({ names, addresses, node }): [string, NamedMessage] => {
+    .map(({ names, addresses, node }): [string, NamedContainerRow] => {
       const texts = addresses.map(({ text }) => text)
       return [texts.join(), { names, addresses: texts, node }]
     })
@@ -181,14 +183,14 @@ function exclusionsOf(
 ): Map<string, ExcludedMessage> {
   const found = new Map<string, ExcludedMessage>()
   for (const { record } of nodes) {
-    for (const prefix of exclusionsIn(own.pools, record.exclusions)) {
+    for (const prefix of respectedExclusionsInPools(own.pools, record.exclusions)) {
       const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}
       const names = [...by, record.name].slice(0, namesMax)
       found.set(prefix.text, {
         prefix: prefix.text,
         by: names,
         nodes: count + 1,
-        ...placeIn(pools, prefix),
+        ...cellRangeOf(pools, prefix),
       })
     }
   }

@@ -5,23 +5,23 @@
 
 import type { Note } from '../../core/note.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Noted } from '../../ports/telemetry.ts'
+import type { TimestampedNote } from '../../ports/telemetry.ts'
 import {
-  changes,
-  printableText,
-  type Snapshot,
-  type SnapshotText,
-  snapshotText,
-  wholeSnapshot,
+  type DiffableSnapshot,
+  diffSnapshots,
+  formatFullSnapshot,
+  type SerializedSnapshot,
+  serializeSnapshot,
+  toSafeJson,
 } from './changes.ts'
-import { type Stream, Viewers } from './viewers.ts'
+import { type ViewerStream, Viewers } from './viewers.ts'
 
 export interface PageSource {
-  follow(): () => Snapshot
+  follow(): () => DiffableSnapshot
   /** Returns undefined if the event is not shown. */
-  event(noted: Noted): object | undefined
+  event(noted: TimestampedNote): object | undefined
   /** Returns up to `count` recent notes, oldest first. Listeners are called after a note was added here. */
-  recent(count: number): readonly Noted[]
+  recent(count: number): readonly TimestampedNote[]
   watch(listener: (note: Note) => void): () => void
   readonly clock: Clock
   readonly wallMs: () => number
@@ -39,8 +39,8 @@ export class PageStream {
   readonly #unwatch: () => void
   #news: object[] = []
   #missed = 0
-  #snapshot: (() => Snapshot) | undefined
-  #written: SnapshotText | undefined
+  #snapshot: (() => DiffableSnapshot) | undefined
+  #written: SerializedSnapshot | undefined
   #whole: Buffer | undefined
   #beatAt = 0
   #cancel: () => void = () => undefined
@@ -56,17 +56,17 @@ export class PageStream {
   }
 
   /** Adds a viewer. The response headers must already have been sent. */
-  join(stream: Stream): void {
+  join(stream: ViewerStream): void {
     const { clock } = this.#source
     if (!this.#written) {
       this.#snapshot = this.#source.follow()
-      this.#written = snapshotText(this.#snapshot())
+      this.#written = serializeSnapshot(this.#snapshot())
       this.#missed = 0
       this.#beatAt = clock.now() + beatMs
       this.#arm()
     }
     // Send the last broadcast state, because the next diff is relative to it.
-    this.#whole ??= message('snapshot', wholeSnapshot(this.#written))
+    this.#whole ??= message('snapshot', formatFullSnapshot(this.#written))
     const recent = this.#source
       .recent(recentMax)
       .flatMap((noted) => this.#source.event(noted) ?? [])
@@ -74,7 +74,7 @@ export class PageStream {
     this.#viewers.add(stream, [
       message('beat', this.#beat()),
       this.#whole,
-      message('events', printableText({ events, missed: 0 })),
+      message('events', toSafeJson({ events, missed: 0 })),
     ])
   }
 
@@ -117,15 +117,15 @@ export class PageStream {
     const before = this.#written
     if (!before || !this.#snapshot) return
     const messages: Buffer[] = []
-    const after = snapshotText(this.#snapshot())
-    const changed = changes(before, after)
+    const after = serializeSnapshot(this.#snapshot())
+    const changed = diffSnapshots(before, after)
     if (changed !== undefined) {
       this.#written = after
       this.#whole = undefined
       messages.push(message('change', changed))
     }
     if (this.#news.length > 0) {
-      messages.push(message('events', printableText({ events: this.#news, missed: this.#missed })))
+      messages.push(message('events', toSafeJson({ events: this.#news, missed: this.#missed })))
       this.#news = []
       this.#missed = 0
     }

@@ -2,7 +2,7 @@
 
 import type { ServerResponse } from 'node:http'
 
-export type Stream = Pick<ServerResponse, 'write' | 'destroy' | 'writableLength' | 'on'>
+export type ViewerStream = Pick<ServerResponse, 'write' | 'destroy' | 'writableLength' | 'on'>
 
 interface Viewer {
   /**
@@ -16,7 +16,7 @@ interface Viewer {
 }
 
 export class Viewers {
-  readonly #viewers = new Map<Stream, Viewer>()
+  readonly #viewers = new Map<ViewerStream, Viewer>()
   readonly #left: () => void
 
   constructor(left: () => void) {
@@ -27,7 +27,7 @@ export class Viewers {
     return this.#viewers.size >= viewersMax
   }
 
-  add(stream: Stream, messages: readonly Buffer[]): void {
+  add(stream: ViewerStream, messages: readonly Buffer[]): void {
     const bytes = messages.reduce((sum, { length }) => sum + length, 0)
     const viewer = { bytesMax: bytes + waitingBytesMax, waiting: 0, hasTaken: true }
     this.#viewers.set(stream, viewer)
@@ -57,17 +57,17 @@ export class Viewers {
   }
 
   /** Disconnects a viewer. The page reconnects automatically and receives a full snapshot. */
-  #drop(stream: Stream): void {
+  #drop(stream: ViewerStream): void {
     stream.destroy()
     this.#remove(stream)
   }
 
-  #remove(stream: Stream): void {
+  #remove(stream: ViewerStream): void {
     if (this.#viewers.delete(stream) && this.#viewers.size === 0) this.#left()
   }
 }
 
-function write(stream: Stream, viewer: Viewer, message: Buffer): void {
+function write(stream: ViewerStream, viewer: Viewer, message: Buffer): void {
   viewer.waiting += 1
   stream.write(message, () => {
     viewer.waiting -= 1

@@ -1,9 +1,9 @@
 /** Connects podman's containers. The netavark plugin is the CNI plugin binary under another name. */
 
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 
-export const podman = feature({
+export const podman = defineFeature({
   title: 'podman',
   codes,
   commands: () => import('./cli/commands.ts'),

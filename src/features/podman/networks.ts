@@ -1,25 +1,25 @@
 /** Lists, creates and removes networks by running `podman`, which has no daemon to query. */
 
 import { execFile } from 'node:child_process'
-import { shellWord } from '../../core/text/shell-word.ts'
+import { quoteShellWord } from '../../core/text/shell-word.ts'
 import { CodedError } from '../../ports/thrown.ts'
 
 export class PodmanError extends CodedError<'no-podman' | 'podman-refused'> {}
 
-export interface Network {
+export interface PodmanNetwork {
   readonly name: string
   readonly driver: string
   readonly options: ReadonlyMap<string, string>
 }
 
 /** The driver's name, which podman takes from the plugin's file name. */
-export const driver = 'starling'
+export const podmanDriver = 'starling'
 
 /** Returns `netavark` or `cni`. */
 export const networkBackend = (): Promise<string> =>
   podman(['info', '--format', '{{.Host.NetworkBackend}}'])
 
-export async function listNetworks(): Promise<readonly Network[]> {
+export async function listNetworks(): Promise<readonly PodmanNetwork[]> {
   const text = await podman(['network', 'ls', '--format', 'json'])
   try {
     const listed = JSON.parse(text) as { name: string; driver: string; options?: object }[]
@@ -39,7 +39,9 @@ export async function listNetworks(): Promise<readonly Network[]> {
 /** Returns the names of starling's networks, or none without podman. */
 export async function ownNetworks(): Promise<readonly string[]> {
   try {
-    return (await listNetworks()).filter((each) => each.driver === driver).map(({ name }) => name)
+    return (await listNetworks())
+      .filter((each) => each.driver === podmanDriver)
+      .map(({ name }) => name)
   } catch (thrown) {
     if (thrown instanceof PodmanError && thrown.code === 'no-podman') return []
     throw thrown
@@ -56,14 +58,14 @@ export async function removeNetwork(name: string): Promise<void> {
   await podman(['network', 'rm', name])
 }
 
-export async function createNetwork(network: Network): Promise<void> {
+export async function createNetwork(network: PodmanNetwork): Promise<void> {
   await podman(createWords(network))
 }
 
-export const createCommand = (network: Network): string =>
-  ['podman', ...createWords(network).map(shellWord)].join(' ')
+export const formatPodmanCommand = (network: PodmanNetwork): string =>
+  ['podman', ...createWords(network).map(quoteShellWord)].join(' ')
 
-const createWords = ({ name, driver, options }: Network): readonly string[] => [
+const createWords = ({ name, driver, options }: PodmanNetwork): readonly string[] => [
   ...['network', 'create', '--driver', driver],
   ...[...options].flatMap(([key, value]) => ['--opt', `${key}=${value}`]),
   name,

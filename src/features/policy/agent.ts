@@ -1,37 +1,37 @@
 /** The I/O side of network policy. It also exposes the policy to container runtimes, the API and metrics. */
 
-import { isFound } from '../../core/addresses/lease.ts'
-import { isAmong } from '../../core/ip/address.ts'
+import { isPlaceholderLease } from '../../core/addresses/lease.ts'
+import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import { firewallName } from '../../core/text/device-names.ts'
-import type { DaemonContext, FeatureMetric, Running } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { FlowJudge } from '../../ports/inspection.ts'
-import { Conntrack } from './conntrack.ts'
+import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/hooks.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { FlowEvaluator } from '../../ports/inspection.ts'
+import { ConntrackCleaner } from './conntrack.ts'
 import { directions } from './core/connection-rules.ts'
 import { explainPolicy } from './core/explain.ts'
 import { policyTable } from './core/table.ts'
-import type { Own } from './feature.ts'
+import type { PolicySettings } from './feature.ts'
 import { followLinks } from './links.ts'
 import { containerLister } from './list.ts'
 import { PolicyStartGate } from './start-gate.ts'
 
 const conntrackCheckMs = 10_000
 
-export async function start(context: DaemonContext<Own>): Promise<Running> {
+export async function start(context: DaemonContext<PolicySettings>): Promise<RunningFeature> {
   const { config, operator, clock, offers, log, deliver } = context
   const view = operator.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
   const links = followLinks(context)
-  const conntrack = new Conntrack(config.pools, {
+  const conntrack = new ConntrackCleaner(config.pools, {
     warn: (message) => log.warn(message),
     idle: () => gate.recheck(),
   })
   const gate: PolicyStartGate = new PolicyStartGate({ policy, conntrack, clock })
   let lastLack: string | undefined
-  const checking = repeat(clock, async () => {
+  const checking = runRepeatedly(clock, async () => {
     const lack = await conntrack.lack()
     if (lack !== lastLack) deliver({ type: 'conntrack-checked', lack })
     lastLack = lack
@@ -46,7 +46,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
     'bridge-configured': () => links.read(),
     'lease-granted': ({ lease }) => {
       links.read()
-      if (!isFound(lease)) conntrack.forget(lease.address, 'all')
+      if (!isPlaceholderLease(lease)) conntrack.forget(lease.address, 'all')
     },
     'lease-released': ({ lease }) => conntrack.released(lease.address.text),
     'other-addresses-covered': ({ addresses }) => {
@@ -71,7 +71,7 @@ export async function start(context: DaemonContext<Own>): Promise<Running> {
   }
 }
 
-export const explain: FlowJudge = ({ from, to, port }, { policy, own, ipam }) => {
+export const explain: FlowEvaluator = ({ from, to, port }, { policy, own, ipam }) => {
   const host = [...own.nextHops, ...ipam.subnets.map(({ prefix }) => gatewayOf(prefix))]
   const connection = { server: to, ...(port && { port }) }
   const [leaving, arriving] = [
@@ -79,7 +79,8 @@ export const explain: FlowJudge = ({ from, to, port }, { policy, own, ipam }) =>
     { direction: 'ingress', own: to, peer: from } as const,
   ].map(
     (end) =>
-      policy && explainPolicy(policy, { ...connection, ...end, isHost: isAmong(host, end.peer) }),
+      policy &&
+      explainPolicy(policy, { ...connection, ...end, isHost: includesAddress(host, end.peer) }),
   )
   return { leaving, arriving }
 }

@@ -1,6 +1,6 @@
 /** Shows network policy in the API. */
 
-import { Refused } from '../../api/answer.ts'
+import { CallRefusedError } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
 import { readProto } from '../../api/read-proto.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -12,7 +12,7 @@ export const proto = {
 }
 
 declare module '../../ports/offers.ts' {
-  interface Offers {
+  interface FeatureOffers {
     policy?: PolicyLists
   }
 }
@@ -27,7 +27,10 @@ export interface PolicyLists {
 export const calls: FeatureApi['calls'] = ({ offers }) => ({
   Policy: async () => {
     if (offers.policy) return { containers: await offers.policy.containers() }
-    throw new Refused('isolation-off', 'this agent isolates nothing: see docs/guides/policy.md')
+    throw new CallRefusedError(
+      'isolation-off',
+      'this agent isolates nothing: see docs/guides/policy.md',
+    )
   },
   FindContainers: async ({ name }) => ({ found: offers.policy?.find(name) ?? [] }),
 })

@@ -1,10 +1,10 @@
 /** Codes about network policy. */
 
-import { debug, error, event, problem, warn } from '../../core/codes/code.ts'
-import { moduleFix } from '../../core/text/kernel-modules.ts'
-import { counted, listed } from '../../core/text/listed.ts'
+import { debug, defineEvent, defineProblem, error, warn } from '../../core/codes/code.ts'
+import { moduleFixForError } from '../../core/text/kernel-modules.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { type Obstacle, obstacles, obstacleText } from './core/obstacles.ts'
+import { formatObstacle, type PolicyObstacle, policyObstacles } from './core/obstacles.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -13,7 +13,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'policy-unenforced': problem<{ why: Obstacle; error: string }>({
+  'policy-unenforced': defineProblem<{ why: PolicyObstacle; error: string }>({
     meaning:
       'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',
     examples: [
@@ -27,24 +27,24 @@ export const codes = {
     ],
     describe: ({ why, error: detail }) =>
       warn(
-        `this host cannot isolate containers: ${obstacleText(why, detail)}`,
-        nftCrashFix(detail) ?? moduleFix(detail) ?? obstacles[why].fix,
+        `this host cannot isolate containers: ${formatObstacle(why, detail)}`,
+        nftCrashFix(detail) ?? moduleFixForError(detail) ?? policyObstacles[why].fix,
       ),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',
   }),
-  'policy-unlisted': problem<{ kinds: readonly string[] }>({
+  'policy-unlisted': defineProblem<{ kinds: readonly string[] }>({
     meaning:
       "Since its start, the agent has not got all Pods, namespaces and NetworkPolicies. The rules of its last run stay, no Pod starts on this node, and the agent's Pod is not ready.",
     examples: [{ kinds: ['Pods', 'namespaces'] }],
     describe: ({ kinds }) =>
       error(
-        `no Pod can start here, because network policy still waits for Kubernetes to list its ${listed(kinds)}`,
+        `no Pod can start here, because network policy still waits for Kubernetes to list its ${formatShortList(kinds)}`,
         'check that this node reaches the API server; if the request is forbidden, apply the manifest again',
       ),
     check: '`kubectl auth can-i list namespaces --as system:serviceaccount:starling:starling`',
   }),
-  'policy-too-large': problem<{ policy: string; limit: string }>({
+  'policy-too-large': defineProblem<{ policy: string; limit: string }>({
     meaning:
       "The NetworkPolicies of this node's Pods exceed a [limit](../guides/policy.md#kubernetes), so the largest is left out. It still isolates its Pods, but admits nobody.",
     examples: [{ policy: 'shop/partners', limit: '50000 networks and ports' }],
@@ -55,31 +55,34 @@ export const codes = {
       ),
     check: '`starling policy`',
   }),
-  'names-collide': problem<{ name: string; projects: readonly string[] }>({
+  'names-collide': defineProblem<{ name: string; projects: readonly string[] }>({
     meaning:
       'Several projects have the same name in DNS. They stay isolated from each other, so a lookup may give a container that does not admit the caller.',
     examples: [{ name: 'billing', projects: ['Billing', 'billing'] }],
     describe: ({ name, projects }) =>
       warn(
-        `the projects ${listed(projects.map((each) => `"${each}"`))} share the DNS name ${name}, so lookups may give the wrong one's containers`,
+        `the projects ${formatShortList(projects.map((each) => `"${each}"`))} share the DNS name ${name}, so lookups may give the wrong one's containers`,
         'rename all but one of them',
       ),
     check: '`starling names`',
     fix: 'See [how names are converted](../guides/names.md#what-a-container-is-called).',
   }),
-  'image-label-ignored': problem<{ containers: readonly string[]; labels: readonly string[] }>({
+  'image-label-ignored': defineProblem<{
+    containers: readonly string[]
+    labels: readonly string[]
+  }>({
     meaning:
       'Only the operator grants access, and the agent cannot tell who set a label of starling: the image has the same value, Docker no longer has the image, or podman got the label otherwise than by `--label`. A container without a project is still closed to those whom the label does not name.',
     examples: [{ containers: ['shop-db-1'], labels: ['starling.allow'] }],
     describe: ({ containers, labels }) =>
       warn(
-        `starling ignores what ${listed(labels)} would grant on ${listed(containers)}, because the label may come from the image`,
+        `starling ignores what ${formatShortList(labels)} would grant on ${formatShortList(containers)}, because the label may come from the image`,
         "remove it from the image, or give the container the label with a value that is not the image's; a comma at the end is enough",
       ),
     check: "`docker image inspect --format '{{.Config.Labels}}' IMAGE`",
     fix: 'If Docker no longer has the image, create the container again. With podman, use `--label`.',
   }),
-  'label-wrong': problem<{ container: string; mistake: string }>({
+  'label-wrong': defineProblem<{ container: string; mistake: string }>({
     meaning:
       'A label of a container cannot be read. The container stays isolated, and none of its labels admits anybody.',
     examples: [
@@ -95,17 +98,17 @@ export const codes = {
       ),
     check: '`starling policy`',
   }),
-  'label-ignored': problem<{ containers: readonly string[] }>({
+  'label-ignored': defineProblem<{ containers: readonly string[] }>({
     meaning: 'A container has the label `starling.allow`, but the setting `isolate` is off here.',
     examples: [{ containers: ['shop-db-1'] }],
     describe: ({ containers }) =>
       warn(
-        `every container can reach ${listed(containers)} despite the label starling.allow, because this host does not isolate`,
+        `every container can reach ${formatShortList(containers)} despite the label starling.allow, because this host does not isolate`,
         'run starling set isolate=projects on all hosts, or remove the label',
       ),
     check: '`starling config`',
   }),
-  'isolation-differs': problem<{ nodes: readonly string[]; isOnHere: boolean }>({
+  'isolation-differs': defineProblem<{ nodes: readonly string[]; isOnHere: boolean }>({
     meaning:
       'Only some hosts have `isolate: projects`. The containers of the others are open, and no project or name admits them.',
     examples: [
@@ -115,25 +118,25 @@ export const codes = {
     describe: ({ nodes, isOnHere }) =>
       warn(
         isOnHere
-          ? `isolate is projects here but off on ${listed(nodes)}, whose containers are open and cannot reach their projects here`
-          : `isolate is off here but projects on ${listed(nodes)}, where this host's containers cannot reach their projects once that is in effect`,
+          ? `isolate is projects here but off on ${formatShortList(nodes)}, whose containers are open and cannot reach their projects here`
+          : `isolate is off here but projects on ${formatShortList(nodes)}, where this host's containers cannot reach their projects once that is in effect`,
         'give isolate the same value on all hosts, as with starling set isolate=projects; upgrade those that lack the setting',
       ),
     check: '`starling config` on each host',
   }),
-  'container-unknown': problem<{ containers: readonly string[] }>({
+  'container-unknown': defineProblem<{ containers: readonly string[] }>({
     meaning:
       "The agent does not know a container's project and labels, or its Pod, so it keeps the container closed.",
     examples: [{ containers: ['172.16.8.7'] }],
     describe: ({ containers }) =>
       warn(
-        `no runtime has described ${listed(containers)}, so network policy admits nobody there`,
+        `no runtime has described ${formatShortList(containers)}, so network policy admits nobody there`,
         "for Docker, let the agent reach its API (dockerSocket); restart other runtimes' containers",
       ),
     check: '`starling policy`',
     fix: 'For Docker, let the agent reach `dockerSocket`. Restart containers of CNI and podman: the agent forgets their labels if it loses its state.',
   }),
-  'container-cut-off': problem<{ why: 'no-lease' | 'other-mac'; names: readonly string[] }>({
+  'container-cut-off': defineProblem<{ why: 'no-lease' | 'other-mac'; names: readonly string[] }>({
     meaning:
       'Network policy ties each port of the bridge to the addresses of one lease and to its first hardware address. This container does not fit, so all its packets are dropped.',
     examples: [
@@ -143,32 +146,32 @@ export const codes = {
     describe: ({ why, names }) =>
       why === 'no-lease'
         ? warn(
-            `network policy cuts off ${listed(names)} on the bridge, where every port needs a lease`,
+            `network policy cuts off ${formatShortList(names)} on the bridge, where every port needs a lease`,
             'restart its container, or lease its address with starling ip allocate NAME --address ADDRESS',
           )
         : warn(
-            `network policy cuts off ${listed(names)}, after a change of hardware address`,
+            `network policy cuts off ${formatShortList(names)}, after a change of hardware address`,
             'restart the container, and let its runtime set the hardware address',
           ),
     check: '`starling policy`; `bridge link`',
     fix: 'Restart the container. An interface or virtual machine that you attached by hand needs `starling ip allocate`. If the machine has given the address up, run `ip neigh flush to ADDRESS`.',
   }),
-  'members-left-out': problem<{ names: number }>({
+  'members-left-out': defineProblem<{ names: number }>({
     meaning:
       "Agents before 0.3.0 get only 20 KiB of a host's projects and names, and so do hosts that reach it only through them. Names of single containers are left out first, and projects last. Later agents get 2 MiB.",
     examples: [{ names: 12 }],
     describe: ({ names }) =>
       warn(
-        `labels on some hosts cannot admit ${counted(names, 'name')} of this host's containers, because its list of members is too long for them`,
+        `labels on some hosts cannot admit ${formatCountedNoun(names, 'name')} of this host's containers, because its list of members is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use fewer aliases',
       ),
     check: '`starling policy`',
   }),
-  'policy-written': event<{ containers: number }>({
+  'policy-written': defineEvent<{ containers: number }>({
     meaning: "The kernel has new rules for this host's containers.",
     examples: [{ containers: 12 }],
     describe: ({ containers }) =>
-      debug(`wrote the network policy of ${counted(containers, 'container')}`),
+      debug(`wrote the network policy of ${formatCountedNoun(containers, 'container')}`),
   }),
   'isolation-off': {
     meaning: 'The setting isolate is off, so every container reaches every other.',

@@ -2,7 +2,7 @@
 
 import { release } from 'node:os'
 import {
-  type Connection,
+  type ConntrackEntry,
   checkConntrack,
   removeConnections,
 } from '../../adapters/netlink/conntrack.ts'
@@ -10,9 +10,9 @@ import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
-import { holds } from '../../core/ip/prefix.ts'
-import { lackText } from '../../core/text/kernel-modules.ts'
-import { codeOf, reasonOf } from '../../ports/thrown.ts'
+import { containsAddress } from '../../core/ip/prefix.ts'
+import { formatMissingModules } from '../../core/text/kernel-modules.ts'
+import { errorCodeOf, errorMessageOf } from '../../ports/thrown.ts'
 
 interface Removal {
   readonly from: Address
@@ -25,7 +25,7 @@ interface ConntrackCallbacks {
   idle(): void
 }
 
-export class Conntrack {
+export class ConntrackCleaner {
   /** For each leased address whose old connections could not be removed, the error message. */
   readonly #errors = new Map<string, string>()
   readonly #callbacks: ConntrackCallbacks
@@ -57,9 +57,9 @@ export class Conntrack {
    * otherwise, even after other errors.
    */
   async lack(): Promise<string | undefined> {
-    const code = await this.#check().catch(codeOf)
+    const code = await this.#check().catch(errorCodeOf)
     const modules = ['nf_conntrack_netlink']
-    return code === 'EINVAL' ? lackText({ release: release(), modules }) : undefined
+    return code === 'EINVAL' ? formatMissingModules({ release: release(), modules }) : undefined
   }
 
   released(address: string): void {
@@ -96,7 +96,7 @@ export class Conntrack {
     for (const [key, removal] of this.#waiting) {
       this.#waiting.delete(key)
       const { from, which } = removal
-      const error = await this.#remove(removal).then(() => undefined, reasonOf)
+      const error = await this.#remove(removal).then(() => undefined, errorMessageOf)
       if (error) this.#callbacks.warn(`cannot end the old connections of ${from.text}: ${error}`)
       if (which === 'all' && error) this.#errors.set(from.text, error)
       else if (which === 'all') this.#errors.delete(from.text)
@@ -106,8 +106,8 @@ export class Conntrack {
   }
 
   async #remove({ from, which }: Removal): Promise<void> {
-    const isInPools = (to: Address) => this.#pools.some(({ prefix }) => holds(prefix, to))
-    const isMeant = ({ original, isAnswered }: Connection): boolean =>
+    const isInPools = (to: Address) => this.#pools.some(({ prefix }) => containsAddress(prefix, to))
+    const isMeant = ({ original, isAnswered }: ConntrackEntry): boolean =>
       original.from === from.value &&
       (which === 'all' || (!isAnswered && isInPools(address(from.family, original.to))))
     await removeConnections(this.#socket, { family: from.family, from }, isMeant)

@@ -1,16 +1,16 @@
 /** Lets containers reach only what their project, their labels or Kubernetes' NetworkPolicies allow. */
 
-import { grouped, one } from '../../config/field.ts'
+import { groupSettings, scalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
-import type { OffCheck } from '../../core/feature-part.ts'
+import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
 import { hasList } from '../../core/lists/list-kind.ts'
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { membersField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
-const settings = grouped('Host network', {
-  isolate: one(oneOf('off', 'projects', 'policies'), {
+const settings = groupSettings('Host network', {
+  isolate: scalarSetting(oneOf('off', 'projects', 'policies'), {
     default: ['off'],
     about:
       "projects: a Compose project or Nomad job admits only itself, and whom its labels name. policies: enforces Kubernetes' NetworkPolicies (docs/guides/policy.md).",
@@ -24,9 +24,9 @@ const settings = grouped('Host network', {
   }),
 })
 
-export type Own = typeof settings
+export type PolicySettings = typeof settings
 
-const checkWhileOff: OffCheck = ({ ipam, cluster }) => {
+const checkWhileOff: DisabledFeatureCheck = ({ ipam, cluster }) => {
   const labelled = ipam
     .view()
     .leases()
@@ -43,7 +43,7 @@ const checkWhileOff: OffCheck = ({ ipam, cluster }) => {
   ]
 }
 
-export const policy = feature({
+export const policy = defineFeature({
   title: 'Network policy',
   settings,
   check({ isolate, bridge, kubernetes }, refuse) {

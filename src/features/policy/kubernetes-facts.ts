@@ -5,34 +5,34 @@ import type { LabelSelector } from 'kubernetes-types/meta/v1.d.ts'
 import type * as networking from 'kubernetes-types/networking/v1.d.ts'
 import QuickLRU from 'quick-lru'
 import { parseAddress } from '../../core/ip/address.ts'
-import { type Prefix, parseInterface } from '../../core/ip/prefix.ts'
-import { nodeNameOf } from '../../core/records/node-name.ts'
-import { protocols } from '../../ports/inspection.ts'
-import type { Block } from './core/blocks.ts'
+import { type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
+import { shortenNodeName } from '../../core/records/node-name.ts'
+import { transportProtocols } from '../../ports/inspection.ts'
+import type { IpBlock } from './core/blocks.ts'
 import type { Protocol } from './core/isolation.ts'
 import {
   type NetworkPolicy,
-  type Pairs,
+  type PackedPairs,
   type Pod,
+  type PodProfile,
+  type PodSelection,
   type PolicyRule,
-  type Profile,
-  pairsOf,
-  type Selection,
+  packPairs,
   type Selector,
 } from './core/objects.ts'
 
-export const namespaceFacts = ({ metadata }: core.Namespace): Pairs =>
-  pairsOf(Object.entries(metadata?.labels ?? {}))
+export const namespaceFacts = ({ metadata }: core.Namespace): PackedPairs =>
+  packPairs(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function podReader(node: string): (pod: core.Pod) => Pod {
   // A small cache is enough to share profiles, because a workload's replicas are adjacent in a list.
-  const profiles = new QuickLRU<string, Profile>({ maxSize: 4_096 })
+  const profiles = new QuickLRU<string, PodProfile>({ maxSize: 4_096 })
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
     const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata
-    const labels = pairsOf(Object.entries(metadata.labels ?? {}))
-    const ports = pairsOf(namedPorts(spec))
+    const labels = packPairs(Object.entries(metadata.labels ?? {}))
+    const ports = packPairs(namedPorts(spec))
     const key = `${namespace}${labels} ${ports}`
     const profile = profiles.get(key) ?? { namespace, labels, ports }
     profiles.set(key, profile)
@@ -42,7 +42,7 @@ export function podReader(node: string): (pod: core.Pod) => Pod {
       .flatMap(({ ip = '' }) => canonical(ip))
       .join()
     const { nodeName = '' } = spec ?? {}
-    nodes.set(nodeName, nodes.get(nodeName) ?? (nodeName && nodeNameOf(nodeName)))
+    nodes.set(nodeName, nodes.get(nodeName) ?? (nodeName && shortenNodeName(nodeName)))
     const pod = {
       node: nodes.get(nodeName) ?? '',
       profile,
@@ -103,18 +103,20 @@ function peersOf(
   written: readonly networking.NetworkPolicyPeer[],
 ): PolicyRule['peers'] {
   const blocks = written.flatMap(({ ipBlock }) => (ipBlock ? blockOf(ipBlock) : []))
-  const selections = written.flatMap(({ ipBlock, podSelector, namespaceSelector }): Selection[] => {
-    if (ipBlock || (!podSelector && !namespaceSelector)) return []
-    const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
-    return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
-  })
+  const selections = written.flatMap(
+    ({ ipBlock, podSelector, namespaceSelector }): PodSelection[] => {
+      if (ipBlock || (!podSelector && !namespaceSelector)) return []
+      const namespaces = namespaceSelector ? selectorOf(namespaceSelector) : namespace
+      return [{ kind: 'pods', namespaces, pods: selectorOf(podSelector) }]
+    },
+  )
   return blocks.length > 0 ? [...selections, { kind: 'blocks', blocks }] : selections
 }
 
-function blockOf(ipBlock: networking.IPBlock): Block[] {
+function blockOf(ipBlock: networking.IPBlock): IpBlock[] {
   const texts = [ipBlock.cidr, ...(ipBlock.except ?? [])]
   const [prefix, ...except] = texts.flatMap(
-    (text): Prefix | [] => parseInterface(text)?.prefix ?? [],
+    (text): Prefix | [] => parseInterfaceAddress(text)?.prefix ?? [],
   )
   return prefix && except.length === texts.length - 1 ? [{ prefix, except }] : []
 }
@@ -128,7 +130,7 @@ function portOf(written: networking.NetworkPolicyPort): Exclude<PolicyRule['port
 }
 
 const protocolOf = (written = 'TCP'): Protocol | undefined =>
-  protocols.find((each) => each === written.toLowerCase())
+  transportProtocols.find((each) => each === written.toLowerCase())
 
 const selectorOf = ({ matchLabels = {}, matchExpressions = [] }: LabelSelector = {}): Selector => [
   ...Object.entries(matchLabels).map(([key, value]) => ({ key, operator: 'In', values: [value] })),

@@ -1,12 +1,12 @@
 /** Follows Kubernetes' Pods, namespaces and NetworkPolicies, and passes their changes to the core. */
 
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Listener } from '../../ports/listener.ts'
-import { ApiServer } from '../kubernetes/api-server.ts'
-import { type Kind, Reflector } from '../kubernetes/reflector.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { ClosableListener } from '../../ports/listener.ts'
+import { KubernetesClient } from '../kubernetes/api-server.ts'
+import { Reflector, type ResourceKind } from '../kubernetes/reflector.ts'
 import type { PolicyLists } from './api.ts'
-import { addressesOf } from './core/pod-index.ts'
+import { podAddressesOf } from './core/pod-index.ts'
 import type { ObjectChange } from './core/pods.ts'
 import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
 
@@ -21,9 +21,9 @@ export function followKubernetes({
   clock,
   reportProblem,
   deliver,
-}: DaemonContext): Listener & Pick<PolicyLists, 'find'> {
+}: DaemonContext): ClosableListener & Pick<PolicyLists, 'find'> {
   const stop = new AbortController()
-  const server = new ApiServer(stop.signal)
+  const server = new KubernetesClient(stop.signal)
   const unlisted = new Set<string>()
   /** One function per resource kind, which returns all its current objects. */
   const copies: (() => ObjectChange[])[] = []
@@ -37,7 +37,7 @@ export function followKubernetes({
     reportUnlisted()
   })
   const reflect = <T extends object, Facts>(
-    kind: Kind<T, Facts>,
+    kind: ResourceKind<T, Facts>,
     changeOf: (key: string, after: Facts | undefined) => ObjectChange,
   ): Reflector<T, Facts> => {
     const reflector: Reflector<T, Facts> = new Reflector(server, kind, {
@@ -79,11 +79,11 @@ export function followKubernetes({
     },
     (key, after) => ({ kind: 'policy', key, after }),
   )
-  const tasks = [pods, namespaces, policies].map((each) => repeat(clock, () => each.round()))
+  const tasks = [pods, namespaces, policies].map((each) => runRepeatedly(clock, () => each.round()))
   return {
     find: (name) =>
       [...pods.objects.keys().filter((key) => key === name || key.endsWith(`/${name}`))]
-        .map((key) => ({ name: key, addresses: addressesOf(pods.objects.get(key)?.facts) }))
+        .map((key) => ({ name: key, addresses: podAddressesOf(pods.objects.get(key)?.facts) }))
         .filter(({ addresses }) => addresses.length > 0),
     async close() {
       cancel()

@@ -4,20 +4,20 @@
  */
 
 import { existsSync } from 'node:fs'
-import { solicit } from '../../adapters/netlink/neighbours.ts'
-import { macText, PortReader } from '../../adapters/netlink/port-reader.ts'
+import { solicitNeighbours } from '../../adapters/netlink/neighbours.ts'
+import { formatMac, PortReader } from '../../adapters/netlink/port-reader.ts'
 import { dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
-import { holds, type Prefix } from '../../core/ip/prefix.ts'
-import { isNameable } from '../../core/kernel/tables/table.ts'
+import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
+import { isNameUsableInRules } from '../../core/kernel/tables/table.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import { sharedRun } from '../../ports/shared-run.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import type { Links, SeenPort } from './core/ports.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import type { BridgeLinks, ObservedPort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }
 /** How long Docker usually takes to create a container's port. */
@@ -32,7 +32,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
   let cancel = (): void => {}
   let isClosed = false
   let askedAt = clock.now()
-  const read = sharedRun(async () => {
+  const read = coalesceRuns(async () => {
     if (isClosed) return
     const from = clock.now()
     const { ipam } = operator.view()
@@ -45,7 +45,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
       if (links.bridge !== 'unfiltered') ageMs = Number.POSITIVE_INFINITY
       for (const { sinceMs } of unbound) ageMs = Math.min(ageMs, wallMs() - sinceMs, from - askedAt)
     } catch (thrown) {
-      if (!isClosed) deliver({ type: 'links-unreadable', error: reasonOf(thrown) })
+      if (!isClosed) deliver({ type: 'links-unreadable', error: errorMessageOf(thrown) })
     }
     const now = clock.now()
     const wantedMs = Math.max(pauseMs.min, ageMs / 10, 2 * (now - from))
@@ -67,7 +67,7 @@ export function followLinks(context: DaemonContext): { read(): void; close(): Pr
 }
 
 /** Caches the port objects, because the core detects changed ports by identity. */
-const lastSeen = new WeakMap<LinkFacts, SeenPort>()
+const lastSeen = new WeakMap<LinkFacts, ObservedPort>()
 
 interface LinkSources {
   readonly socket: RequestSocket
@@ -83,7 +83,7 @@ async function readLinks(
     subnets,
     dueMs,
   }: { leases: readonly Lease[]; subnets: readonly Prefix[]; dueMs: number },
-): Promise<{ links: Links; unbound: Lease[] }> {
+): Promise<{ links: BridgeLinks; unbound: Lease[] }> {
   const taken = new Set(leases.map(({ port }) => port?.name))
   // CNI creates the port before requesting the lease, and Docker afterwards.
   const isExpected = ({ port, mac, attachment, sinceMs }: Lease) =>
@@ -94,17 +94,17 @@ async function readLinks(
     expectedMacs: leases.filter(isExpected).map(({ mac }) => mac),
   })
   const { links: all, bridge, macs } = found
-  const attached = found.ports.filter((link) => isNameable(link.name))
+  const attached = found.ports.filter((link) => isNameUsableInRules(link.name))
   const present = new Set(attached.map((link) => link.name))
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
   const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
-    (link) => link.peer && link.master !== bridge?.ifindex && isNameable(link.name),
+    (link) => link.peer && link.master !== bridge?.ifindex && isNameUsableInRules(link.name),
   )
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')
   const behind = await addressesBehind(socket, others, subnets)
-  const links: Links = {
+  const links: BridgeLinks = {
     bridge: bridge ? (bridge.isFiltered ? 'filtered' : 'unfiltered') : 'absent',
     hasNetfilter: existsSync('/proc/sys/net/bridge/bridge-nf-call-iptables'),
     hasIpvs: all.some((link) => link.name === 'kube-ipvs0'),
@@ -135,17 +135,17 @@ async function askNeighbours(
   socket: RequestSocket,
   ifindex: number,
   addresses: readonly Address[],
-): Promise<Links['answers']> {
-  const answers: Links['answers'][number][] = []
-  for (const [family, asked] of Map.groupBy(addresses, (address) => address.family)) {
-    await solicit(asked, answerMs)
+): Promise<BridgeLinks['answers']> {
+  const answers: BridgeLinks['answers'][number][] = []
+  for (const [family, queried] of Map.groupBy(addresses, (address) => address.family)) {
+    await solicitNeighbours(queried, answerMs)
     const neighbours = await dumpNeighbours(socket, family)
     const macs = new Map(
       neighbours.filter((each) => each.ifindex === ifindex).map(({ value, mac }) => [value, mac]),
     )
-    for (const { value, text } of asked) {
+    for (const { value, text } of queried) {
       const mac = macs.get(value)
-      if (mac) answers.push({ address: text, mac: macText(mac) })
+      if (mac) answers.push({ address: text, mac: formatMac(mac) })
     }
   }
   return answers
@@ -167,7 +167,7 @@ async function addressesBehind(
   for (const subnet of subnets)
     for (const { value, mac } of await dumpNeighbours(socket, subnet.family)) {
       const neighbour = address(subnet.family, value)
-      if (holds(subnet, neighbour)) byMac.get(mac)?.push(neighbour.text)
+      if (containsAddress(subnet, neighbour)) byMac.get(mac)?.push(neighbour.text)
     }
   return found
 }

@@ -1,19 +1,19 @@
 /** Lists what this host's containers admit, with the kernel's counts of dropped packets. */
 
-import { run } from '../../adapters/firewall/program.ts'
+import { runProgram } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
-import { compareTexts } from '../../core/text/order.ts'
-import { sharedRun } from '../../ports/shared-run.ts'
+import { compareStrings } from '../../core/text/order.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
 import type { PolicyLists } from './api.ts'
-import { type DirectionName, isolatedSet } from './core/connection-rules.ts'
-import { open, peerTexts, portsText } from './core/isolation.ts'
+import { type DirectionName, isolatedSetName } from './core/connection-rules.ts'
+import { describePeer, formatPorts, openDirection } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 import type { DirectionPolicyMessage } from './proto/starling.ts'
 
 export const containerLister = (policy: PolicyView, table: string): PolicyLists['containers'] =>
-  sharedRun(async () => {
-    const waiting = open('isolation waits until all hosts can follow')
+  coalesceRuns(async () => {
+    const waiting = openDirection('isolation waits until all hosts can follow')
     const containers = policy.isStaged
       ? policy.containers.map((each) => ({ ...each, ingress: waiting }))
       : policy.containers
@@ -27,7 +27,7 @@ export const containerLister = (policy: PolicyView, table: string): PolicyLists[
         ingress: ingress(container),
         egress: egress(container),
       }))
-      .sort((a, b) => compareTexts(a.name, b.name))
+      .sort((a, b) => compareStrings(a.name, b.name))
   })
 
 async function describer(
@@ -41,13 +41,13 @@ async function describer(
   const dropped = new Map<string | undefined, number>()
   for (const v of families.filter((each) => isolated.some(({ family }) => family === each))) {
     // If the table is missing, no packets were dropped. `starling status` reports why it is missing.
-    const listing = await run([
+    const listing = await runProgram([
       'nft',
       'list',
       'set',
       'inet',
       table,
-      isolatedSet(direction, v),
+      isolatedSetName(direction, v),
     ]).catch(() => '')
     for (const [, address, packets] of listing.matchAll(/(\S+) counter packets (\d+)/g))
       dropped.set(address, Number(packets))
@@ -56,8 +56,8 @@ async function describer(
     isolated: rules !== undefined,
     reason,
     allowed: (rules ?? []).flatMap(({ peers, ports, by }) => {
-      const rest = { ports: portsText(ports), by }
-      return peers.flatMap(peerTexts).map((text) => ({ peers: text, ...rest }))
+      const rest = { ports: formatPorts(ports), by }
+      return peers.flatMap(describePeer).map((text) => ({ peers: text, ...rest }))
     }),
     droppedPackets: addresses.reduce((sum, { text }) => sum + (dropped.get(text) ?? 0), 0),
   })

@@ -3,9 +3,9 @@
 import type { Lease } from '../../core/addresses/lease.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Conntrack } from './conntrack.ts'
+import type { ConntrackCleaner } from './conntrack.ts'
 import type { PolicyView } from './core/policy.ts'
-import { judgeStart } from './core/start.ts'
+import { decideStart } from './core/start.ts'
 
 /** Shorter than the two seconds for which the CNI plugin waits for its reply. */
 const timeoutMs = 1_500
@@ -14,7 +14,7 @@ const admissionTimeoutMs = 500
 
 interface StartGateDeps {
   readonly policy: PolicyView
-  readonly conntrack: Pick<Conntrack, 'isBusy' | 'errorOf'>
+  readonly conntrack: Pick<ConntrackCleaner, 'isBusy' | 'errorOf'>
   readonly clock: Clock
 }
 
@@ -34,7 +34,7 @@ export class PolicyStartGate {
     const addresses = leases.map(({ address }) => address)
     const startedAt = clock.now()
     while (true) {
-      const { isFinal, refusal } = judgeStart(policy, lease, conntrack.errorOf(addresses))
+      const { isFinal, refusal } = decideStart(policy, lease, conntrack.errorOf(addresses))
       const admittedAt = refusal ? 0 : (policy.source.admittedAt?.(lease.address.text) ?? 0)
       const replyAt =
         isFinal && !conntrack.isBusy

@@ -1,19 +1,24 @@
 /** Loads the feature once a service exists, and offers its metrics. */
 
-import type { DaemonContext, FeatureMetric, Running, Sample } from '../../daemon/hooks.ts'
-import type { Offers } from '../../ports/offers.ts'
+import type {
+  DaemonContext,
+  FeatureMetric,
+  MetricSample,
+  RunningFeature,
+} from '../../daemon/hooks.ts'
+import type { FeatureOffers } from '../../ports/offers.ts'
 import type { ServiceView } from '../offers.ts'
 
 /**
  * Starts the feature. This must run before the DNS resolver starts, or service names would resolve to container
  * addresses.
  */
-export async function listen(context: DaemonContext): Promise<Running> {
+export async function listen(context: DaemonContext): Promise<RunningFeature> {
   const { operator, offers, deliver } = context
   const view = operator.view()
-  let running: Promise<Running> | undefined
+  let running: Promise<RunningFeature> | undefined
   const load = (): void => {
-    running ??= import('./running.ts').then(({ run }) => run(context))
+    running ??= import('./running.ts').then(({ startServiceAdapters: run }) => run(context))
   }
   const unsubscribe = context.effects.subscribe({ 'load-services': load })
   // The stored state may already contain a service, and the core emits no effects before it has started.
@@ -36,7 +41,9 @@ export async function listen(context: DaemonContext): Promise<Running> {
 }
 
 const ofOwn =
-  (samplesOf: (service: ServiceView, offers: Offers) => Sample[]): FeatureMetric['read'] =>
+  (
+    samplesOf: (service: ServiceView, offers: FeatureOffers) => MetricSample[],
+  ): FeatureMetric['read'] =>
   async (offers) =>
     offers.services?.own().flatMap((service) => samplesOf(service, offers)) ?? []
 

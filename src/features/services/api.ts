@@ -1,11 +1,11 @@
 /** Shows services in the API. */
 
-import { Refused } from '../../api/answer.ts'
+import { CallRefusedError } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
-import { inTurns } from '../../api/in-turns.ts'
+import { collectInBatches } from '../../api/in-turns.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { domain } from '../../core/addresses/naming.ts'
-import { compareTexts } from '../../core/text/order.ts'
+import { clusterDomain } from '../../core/addresses/naming.ts'
+import { compareStrings } from '../../core/text/order.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { ServiceView } from '../offers.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -16,7 +16,7 @@ export const proto = {
 }
 
 declare module '../../ports/offers.ts' {
-  interface Offers {
+  interface FeatureOffers {
     services?: {
       /** The services that have a container on this host. */
       own(): ServiceView[]
@@ -31,11 +31,11 @@ export const calls: FeatureApi['calls'] = ({ operator, offers }) => ({
   Services: async ({ name }) => ({ services: await servicesIn(operator.view(), name) }),
   ForgetService: async ({ name }) => {
     const services = name === '' ? [] : await servicesIn(operator.view(), name)
-    if (services.length === 0) throw new Refused('usage', 'name the service to forget')
+    if (services.length === 0) throw new CallRefusedError('usage', 'name the service to forget')
     const [container] = services.flatMap(({ containers }) => containers)
     if (container) {
       const message = `${name} still has ${container.name} on ${container.nodeName}: remove its containers, or evict their dead host`
-      throw new Refused('service-in-use', message)
+      throw new CallRefusedError('service-in-use', message)
     }
     for (const each of services) offers.services?.forget(each.name)
     return { services }
@@ -46,16 +46,21 @@ export const changing = ['ForgetService'] as const
 
 export const status: FeatureApi['status'] = ({ services }) => ({ services: services?.size ?? 0 })
 
-async function servicesIn({ services }: AgentView, asked: string): Promise<ServiceView[]> {
-  const all = await inTurns(Iterator.from(services?.all() ?? []))
-  if (asked === '') return all.sort((a, b) => compareTexts(a.name, b.name))
+async function servicesIn({ services }: AgentView, query: string): Promise<ServiceView[]> {
+  const all = await collectInBatches(Iterator.from(services?.all() ?? []))
+  if (query === '') return all.sort((a, b) => compareStrings(a.name, b.name))
   const addresses =
-    services?.addressesOf(asked.toLowerCase().replace(/\.$/, '').replace(`.${domain}`, '')) ?? []
-  const exact = all.filter(({ name }) => name === asked)
+    services?.addressesOf(
+      query.toLowerCase().replace(/\.$/, '').replace(`.${clusterDomain}`, ''),
+    ) ?? []
+  const exact = all.filter(({ name }) => name === query)
   const found =
     exact.length > 0
       ? exact
       : all.filter((each) => addresses.some(({ text }) => each.addresses.includes(text)))
   if (found.length > 0) return found
-  throw new Refused('unknown-service', `no service is named ${asked}: starling services lists them`)
+  throw new CallRefusedError(
+    'unknown-service',
+    `no service is named ${query}: starling services lists them`,
+  )
 }

@@ -4,7 +4,7 @@
  */
 
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
-import { macText, PortReader } from '../../adapters/netlink/port-reader.ts'
+import { formatMac, PortReader } from '../../adapters/netlink/port-reader.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
@@ -15,7 +15,7 @@ import type { BridgeFacts } from './core/container-observations.ts'
 const portData = 5
 const hairpinMode = 4
 
-export class Bridge {
+export class ServiceBridgePorts {
   readonly #socket: RequestSocket
   readonly #reader: PortReader
   readonly #name: string
@@ -55,12 +55,12 @@ export class Bridge {
     const isServing = new Set(serving)
     const wanted = [...macs.keys()].filter((ifindex) => isServing.has(macs.get(ifindex) ?? ''))
     // Ignore errors, because a port may have been removed in the meantime.
-    await this.#socket.askEach(
+    await this.#socket.requestEach(
       wanted.filter((ifindex) => !this.#hairpins.has(ifindex)),
       writeHairpin,
     )
     this.#hairpins = new Set(wanted)
-    return { mac: bridge ? macText(bridge.mac) : '', absent: this.#absent }
+    return { mac: bridge ? formatMac(bridge.mac) : '', absent: this.#absent }
   }
 }
 

@@ -1,8 +1,15 @@
 /** Codes about service addresses. */
 
-import { debug, event, info, problem, type Reported, warn } from '../../core/codes/code.ts'
-import { counted, listed } from '../../core/text/listed.ts'
-import { shellWord } from '../../core/text/shell-word.ts'
+import {
+  debug,
+  defineEvent,
+  defineProblem,
+  info,
+  type ReportedFacts,
+  warn,
+} from '../../core/codes/code.ts'
+import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
+import { quoteShellWord } from '../../core/text/shell-word.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -11,7 +18,12 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'service-unready': problem<{ service: string; cause: string; isEmpty: boolean; others: number }>({
+  'service-unready': defineProblem<{
+    service: string
+    cause: string
+    isEmpty: boolean
+    others: number
+  }>({
     meaning:
       'A service has no ready container, so its addresses refuse connections. Every host reports the first five.',
     examples: [
@@ -25,15 +37,15 @@ export const codes = {
     ],
     describe: ({ service, cause, isEmpty, others }) =>
       warn(
-        `the service ${service} refuses connections, because ${cause}${others > 0 ? `; so ${others === 1 ? 'does' : 'do'} ${counted(others, 'other')}` : ''}`,
+        `the service ${service} refuses connections, because ${cause}${others > 0 ? `; so ${others === 1 ? 'does' : 'do'} ${formatCountedNoun(others, 'other')}` : ''}`,
         isEmpty
-          ? `start one; if the service has gone for good, run starling services ${shellWord(service)} --forget`
+          ? `start one; if the service has gone for good, run starling services ${quoteShellWord(service)} --forget`
           : 'repair or start a container; starling services lists all',
       ),
     check: '`starling services`',
     fix: 'A service without containers is forgotten after a day.',
   }),
-  'service-label-wrong': problem<{ container: string; mistake: string }>({
+  'service-label-wrong': defineProblem<{ container: string; mistake: string }>({
     meaning: 'A label of a container cannot be read, so the container belongs to no service.',
     examples: [
       {
@@ -48,7 +60,9 @@ export const codes = {
       ),
     check: '`docker inspect CONTAINER`',
   }),
-  'service-address-refused': problem<Record<'container' | 'service' | 'asked' | 'cause', string>>({
+  'service-address-refused': defineProblem<
+    Record<'container' | 'service' | 'asked' | 'cause', string>
+  >({
     meaning:
       'A service does not get the address that a container asks for. The container serves at the addresses that the service has.',
     examples: [
@@ -68,7 +82,7 @@ export const codes = {
       ),
     check: '`starling explain ADDRESS`',
   }),
-  'lan-address-refused': problem<Record<'container' | 'address' | 'cause', string>>({
+  'lan-address-refused': defineProblem<Record<'container' | 'address' | 'cause', string>>({
     meaning: 'This host does not take the address that the label `starling.lan` names.',
     examples: [
       {
@@ -84,7 +98,7 @@ export const codes = {
       ),
     check: '`ip neighbour show ADDRESS`',
   }),
-  'lan-answers-dropped': problem<{ container: string }>({
+  'lan-answers-dropped': defineProblem<{ container: string }>({
     meaning:
       "A container answers its gateway, but not this host's address on the LAN. So its LAN address is dead while this host holds it.",
     examples: [{ container: 'shop-web-1' }],
@@ -95,7 +109,7 @@ export const codes = {
       ),
     check: '`ip route` in the container; `sysctl -ar "\\.rp_filter"` there and on the host',
   }),
-  'service-name-taken': problem<Record<'container' | 'name', string>>({
+  'service-name-taken': defineProblem<Record<'container' | 'name', string>>({
     meaning:
       "A container without a project has a name such as `db.shop`, which a project's service or other containers have too. They keep the name.",
     examples: [{ container: 'db.shop', name: 'db.shop' }],
@@ -106,40 +120,40 @@ export const codes = {
       ),
     check: '`starling names`',
   }),
-  'services-unsupported': problem<{ nodes: readonly string[] }>({
+  'services-unsupported': defineProblem<{ nodes: readonly string[] }>({
     meaning:
       'These agents are too old for service addresses. Their hosts and containers cannot call them, and their containers are in no service.',
     examples: [{ nodes: ['h3'] }],
     describe: ({ nodes }) =>
       warn(
-        `${listed(nodes)} cannot call service addresses, because the agent there is too old`,
+        `${formatShortList(nodes)} cannot call service addresses, because the agent there is too old`,
         'upgrade starling there',
       ),
     check: '`starling peers`',
   }),
-  'services-shadowed': problem<{ subnets: readonly string[] }>({
+  'services-shadowed': defineProblem<{ subnets: readonly string[] }>({
     meaning:
       'Service addresses lie where this host has another network or route. That keeps its packets, so this host cannot call those services.',
     examples: [{ subnets: ['172.31.192.0/22'] }],
     describe: ({ subnets }) =>
       warn(
-        `this host cannot call the services in ${listed(subnets)}, where it has another network`,
+        `this host cannot call the services in ${formatShortList(subnets)}, where it has another network`,
         'renumber that network, or give those services other addresses with the label starling.address',
       ),
     check: '`ip route show root PREFIX`; `ip route show match PREFIX`',
   }),
-  'services-left-out': problem<{ services: number }>({
+  'services-left-out': defineProblem<{ services: number }>({
     meaning:
       "Agents before 0.3.0 get only 12 KiB of a host's services, and so do hosts that reach it only through them. They send no connections to the containers that are left out. Later agents get 2 MiB.",
     examples: [{ services: 12 }],
     describe: ({ services }) =>
       warn(
-        `some hosts do not know all of this host's containers of ${counted(services, 'service')}, because its list of services is too long for them`,
+        `some hosts do not know all of this host's containers of ${formatCountedNoun(services, 'service')}, because its list of services is too long for them`,
         'upgrade all agents (starling status --cluster shows their versions); if that is done, use shorter names',
       ),
     check: '`starling services` on another host',
   }),
-  'services-failed': problem<Reported>({
+  'services-failed': defineProblem<ReportedFacts>({
     meaning: 'The kernel refuses something that service addresses need. The agent tries again.',
     examples: [
       {
@@ -154,12 +168,12 @@ export const codes = {
       ),
     check: '`dmesg`',
   }),
-  'services-found': event({
+  'services-found': defineEvent({
     meaning: 'The agent has seen its first service, and loads the code for service addresses.',
     examples: [{}],
     describe: () => info('the cluster has a service'),
   }),
-  'services-written': event({
+  'services-written': defineEvent({
     meaning:
       'The rules for service addresses have lost a container, or those of this host have changed.',
     examples: [{}],

@@ -1,10 +1,10 @@
 /** Gives the containers of a service one address, in the cluster and on the LAN. */
 
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { lanTable, servicesTable } from './core/table.ts'
 
-export const services = feature({
+export const services = defineFeature({
   title: 'Service addresses',
   codes,
   tables: [servicesTable, lanTable],

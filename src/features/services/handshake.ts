@@ -6,8 +6,8 @@
 
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
-import { codeOf } from '../../ports/thrown.ts'
-import { checkDscp } from './core/rules.ts'
+import { errorCodeOf } from '../../ports/thrown.ts'
+import { portCheckDscp } from './core/rules.ts'
 
 interface Target {
   readonly address: Address
@@ -35,7 +35,7 @@ const answers = new Map<string, Result['answer']>([
   ['ETIMEDOUT', 'none'],
 ])
 
-export function handshake(
+export function probeTcpPort(
   { address, port, from, localPort = 0 }: Target,
   closing: AbortSignal,
 ): Promise<Result> {
@@ -58,10 +58,10 @@ export function handshake(
     const abort = (): void => end(undefined)
     closing.addEventListener('abort', abort)
     // Node has this method since 24.15.
-    socket.on('connectionAttempt', () => socket.setTypeOfService?.(checkDscp << 2))
+    socket.on('connectionAttempt', () => socket.setTypeOfService?.(portCheckDscp << 2))
     socket.on('connect', () => end('accepted'))
     // If the agent was paused, the timeout fires before a pending reply is read, so wait for one round of I/O.
     socket.on('timeout', () => setImmediate(end, 'none'))
-    socket.on('error', (error) => end(answers.get(codeOf(error))))
+    socket.on('error', (error) => end(answers.get(errorCodeOf(error))))
   })
 }

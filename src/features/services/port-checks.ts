@@ -1,22 +1,22 @@
 /** Checks whether this host's containers accept connections on the ports that their labels name. */
 
 import type { DaemonContext } from '../../daemon/hooks.ts'
-import { repeat } from '../../ports/clock.ts'
-import type { Check } from './core/own-containers.ts'
-import { handshake } from './handshake.ts'
+import { runRepeatedly } from '../../ports/clock.ts'
+import type { PortCheck } from './core/own-containers.ts'
+import { probeTcpPort } from './handshake.ts'
 
 const pauseMs = { open: 500, closed: 200 }
 
 export function checkPorts(
   { clock, deliver }: Pick<DaemonContext, 'clock' | 'deliver'>,
   closing: AbortSignal,
-): { update(wanted: readonly Check[]): void; close(): Promise<void> } {
-  const running = new Map<string, ReturnType<typeof repeat>>()
+): { update(wanted: readonly PortCheck[]): void; close(): Promise<void> } {
+  const running = new Map<string, ReturnType<typeof runRepeatedly>>()
   const open = new Map<string, boolean>()
-  const follow = (check: Check) => {
+  const follow = (check: PortCheck) => {
     let localPort = 0
-    return repeat(clock, async () => {
-      const result = await handshake({ ...check, localPort }, closing)
+    return runRepeatedly(clock, async () => {
+      const result = await probeTcpPort({ ...check, localPort }, closing)
       const isOpen = result.answer && result.answer === 'accepted'
       localPort = result.localPort
       if (running.has(check.key) && isOpen !== undefined && isOpen !== open.get(check.key))

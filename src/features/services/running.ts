@@ -5,30 +5,30 @@ import { removeConnections } from '../../adapters/netlink/conntrack.ts'
 import { protocolNetfilter } from '../../adapters/netlink/rtnetlink.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import type { DaemonContext, Running } from '../../daemon/hooks.ts'
-import { repeat, sleep } from '../../ports/clock.ts'
+import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
+import { runRepeatedly, sleep } from '../../ports/clock.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { sharedRun } from '../../ports/shared-run.ts'
-import { Bridge } from './bridge.ts'
+import { coalesceRuns } from '../../ports/shared-run.ts'
+import { ServiceBridgePorts } from './bridge.ts'
 import type { ConntrackSweep } from './core/effects.ts'
-import { partWith } from './core/services.ts'
-import { checkAnswers } from './lan/answers.ts'
+import { servicesPartFactory } from './core/services.ts'
+import { startLanReplyChecks } from './lan/answers.ts'
 import { runElections } from './lan/elections.ts'
 import { LanKernel } from './lan/kernel.ts'
 import { checkPorts } from './port-checks.ts'
 
 const routineMs = 5_000
 
-export async function run(context: DaemonContext): Promise<Running> {
+export async function startServiceAdapters(context: DaemonContext): Promise<RunningFeature> {
   const { config, operator, clock, deliver, reportProblem } = context
   const view = operator.view()
   /** Wraps a task so that its failures are reported as problems. The next periodic run retries it. */
   const guarded = (subject: string, task: () => Promise<void>): (() => Promise<void>) => {
     const report = problemReporter(reportProblem, { code: 'services-failed', subject })
-    return sharedRun(() => task().then(() => report(undefined), report))
+    return coalesceRuns(() => task().then(() => report(undefined), report))
   }
   const socket = new RequestSocket(65_536)
-  const bridge = new Bridge(socket, context)
+  const bridge = new ServiceBridgePorts(socket, context)
   let facts = await bridge.read([]).catch(() => ({ mac: '', absent: [] as readonly string[] }))
   let macs: readonly string[] = []
 
@@ -64,7 +64,7 @@ export async function run(context: DaemonContext): Promise<Running> {
   const checks = checkPorts(context, closing.signal)
   const kernel = new LanKernel({ socket, clock, protocol: config.protocol })
   const lan = runElections(context, { kernel, guarded })
-  const answers = checkAnswers(context, closing.signal)
+  const answers = startLanReplyChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({
     'check-ports': (effect) => checks.update(effect.checks),
     'check-lan-answers': (effect) => answers.update(effect.checks),
@@ -80,9 +80,9 @@ export async function run(context: DaemonContext): Promise<Running> {
   })
   deliver({
     type: 'services-loaded',
-    createPart: partWith({ ...facts, isolates: view.isolate !== undefined }),
+    createPart: servicesPartFactory({ ...facts, isolates: view.isolate !== undefined }),
   })
-  const routine = repeat(clock, async () => {
+  const routine = runRepeatedly(clock, async () => {
     void sweep()
     await readBridge()
     return routineMs

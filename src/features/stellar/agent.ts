@@ -1,9 +1,9 @@
 /** Offers Stellar's service to clients, and to agents that forward their calls. */
 
-import { Refused } from '../../api/answer.ts'
-import { carry } from '../../api/forward.ts'
+import { CallRefusedError } from '../../api/answer.ts'
+import { forwardCall } from '../../api/forward.ts'
 import { readProto } from '../../api/read-proto.ts'
-import { type FeatureService, loadService, type Perform } from '../../api/service.ts'
+import { type FeatureService, loadService, type UnaryHandler } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { StellarNetwork } from './network.ts'
 import files from './proto/files.json' with { type: 'json' }
@@ -29,11 +29,11 @@ export function service({
   const { grpcListen } = config
   const definition = loadService(descriptor, name)
   const forClients = new StellarNetwork(operator, (node, method, request) =>
-    carry(remote, node, { service: definition, method, request }),
+    forwardCall(remote, node, { service: definition, method, request }),
   )
   const forAgents = new StellarNetwork(operator, async (node) => {
     const message = `the two nodes do not agree yet about ${node.name}: try again`
-    throw new Refused('moved', message)
+    throw new CallRefusedError('moved', message)
   })
   return {
     name,
@@ -45,7 +45,10 @@ export function service({
   }
 }
 
-const callsOf = (network: StellarNetwork, methods: readonly string[]): Record<string, Perform> =>
+const callsOf = (
+  network: StellarNetwork,
+  methods: readonly string[],
+): Record<string, UnaryHandler> =>
   Object.fromEntries(
     methods.map((method) => [method, network[method as keyof StellarNetwork].bind(network)]),
   )

@@ -1,35 +1,35 @@
 /** Serves the API of Stellar's network service. */
 
-import { grouped, maybe, path } from '../../config/field.ts'
-import { endpoint } from '../../config/parsers.ts'
+import { groupSettings, optionalSetting, pathSetting } from '../../config/field.ts'
+import { endpointParser } from '../../config/parsers.ts'
 import { isLoopback } from '../../core/ip/address.ts'
-import { feature } from '../feature.ts'
+import { defineFeature } from '../feature.ts'
 
-const settings = grouped('Process', {
-  grpcListen: maybe(endpoint, {
+const settings = groupSettings('Process', {
+  grpcListen: optionalSetting(endpointParser, {
     value: 'address:port',
     about: "Address and port of Stellar's network service over TCP.",
     trade: 'Anyone who reaches it can allocate and release addresses.',
     bounds: 'a loopback address, unless you set the three files or insecure',
   }),
-  grpcCertFile: path({
+  grpcCertFile: pathSetting({
     about: 'Certificate of this agent for grpcListen, PEM.',
     bounds: 'together with grpcKeyFile and grpcClientCaFile',
   }),
-  grpcKeyFile: path({
+  grpcKeyFile: pathSetting({
     about: 'Private key of grpcCertFile, PEM.',
     bounds: 'together with grpcCertFile',
     namesSecret: true,
   }),
-  grpcClientCaFile: path({
+  grpcClientCaFile: pathSetting({
     about: 'Certificate authority whose clients may use grpcListen, PEM.',
     bounds: 'together with grpcCertFile',
   }),
 })
 
-export type Own = typeof settings
+export type StellarSettings = typeof settings
 
-export const stellar = feature({
+export const stellar = defineFeature({
   title: 'Stellar',
   settings,
   check(parsed, refuse) {

@@ -1,15 +1,15 @@
 /** Implements Stellar's network API. Calls that concern another node are forwarded to it. */
 
 import grpc from '@grpc/grpc-js'
-import { accepted, Refused } from '../../api/answer.ts'
+import { CallRefusedError, unwrapCommandResult } from '../../api/answer.ts'
 import type { Attachment, Lease } from '../../core/addresses/lease.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { nodeNameOf } from '../../core/records/node-name.ts'
+import { shortenNodeName } from '../../core/records/node-name.ts'
 import type { Claim, NodeRecord } from '../../core/records/record.ts'
-import type { Operator } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/operator.ts'
 
 /** Stellar's clients match these exact error messages. */
 const text = {
@@ -24,7 +24,11 @@ const subnetsMax = 65_536
 const idBytesMax = 1_024
 
 /** Makes the same call to `node` and resolves with its response. */
-export type Forward = (node: NodeRecord, method: string, request: object) => Promise<object>
+export type ForwardStellarCall = (
+  node: NodeRecord,
+  method: string,
+  request: object,
+) => Promise<object>
 
 interface Route {
   readonly cidr: string
@@ -34,12 +38,12 @@ interface Route {
 type Words<Names extends string> = { readonly [Name in Names]: string }
 type Empty = Readonly<Record<never, never>>
 
-/** Implements every call of the service. The methods reject with a Refused. */
+/** Implements every call of the service. The methods reject with a CallRefusedError. */
 export class StellarNetwork {
-  readonly #operator: Operator
-  readonly #forward: Forward
+  readonly #operator: AgentControl
+  readonly #forward: ForwardStellarCall
 
-  constructor(operator: Operator, forward: Forward) {
+  constructor(operator: AgentControl, forward: ForwardStellarCall) {
     this.#operator = operator
     this.#forward = forward
   }
@@ -53,7 +57,7 @@ export class StellarNetwork {
     const claim = subnetOf(record)
     if (!claim) {
       if (this.#isSelf(record)) await this.#command({ type: 'claim' })
-      throw new Refused('no-subnet', text.noSubnets, grpc.status.RESOURCE_EXHAUSTED)
+      throw new CallRefusedError('no-subnet', text.noSubnets, grpc.status.RESOURCE_EXHAUSTED)
     }
     return { subnetCidr: claim.prefix.text, node: node || record.name }
   }
@@ -74,7 +78,7 @@ export class StellarNetwork {
     const record = this.#find(request.node)
     if (!record?.claims.some((claim) => claim.prefix.text === prefix.text)) return {}
     if (this.#isSelf(record)) await this.#command({ type: 'give-up', prefix })
-    else await this.#ask(record, 'DeallocateSubnet', request)
+    else await this.#forwardTo(record, 'DeallocateSubnet', request)
     return {}
   }
 
@@ -83,7 +87,7 @@ export class StellarNetwork {
     const attachment = attachmentOf(id)
     const record = this.#known(node)
     if (!this.#isSelf(record)) {
-      const { ip } = (await this.#ask(record, 'AllocateIP', request)) as Words<'ip'>
+      const { ip } = (await this.#forwardTo(record, 'AllocateIP', request)) as Words<'ip'>
       return { ip, node }
     }
     const held = this.#heldBy(attachment)
@@ -103,9 +107,9 @@ export class StellarNetwork {
       },
     })
     if (!result.ok && result.code === 'exhausted') {
-      throw new Refused('exhausted', text.exhausted)
+      throw new CallRefusedError('exhausted', text.exhausted)
     }
-    const [lease] = accepted(result).leases ?? []
+    const [lease] = unwrapCommandResult(result).leases ?? []
     return { ip: lease?.address.text ?? '', node: node || record.name }
   }
 
@@ -114,7 +118,7 @@ export class StellarNetwork {
     const record = this.#find(request.node)
     if (!record) return { ip: '' }
     if (!this.#isSelf(record)) {
-      return (await this.#ask(record, 'GetIP', request)) as Words<'ip'>
+      return (await this.#forwardTo(record, 'GetIP', request)) as Words<'ip'>
     }
     return { ip: this.#heldBy(attachmentOf(request.id))?.address.text ?? '' }
   }
@@ -127,7 +131,7 @@ export class StellarNetwork {
       const address = parseAddress(request.ip)
       const attachment = attachmentOf(request.id)
       await this.#command({ type: 'release', attachment, address })
-    } else await this.#ask(record, 'ReleaseIP', request)
+    } else await this.#forwardTo(record, 'ReleaseIP', request)
     return {}
   }
 
@@ -143,12 +147,12 @@ export class StellarNetwork {
     if (!node) {
       const what = JSON.stringify(target)
       const message = `${what} is not the next hop of any node: Routes lists them`
-      throw new Refused('unknown-target', message)
+      throw new CallRefusedError('unknown-target', message)
     }
     const holders = this.#holders(prefix)
     if (holders.some(({ origin }) => origin === node.origin)) return {}
     if (holders.length > 0) {
-      throw new Refused('route-exists', text.routeExists)
+      throw new CallRefusedError('route-exists', text.routeExists)
     }
     if (this.#isSelf(node)) await this.#command({ type: 'announce', prefix })
     else await this.#forward(node, 'AddRoute', { cidr, target })
@@ -159,7 +163,7 @@ export class StellarNetwork {
     const prefix = prefixOf(request.cidr)
     if (this.#claimants(prefix).length > 0) {
       const message = `${prefix.text} is the subnet of a node, and is removed only with that node: starling leave or evict`
-      throw new Refused('is-claimed', message)
+      throw new CallRefusedError('is-claimed', message)
     }
     for (const node of this.#holders(prefix)) {
       if (this.#isSelf(node)) await this.#command({ type: 'withdraw', prefix })
@@ -179,12 +183,12 @@ export class StellarNetwork {
   }
 
   /** Forwards a call to a node, replacing the request's `node` field with that node's id. */
-  #ask(record: NodeRecord, method: string, request: object): Promise<object> {
+  #forwardTo(record: NodeRecord, method: string, request: object): Promise<object> {
     return this.#forward(record, method, { ...request, node: record.origin })
   }
 
   async #command(command: Command): Promise<void> {
-    accepted(await this.#operator.command(command))
+    unwrapCommandResult(await this.#operator.command(command))
   }
 
   /** Finds a node by id or name. An empty string means this node. */
@@ -192,9 +196,9 @@ export class StellarNetwork {
     const records = this.#records()
     const byId = named === '' ? records[0] : records.find(({ origin }) => origin === named)
     if (byId) return byId
-    const [match, ...more] = records.filter(({ name }) => name === nodeNameOf(named))
+    const [match, ...more] = records.filter(({ name }) => name === shortenNodeName(named))
     if (more.length === 0) return match
-    throw new Refused(
+    throw new CallRefusedError(
       'ambiguous-node',
       `${more.length + 1} nodes are named ${named}: name one by its id (starling peers)`,
     )
@@ -243,7 +247,7 @@ export class StellarNetwork {
     if (claims.some(({ prefix }) => contains(prefix, within))) return
     const subnets = claims.map(({ prefix }) => prefix.text).join(' or ')
     const message = `${within.text} is not in the subnet of this node: ${subnets || 'it has none'}`
-    throw new Refused('address-outside', message)
+    throw new CallRefusedError('address-outside', message)
   }
 
   /** The family to allocate from. Stellar only knows IPv4, but a node without an IPv4 subnet grants IPv6 addresses. */
@@ -253,7 +257,8 @@ export class StellarNetwork {
   }
 }
 
-const noSuchSubnet = (): Refused => new Refused('no-subnet', text.noSubnet, grpc.status.NOT_FOUND)
+const noSuchSubnet = (): CallRefusedError =>
+  new CallRefusedError('no-subnet', text.noSubnet, grpc.status.NOT_FOUND)
 
 const confirmed = ({ claims }: NodeRecord): readonly Claim[] =>
   claims.filter(({ state }) => state === 'confirmed')
@@ -268,7 +273,7 @@ function subnetsOf(pool: Pool): Words<'cidr' | 'gateway'>[] {
   const count = subnetCount(pool)
   if (count > subnetsMax) {
     const message = `pool ${pool.prefix.text} has ${count} subnets, more than the ${subnetsMax} that one answer holds`
-    throw new Refused('too-many-subnets', message)
+    throw new CallRefusedError('too-many-subnets', message)
   }
   return Array.from({ length: Number(count) }, (_, index) => {
     const subnet = subnetAt(pool, BigInt(index))
@@ -280,9 +285,9 @@ const hopOf = ({ nextHops }: NodeRecord, family: Family): string =>
   (nextHops.find((hop) => hop.family === family) ?? nextHops[0])?.text ?? ''
 
 function attachmentOf(id: string): Attachment {
-  if (id === '') throw new Refused('invalid-id', 'id is empty: name the container')
+  if (id === '') throw new CallRefusedError('invalid-id', 'id is empty: name the container')
   if (Buffer.byteLength(id) > idBytesMax) {
-    throw new Refused('invalid-id', `id has more than ${idBytesMax} bytes`)
+    throw new CallRefusedError('invalid-id', `id has more than ${idBytesMax} bytes`)
   }
   return { door: 'grpc', network: '', id, ifname: '' }
 }
@@ -290,7 +295,7 @@ function attachmentOf(id: string): Attachment {
 function prefixOf(cidr: string): Prefix {
   const prefix = parsePrefix(cidr)
   if (prefix) return prefix
-  throw new Refused(
+  throw new CallRefusedError(
     'invalid-prefix',
     `${JSON.stringify(cidr.slice(0, 64))} is not a subnet: write address/length, without host bits`,
   )

@@ -4,26 +4,26 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:net'
 import grpc from '@grpc/grpc-js'
-import type { TcpOffer } from '../../api/service.ts'
+import type { TcpServiceBinding } from '../../api/service.ts'
 import { SocketError } from '../../api/socket.ts'
-import type { ValuesOf } from '../../config/field.ts'
-import type { Endpoint } from '../../config/parsers.ts'
-import { unusable } from '../../ports/listener.ts'
-import { reasonOf } from '../../ports/thrown.ts'
-import { writtenText } from '../../wire/files/text.ts'
-import type { Own } from './feature.ts'
+import type { SettingValuesOf } from '../../config/field.ts'
+import type { ListenEndpoint } from '../../config/parsers.ts'
+import { describeListenError } from '../../ports/listener.ts'
+import { errorMessageOf } from '../../ports/thrown.ts'
+import { decodeText } from '../../wire/files/text.ts'
+import type { StellarSettings } from './feature.ts'
 
-export type TcpSettings = Partial<ValuesOf<Own>>
+export type TcpSettings = Partial<SettingValuesOf<StellarSettings>>
 
 /** Throws a SocketError if a certificate cannot be read. */
-export function listenOnTcp(at: Endpoint, settings: TcpSettings): TcpOffer {
+export function listenOnTcp(at: ListenEndpoint, settings: TcpSettings): TcpServiceBinding {
   const { grpcCertFile: certificate, grpcKeyFile: key, grpcClientCaFile: clientCa } = settings
   const place = { host: at.host.text, port: at.port }
   const listen = async (listener: Server) => {
     try {
       await once(listener.listen(place), 'listening')
     } catch (thrown) {
-      const fault = unusable(thrown as Error, place, '--grpc-listen')
+      const fault = describeListenError(thrown as Error, place, '--grpc-listen')
       throw new SocketError('socket-unusable', ...fault)
     }
   }
@@ -36,7 +36,7 @@ export function listenOnTcp(at: Endpoint, settings: TcpSettings): TcpOffer {
   } catch (thrown) {
     throw new SocketError(
       'socket-unusable',
-      `the certificate for --grpc-listen cannot be used (${reasonOf(thrown)})`,
+      `the certificate for --grpc-listen cannot be used (${errorMessageOf(thrown)})`,
       'check --grpc-cert-file, --grpc-key-file and --grpc-client-ca-file: they must be PEM',
     )
   }
@@ -44,11 +44,11 @@ export function listenOnTcp(at: Endpoint, settings: TcpSettings): TcpOffer {
 
 function read(file: string): Buffer {
   try {
-    return Buffer.from(writtenText(readFileSync(file)))
+    return Buffer.from(decodeText(readFileSync(file)))
   } catch (thrown) {
     throw new SocketError(
       'socket-unusable',
-      `cannot read ${file} (${reasonOf(thrown)})`,
+      `cannot read ${file} (${errorMessageOf(thrown)})`,
       'name a PEM file that the agent can read',
     )
   }

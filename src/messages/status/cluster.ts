@@ -1,10 +1,10 @@
 /** Sums up the health of all hosts. */
 
-import { counted } from '../../core/text/listed.ts'
+import { formatCountedNoun } from '../../core/text/listed.ts'
 import type { ClusterHealthResponse } from '../../wire/proto/starling.ts'
-import type { Verdict } from './verdict.ts'
+import type { StatusSummary } from './verdict.ts'
 
-type State = Omit<Verdict, 'text'>
+type State = Omit<StatusSummary, 'text'>
 
 const states: ReadonlyMap<string, State> = new Map([
   ['ok', { tone: 'good', word: 'OK' }],
@@ -15,8 +15,8 @@ const states: ReadonlyMap<string, State> = new Map([
 export const hostStateOf = (state: string): State =>
   states.get(state) ?? { tone: 'bad', word: 'unknown' }
 
-export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): Verdict {
-  const all = counted(hosts.length, 'host')
+export function clusterVerdictOf({ well, hosts }: ClusterHealthResponse): StatusSummary {
+  const all = formatCountedNoun(hosts.length, 'host')
   if (well) {
     const text = hosts.length === 1 ? 'the only host is well' : `all ${all} are well`
     return { tone: 'good', word: 'OK', text }

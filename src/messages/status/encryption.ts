@@ -5,7 +5,10 @@ import type { StatusResponse } from '../../wire/proto/starling.ts'
 const namesMax = 10
 
 /** Returns the status rows about encryption, as label and value. Rows with an empty value are not shown. */
-export function encryptionFacts({ encryption, admission }: StatusResponse): [string, string][] {
+export function encryptionStatusRows({
+  encryption,
+  admission,
+}: StatusResponse): [string, string][] {
   if (!encryption) return []
   const { mode, port, userspace, unencrypted, relays, relayFor } = encryption
   const by = userspace ? ", by wireguard-go: slower, and it ends with the agent's service" : ''

@@ -6,7 +6,7 @@ import type { ClaimMessage, LeaseMessage } from '../../wire/proto/starling.ts'
  * Describes a claim, such as `confirmed 12:00:00, yielding: the claim of h2 was confirmed earlier, reclaimed once
  * before`.
  */
-export function claimFacts(claim: ClaimMessage, timeText: (time: string) => string): string {
+export function describeClaim(claim: ClaimMessage, timeText: (time: string) => string): string {
   const { state, confirmedAt, standing, lostTo, lostBy, fence } = claim
   const facts = [
     confirmedAt === '' ? state : `confirmed ${timeText(confirmedAt)}`,
@@ -35,9 +35,9 @@ const stepTexts: ReadonlyMap<string, (winner: string) => string> = new Map([
 ])
 
 /** Formats a lease's names, such as `shop-db-1, db.shop`. Empty if it has none. */
-export const namesText = ({ name, names }: LeaseMessage): string => names.join(', ') || name
+export const formatLeaseNames = ({ name, names }: LeaseMessage): string => names.join(', ') || name
 
-export const livenessText = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
+export const formatLiveness = (liveness: string): string => livenessTexts.get(liveness) ?? liveness
 
 const livenessTexts: ReadonlyMap<string, string> = new Map([
   ['agent-down', 'agent down'],
@@ -45,14 +45,14 @@ const livenessTexts: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Formats a multiaddr such as `/ip4/10.0.1.71/tcp/7871` as `10.0.1.71:7871`. */
-export function dialText(multiaddr: string): string {
+export function formatMultiaddr(multiaddr: string): string {
   const [, kind, host, port] = /^\/(ip4|ip6)\/([^/]+)\/tcp\/([0-9]+)/.exec(multiaddr) ?? []
   if (host === undefined) return multiaddr
   return kind === 'ip6' ? `[${host}]:${port}` : `${host}:${port}`
 }
 
 /** Formats a duration in its two largest units, such as `12 min 3 s`. */
-export function durationText(ms: number): string {
+export function formatDuration(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds} s`
   if (seconds < 3_600) return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
@@ -63,4 +63,4 @@ export function durationText(ms: number): string {
 }
 
 /** Drops the fractional seconds from an ISO timestamp, giving `2026-01-02T03:04:05Z`. */
-export const secondText = (time: string): string => time.replace(/[.][0-9]+Z$/, 'Z')
+export const truncateToSeconds = (time: string): string => time.replace(/[.][0-9]+Z$/, 'Z')

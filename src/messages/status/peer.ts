@@ -1,28 +1,29 @@
 /** Describes the state of a node. */
 
 import type { MissedMessage, PeerMessage } from '../../wire/proto/starling.ts'
-import { durationText, livenessText } from './facts.ts'
+import { formatDuration, formatLiveness } from './facts.ts'
 
-export const isMissed = ({ self, liveness }: PeerMessage): boolean => !self && liveness !== 'alive'
+export const isUnresponsive = ({ self, liveness }: PeerMessage): boolean =>
+  !self && liveness !== 'alive'
 
 /** Formats a node's state, such as `this node`, `host down` or `connected, agrees`. */
-export function peerText(peer: PeerMessage): string {
+export function formatPeerState(peer: PeerMessage): string {
   if (peer.self) return peer.draining ? 'this node, leaving' : 'this node'
-  return isMissed(peer) ? livenessText(peer.liveness) : connectionText(peer)
+  return isUnresponsive(peer) ? formatLiveness(peer.liveness) : formatConnectionState(peer)
 }
 
 /**
- * Like `peerText`, but for an unresponsive node adds the duration and the nodes that report it: `host down 12 s (h2,
+ * Like `formatPeerState`, but for an unresponsive node adds the duration and the nodes that report it: `host down 12 s (h2,
  * h5)`.
  */
-export function fullPeerText(peer: PeerMessage, nowMs: number): string {
-  if (!isMissed(peer)) return peerText(peer)
+export function formatPeerStateInDetail(peer: PeerMessage, nowMs: number): string {
+  if (!isUnresponsive(peer)) return formatPeerState(peer)
   const { since, missedBy } = peer
   const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', ...' : '')
-  return `${peerText(peer)} ${durationText(nowMs - Date.parse(since))} (${by})`
+  return `${formatPeerState(peer)} ${formatDuration(nowMs - Date.parse(since))} (${by})`
 }
 
-export function connectionText({ connected, digest, draining }: PeerMessage): string {
+export function formatConnectionState({ connected, digest, draining }: PeerMessage): string {
   if (!connected) return draining ? 'leaving' : 'not connected'
   const agrees =
     digest === 'equal' ? 'agrees' : digest === 'different' ? 'differs' : 'not compared yet'
@@ -30,7 +31,7 @@ export function connectionText({ connected, digest, draining }: PeerMessage): st
 }
 
 /** Returns the count and label of each failure state that has nodes, the worst first. */
-export function missedCounts(missed: MissedMessage): (readonly [number, string])[] {
+export function unresponsiveNodeCounts(missed: MissedMessage): (readonly [number, string])[] {
   const { hostDown, agentDown, displaced, suspect } = missed
   const counts = [
     [hostDown, hostDown === 1 ? 'host down' : 'hosts down'],

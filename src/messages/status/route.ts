@@ -1,9 +1,9 @@
 /** Describes routes in the notation of `ip route`. */
 
-import { pathText } from '../../core/text/path.ts'
+import { describePath } from '../../core/text/path.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-export function targetText({ type, nextHop, interface: link }: api.TargetMessage): string {
+export function formatRouteTarget({ type, nextHop, interface: link }: api.TargetMessage): string {
   const on = link === '' ? '' : `dev ${link}`
   if (type === 'tunnel') return `wrapped to ${nextHop} ${on}`.trimEnd()
   if (type === 'via') return `via ${nextHop} ${on}`.trimEnd()
@@ -11,20 +11,20 @@ export function targetText({ type, nextHop, interface: link }: api.TargetMessage
 }
 
 /** Describes the desired route, including why it uses a tunnel. Empty if no route is desired. */
-export function wantedText({ wanted, wrapped, path }: api.RouteMessage): string {
+export function formatWantedRoute({ wanted, wrapped, path }: api.RouteMessage): string {
   if (!wanted) return ''
-  if (wanted.type === 'encrypted' && path) return pathText(path)
+  if (wanted.type === 'encrypted' && path) return describePath(path)
   // All tunnels share one interface, so its name would add nothing.
   return wrapped && wanted.type === 'tunnel'
-    ? pathText({ endpoint: wanted.nextHop, wrapped })
-    : targetText(wanted)
+    ? describePath({ endpoint: wanted.nextHop, wrapped })
+    : formatRouteTarget(wanted)
 }
 
 /** Formats a kernel route. Another program's route is marked: `alien: via 10.0.1.72 dev eth0 metric 20`. */
-export const kernelRouteText = ({ target, owned, metric }: api.KernelRouteMessage): string =>
-  owned ? targetText(target) : `alien: ${targetText(target)} metric ${metric}`
+export const formatKernelRoute = ({ target, owned, metric }: api.KernelRouteMessage): string =>
+  owned ? formatRouteTarget(target) : `alien: ${formatRouteTarget(target)} metric ${metric}`
 
-export const routeStateText = (state: string): string => stateTexts.get(state) ?? state
+export const formatRouteState = (state: string): string => stateTexts.get(state) ?? state
 
 const stateTexts: ReadonlyMap<string, string> = new Map([
   ['installed', 'in kernel'],
@@ -34,7 +34,7 @@ const stateTexts: ReadonlyMap<string, string> = new Map([
 ])
 
 /** Formats a route lookup, such as `takes 172.16.4.0/22 via 10.0.1.72 dev eth0 (ours); 10.0.1.72 answers on eth0`. */
-export function lookupText(kernel: api.LookupMessage, address: string): string {
+export function formatRouteLookup(kernel: api.LookupMessage, address: string): string {
   const { route, owned, down, error, nextHop, neighbour } = kernel
   if (error !== '') return `has no route to it: ${[route, error].filter(Boolean).join(', ')}`
   const who = neighbourTexts.get(neighbour)

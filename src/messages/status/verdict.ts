@@ -2,7 +2,7 @@
 
 import type { StatusResponse } from '../../wire/proto/starling.ts'
 
-export interface Verdict {
+export interface StatusSummary {
   readonly tone: 'good' | 'warn' | 'bad'
   readonly word: string
   readonly text: string
@@ -10,7 +10,7 @@ export interface Verdict {
 
 type State = Omit<StatusResponse, 'inabilities' | 'uptimeMs'>
 
-export function verdictOf(state: State): Verdict {
+export function summarizeStatus(state: State): StatusSummary {
   const { name, convergence, problems } = state
   if (!convergence.converged) {
     return { tone: 'bad', word: 'Not converged', text: `${name}: ${lacks(state).join('; ')}` }

@@ -1,13 +1,13 @@
 /** Reads files with an operator's credentials. */
 
-import { writtenLines, writtenText } from './text.ts'
+import { decodeLines, decodeText } from './text.ts'
 
 /** Accepts the output of `starling admin` with or without `--json`. */
 export function credentialLines(bytes: Uint8Array): readonly string[] {
-  const lines = writtenLines(bytes)
+  const lines = decodeLines(bytes)
   if (!lines[0]?.startsWith('{')) return lines
   try {
-    const { paper: credential, tokens = [] } = JSON.parse(writtenText(bytes)) as Signed
+    const { paper: credential, tokens = [] } = JSON.parse(decodeText(bytes)) as Signed
     const signed = [credential, ...tokens.map(({ token }) => token)]
     return signed.filter((each) => typeof each === 'string')
   } catch {

@@ -10,20 +10,20 @@ export const asObject = (value: unknown): JsonObject | undefined =>
     : undefined
 
 /** Returns the value if it is an object, or else an empty object. */
-export const objectOf = (value: unknown): JsonObject => asObject(value) ?? {}
+export const objectOrEmpty = (value: unknown): JsonObject => asObject(value) ?? {}
 
 /** Parses a JSON object. Returns an empty object if the string holds anything else. */
-export function objectIn(text: string): JsonObject {
+export function parseObjectOrEmpty(text: string): JsonObject {
   const parsed = parseJson(text)
-  return objectOf('value' in parsed && parsed.value)
+  return objectOrEmpty('value' in parsed && parsed.value)
 }
 
 /** Returns the value if it is an array of strings, or else undefined. */
-export const asTexts = (value: unknown): readonly string[] | undefined =>
+export const asStrings = (value: unknown): readonly string[] | undefined =>
   Array.isArray(value) && value.every((each) => typeof each === 'string') ? value : undefined
 
 /** Truncates and escapes an untrusted value for use in a message. */
-export const quoted = (value: unknown): string => {
+export const quoteValue = (value: unknown): string => {
   const text = JSON.stringify(value) ?? 'undefined'
   return text.length <= 80 ? text : `${text.slice(0, 77)}...`
 }

@@ -1,11 +1,11 @@
 /** Parses JSON written by a person, and finds the position of an error, which `JSON.parse` does not always report. */
 
-export type WrittenJson =
+export type JsonParseResult =
   | { readonly value: unknown }
   /** The position of the syntax error, such as `line 3, column 7`. */
   | { readonly faultAt: string }
 
-export function parseJson(text: string): WrittenJson {
+export function parseJson(text: string): JsonParseResult {
   try {
     return { value: JSON.parse(text) }
   } catch {

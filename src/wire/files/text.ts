@@ -4,21 +4,21 @@
  * Decodes UTF-8 or UTF-16, with or without a byte-order mark, and normalizes line endings to LF. Invalid bytes become
  * U+FFFD or NUL, so a comment in another encoding does no harm.
  */
-export function writtenText(bytes: Uint8Array): string {
+export function decodeText(bytes: Uint8Array): string {
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes).replace(/\r\n?/g, '\n')
   // Concatenated files may each start with a byte-order mark.
   return text.replace(/^\uFEFF/gm, '')
 }
 
 /** Returns the non-empty lines, trimmed and unquoted. The quotes may come from `jq` without `-r`. */
-export const writtenLines = (bytes: Uint8Array): readonly string[] =>
-  writtenText(bytes)
+export const decodeLines = (bytes: Uint8Array): readonly string[] =>
+  decodeText(bytes)
     .split('\n')
-    .map(unquoted)
+    .map(unquote)
     .filter((line) => line !== '')
 
 /** Removes surrounding whitespace and one pair of quotes, which `docker run --env-file` leaves in values. */
-export function unquoted(text: string): string {
+export function unquote(text: string): string {
   const trimmed = text.trim()
   const [, , inner] = /^(["'])((?:(?!\1).)*)\1$/.exec(trimmed) ?? []
   return inner?.trim() ?? trimmed
@@ -27,12 +27,10 @@ export function unquoted(text: string): string {
 /**
  * Cleans up variables from an `--env-file`: removes quotes, whitespace, and a byte-order mark before the first name.
  */
-export const writtenEnvironment = (
+export const normalizeEnvironment = (
   env: Readonly<Record<string, string | undefined>>,
 ): Readonly<Record<string, string>> =>
-  Object.fromEntries(
-    Object.entries(env).map(([name, value = '']) => [name.trim(), unquoted(value)]),
-  )
+  Object.fromEntries(Object.entries(env).map(([name, value = '']) => [name.trim(), unquote(value)]))
 
 /**
  * Detects the encoding. Without a byte-order mark, UTF-16 is recognized by the zero byte of its first character, which

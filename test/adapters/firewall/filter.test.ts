@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { openingLines, ownRulesOf } from '../../../src/adapters/firewall/filter.ts'
+import { openForwardScript, ownRulesOf } from '../../../src/adapters/firewall/filter.ts'
 
 const ours = ownRulesOf('starling')
 
@@ -18,7 +18,7 @@ for (const [targets, inserted] of [
       ['FORWARD', forward],
       [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
     ])
-    const lines = openingLines({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
+    const lines = openForwardScript({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
       bridge: 'b',
       families: [4],
     })

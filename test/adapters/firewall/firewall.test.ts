@@ -11,14 +11,19 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
-import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
-import { attempt, ProgramError, run, type Write } from '../../../src/adapters/firewall/program.ts'
-import { remainsOf } from '../../../src/adapters/firewall/remains.ts'
-import { KeptTable } from '../../../src/adapters/firewall/table.ts'
+import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
+import {
+  ProgramError,
+  runProgram,
+  tryRunProgram,
+  type WriteRules,
+} from '../../../src/adapters/firewall/program.ts'
+import { findFirewallLeftovers } from '../../../src/adapters/firewall/remains.ts'
+import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
-import type { Resources } from '../../../src/core/kernel/resources.ts'
-import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
-import type { Masquerade } from '../../../src/core/kernel/tables/masquerade.ts'
+import type { DesiredResources } from '../../../src/core/kernel/resources.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
+import type { MasqueradeState } from '../../../src/core/kernel/tables/masquerade.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import type { OwnTables } from '../../../src/core/kernel/tables/tables.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
@@ -27,14 +32,14 @@ import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
-type HostFirewall = OwnTables & Partial<Pick<Resources, 'opening'>>
+type HostFirewall = OwnTables & Partial<Pick<DesiredResources, 'opening'>>
 
 /** Reconciles all resources together, as the agent does. */
 async function configure(wanted: HostFirewall, port: Firewall = firewall) {
   const outcomes = await Promise.all([
     port.reconcile({ resource: 'masquerade', table: masqueradeTable, desired: wanted.masquerade }),
     port.reconcile({ resource: 'opening', desired: wanted.opening }),
-    port.reconcile({ resource: 'guard', table: guardTable, desired: wanted.guard }),
+    port.reconcile({ resource: 'guard', table: tunnelGuardTable, desired: wanted.guard }),
   ])
   return {
     restored: outcomes.flatMap(({ restored = [] }) => restored),
@@ -51,7 +56,10 @@ async function restartWith(wanted: HostFirewall): Promise<void> {
 const fine = { restored: [], failed: [] }
 const nothing: HostFirewall = { masquerade: undefined, opening: undefined }
 
-const masquerade = (inside: readonly string[], more: Partial<Masquerade> = {}): HostFirewall => ({
+const masquerade = (
+  inside: readonly string[],
+  more: Partial<MasqueradeState> = {},
+): HostFirewall => ({
   ...nothing,
   masquerade: {
     sources: ['172.16.8.0/22', 'fd00:10:0:1::/64'].map(prefixOf),
@@ -84,9 +92,9 @@ let firewall: Firewall
 
 const firewalls: Firewall[] = []
 
-function started(write: Write = run): Firewall {
+function started(write: WriteRules = runProgram): Firewall {
   const listen: ListenToNftables = (handlers) => new NftablesListener(handlers)
-  const port = programFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
+  const port = createFirewall({ ownTables, name: 'starling', clock: realClock, listen, write })
   firewalls.push(port)
   return port
 }
@@ -110,8 +118,8 @@ if (await inNamespace(import.meta.url)) {
   test('a missing program differs from one that fails', async () => {
     const isAbsent = (thrown: unknown) =>
       thrown instanceof ProgramError && thrown.isAbsent && /no-such is not/.test(thrown.message)
-    await assert.rejects(attempt(['no-such']), isAbsent)
-    assert.equal((await attempt(['false'])).exitCode, 1)
+    await assert.rejects(tryRunProgram(['no-such']), isAbsent)
+    assert.equal((await tryRunProgram(['false'])).exitCode, 1)
   })
 }
 
@@ -170,7 +178,7 @@ function guard(): void {
 
   test('that cannot be written counts as absent only if nft shows that', async () => {
     const wanted = letting(['10.9.0.1', '172.16.4.0/22'])
-    const broken = started(() => run(['false']))
+    const broken = started(() => runProgram(['false']))
     const absences = async () =>
       (await configure(wanted, broken)).failed.map(({ isAbsent }) => isAbsent)
     assert.deepEqual(await absences(), [true])
@@ -235,9 +243,9 @@ function table(): void {
 
   test('is not told again about unchanged elements', async () => {
     const written: string[] = []
-    const table = new KeptTable(['inet starling'], (words, input = '') => {
+    const table = new ManagedTable(['inet starling'], (words, input = '') => {
       written.push(input)
-      return run(words, input)
+      return runProgram(words, input)
     })
     const many = Array.from({ length: 1_000 }, (_, index) => `10.${index >> 8}.${index & 255}.0/24`)
     for (const inside of [
@@ -300,7 +308,7 @@ function table(): void {
   })
 
   test('is noticed if it was saved and restored, as with the rule', async () => {
-    const mayExist = async () => (await remainsOf('starling', ownTables)).hasAny
+    const mayExist = async () => (await findFirewallLeftovers('starling', ownTables)).hasAny
     const before =
       'table inet starling-90 { chain a { }; }; table ip filter { chain STARLING-90 { }; }'
     sh(`nft '${before}'`)
@@ -418,7 +426,7 @@ function rule(): void {
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
     test(`follows what the operator adds to Docker's chain later, with ${program}`, async () => {
-      const other = programFirewall({ ownTables, name: 'starling-90', clock: realClock })
+      const other = createFirewall({ ownTables, name: 'starling-90', clock: realClock })
       const after = async (change: string) => {
         sh(`${program} ${change}`)
         for (const port of [firewall, other, firewall])

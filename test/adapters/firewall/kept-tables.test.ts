@@ -8,16 +8,16 @@ import { readFileSync } from 'node:fs'
 import { afterEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { childrenOf } from '../../../simulations/lab/processes.ts'
-import { programFirewall } from '../../../src/adapters/firewall/firewall.ts'
-import { run, type Write } from '../../../src/adapters/firewall/program.ts'
-import { nativeReader } from '../../../src/adapters/netlink/monitor.ts'
+import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
+import { runProgram, type WriteRules } from '../../../src/adapters/firewall/program.ts'
+import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
-import type { Table, TableContents } from '../../../src/core/kernel/tables/table.ts'
+import type { TableContents, TableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { ownTables } from '../../product.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
-const table: Table<TableContents> = {
+const table: TableDefinition<TableContents> = {
   name: 'test',
   suffix: '-test',
   part: 'test',
@@ -62,9 +62,13 @@ const monitorPid = (): number | undefined =>
 const firewalls: Firewall[] = []
 
 /** Its clock moves only by the waits, which end at once. */
-function keeper(program: string, write: Write = run, buffer: { receiveBytes?: number } = {}) {
+function keeper(
+  program: string,
+  write: WriteRules = runProgram,
+  buffer: { receiveBytes?: number } = {},
+) {
   const seen = { scripts: [] as string[], waitsMs: [] as number[], reports: 0, now: 0 }
-  const firewall = programFirewall({
+  const firewall = createFirewall({
     ownTables,
     name: 'starling',
     clock: {
@@ -108,11 +112,11 @@ async function tearDown(): Promise<void> {
 }
 
 if (await inNamespace(import.meta.url)) {
-  assert.notEqual(nativeReader(), '', 'npm run build has compiled the monitor')
+  assert.notEqual(nativeMonitorPath(), '', 'npm run build has compiled the monitor')
   execFileSync('ip', ['link', 'set', 'lo', 'up'])
-  describe('with the native monitor', () => listening(nativeReader()))
+  describe('with the native monitor', () => listening(nativeMonitorPath()))
   describe('with the monitor in Node', () => listening(''))
-  describe('a table', () => writing(nativeReader()))
+  describe('a table', () => writing(nativeMonitorPath()))
 }
 
 function listening(program: string): void {
@@ -156,7 +160,7 @@ function listening(program: string): void {
   test("its own writes and a neighbour's are no foreign change", async () => {
     const { keep, seen } = keeper(program, async (words, script) => {
       nft('add element inet other s { 1 }; delete element inet other s { 1 }')
-      await run(words, script)
+      await runProgram(words, script)
       nft('add rule inet other c counter')
     })
     nft('table inet other { set s { type mark; }; chain c { }; }')
@@ -170,7 +174,7 @@ function listening(program: string): void {
     const harms = { before: '', after: '' }
     const { keep } = keeper(program, async (words, script) => {
       if (harms.before) nft(harms.before)
-      await run(words, script)
+      await runProgram(words, script)
       if (harms.after) nft(harms.after)
     })
     await keep()
@@ -200,8 +204,8 @@ function listening(program: string): void {
 
   test('an overflow by its own write leads to no other write, and hides no foreign change', async () => {
     const during = { overflows: false, harm: '' }
-    const overflowing: Write = async (words, input) => {
-      if (!during.overflows) return run(words, input)
+    const overflowing: WriteRules = async (words, input) => {
+      if (!during.overflows) return runProgram(words, input)
       const pid = monitorPid() ?? Number.NaN
       process.kill(pid, 'SIGSTOP')
       execFileSync('sh', ['-c', 'cat | nft -f -'], { input })
@@ -315,7 +319,7 @@ function writing(program: string): void {
   test('is written only once if nft is killed, and takes the next difference', async () => {
     let isKilled = true
     const { keep, seen } = keeper(program, (words, script) =>
-      run(isKilled ? ['sh', '-c', 'kill -9 $$'] : words, script),
+      runProgram(isKilled ? ['sh', '-c', 'kill -9 $$'] : words, script),
     )
     nft(`add table ${inet}`)
     for (const next of ['whole', 'difference']) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { withMissingModules } from '../../../src/adapters/firewall/missing-modules.ts'
+import { explainMissingModules } from '../../../src/adapters/firewall/missing-modules.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 
 import { inNamespace } from '../netlink/in-namespace.ts'
@@ -14,13 +14,13 @@ const contents = () =>
 
 test('an error stays as it is on a kernel that has the modules', async () => {
   const error = 'nft -f -: Error: Could not process rule: No such file or directory'
-  assert.equal(await withMissingModules(error, contents), error)
+  assert.equal(await explainMissingModules(error, contents), error)
 })
 
 test("iptables' warning names both modules that it can mean", async () => {
   const error = 'Warning: Extension comment revision 0 not supported, missing kernel module?'
   assert.match(
-    await withMissingModules(error, () => undefined),
+    await explainMissingModules(error, () => undefined),
     /lacks the module nft_compat or xt_comment$/,
   )
 })

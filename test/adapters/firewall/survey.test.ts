@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
+import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
 import {
-  blockageOf,
-  inboundBlockageOf,
+  findForwardBlockage,
+  findInboundBlockage,
   needsTracking,
 } from '../../../src/adapters/firewall/survey.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
@@ -20,7 +20,7 @@ function dropping(chain: string, rules: string) {
   const lines = all
     .map((rule) => `${rule.startsWith('-A') ? '' : `-A ${chain} `}${rule}\n`)
     .join('')
-  return parseSaved(
+  return parseIptablesChains(
     `*filter\n:${chain} DROP [0:0]\n:DOCKER - [0:0]\n:CNI-FORWARD - [0:0]\n:not-local - [0:0]\n${kubeProxy}${lines}COMMIT\n`,
     () => true,
   )
@@ -50,7 +50,11 @@ test('only rules that let no connection begin count as closed', () => {
     [false, '-s 172.16.0.0/22 -j DROP; -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    assert.equal(blockageOf(dropping('FORWARD', rules), passage) !== undefined, isClosed, rules)
+    assert.equal(
+      findForwardBlockage(dropping('FORWARD', rules), passage) !== undefined,
+      isClosed,
+      rules,
+    )
   }
 })
 
@@ -85,7 +89,7 @@ test('DNS counts as dropped only if no rule may accept it', () => {
     [false, '-s 172.16.0.0/12 -j ACCEPT'],
     [false, '-m set --match-set allowed src -j ACCEPT'],
   ] as const) {
-    const found = inboundBlockageOf(dropping('INPUT', rules), {
+    const found = findInboundBlockage(dropping('INPUT', rules), {
       bridge: 'starling0',
       from: subnet,
       to: gatewayOf(subnet),
@@ -100,7 +104,7 @@ test('dropped DNS is blamed on the rule that drops it, behind a chain like that 
   const queries = { bridge: 'starling0', from: subnet, to: gatewayOf(subnet), port: 53 }
   const local =
     '-j not-local; -A not-local -m addrtype --dst-type LOCAL -j RETURN; -A not-local -j DROP'
-  const blamed = (rules: string) => inboundBlockageOf(dropping('INPUT', rules), queries)?.rule
+  const blamed = (rules: string) => findInboundBlockage(dropping('INPUT', rules), queries)?.rule
   assert.match(blamed(local) ?? '', /^policy drop of INPUT/)
   assert.match(blamed(`${local}; -p udp -j REJECT`) ?? '', /-p udp -j REJECT$/)
   assert.equal(blamed(`${local}; -i starling0 -j ACCEPT`), undefined)

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { parseSaved } from '../../../src/adapters/firewall/iptables-chains.ts'
-import { basesIn, tableIn } from '../../../src/adapters/firewall/nft-chains.ts'
-import { judge } from '../../../src/adapters/firewall/verdict.ts'
+import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-chains.ts'
+import { parseBaseChains, parseNftTable } from '../../../src/adapters/firewall/nft-chains.ts'
+import { evaluateChains } from '../../../src/adapters/firewall/verdict.ts'
 import type { Packet } from '../../../src/core/paths/explain/lookup.ts'
 import { addressOf } from '../../cli/fake-agent.ts'
 
@@ -226,12 +226,12 @@ describe('iptables', () => {
       ...jumps,
       'COMMIT',
     ]
-    assert.equal(judge(parseSaved(text.join('\n')), packet).verdict, 'unknown')
+    assert.equal(evaluateChains(parseIptablesChains(text.join('\n')), packet).verdict, 'unknown')
   })
 
   for (const [what, of, text, verdict, by] of cases) {
     test(`${what}: ${verdict}`, () => {
-      const found = judge(parseSaved(text), of)
+      const found = evaluateChains(parseIptablesChains(text), of)
       assert.equal(found.verdict, verdict, found.by)
       assert.match(found.by, by)
     })
@@ -251,7 +251,7 @@ describe('nft', () => {
       ],
     })
   const verdict = (...rules: readonly (readonly object[])[]) =>
-    judge(tableIn(listed(...rules), new Set()).bases, packet)
+    evaluateChains(parseNftTable(listed(...rules), new Set()).bases, packet)
 
   test('names the rule that drops', () => {
     const inside = match(saddr, { prefix: { addr: '172.16.0.0', len: 12 } })
@@ -302,7 +302,7 @@ describe('nft', () => {
     assert.equal(verdict(...base, reject).verdict, 'drop')
     const zone = [match({ meta: { key: 'iifname' } }, 'starling0'), { accept: null }]
     assert.equal(verdict(...base, zone, reject).verdict, 'pass')
-    const { by } = judge(tableIn(listed(...base, reject), new Set()).bases, reply)
+    const { by } = evaluateChains(parseNftTable(listed(...base, reject), new Set()).bases, reply)
     assert.equal(by, 'nft inet t f: state { established, related } accept')
   })
 
@@ -319,7 +319,7 @@ describe('nft', () => {
     ]
     const text = JSON.stringify({ nftables: chains.map((each) => ({ chain: each })) })
     const found = (reported: readonly string[]) =>
-      basesIn(text, 4, new Set(reported)).map(({ table, name }) => `${table} ${name}`)
+      parseBaseChains(text, 4, new Set(reported)).map(({ table, name }) => `${table} ${name}`)
     assert.deepEqual(found(['ip filter']), ['t f', 't late', 'filter forward', 'filter FORWARD'])
     assert.equal(found(['ip6 filter']).length, 5)
   })

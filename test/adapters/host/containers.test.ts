@@ -8,7 +8,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { hostContainers } from '../../../src/adapters/host/containers.ts'
-import type { ContainerAnswer, ContainerQuestion } from '../../../src/core/addresses/lease.ts'
+import type {
+  ContainerLivenessQuery,
+  ContainerLivenessResult,
+} from '../../../src/core/addresses/lease.ts'
 import { parseAddress } from '../../../src/core/ip/address.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
@@ -232,13 +235,13 @@ async function end(child: ChildProcess): Promise<void> {
 
 const address = parseAddress('172.16.8.20')
 
-function questionOf(path: string): ContainerQuestion {
+function questionOf(path: string): ContainerLivenessQuery {
   assert.ok(address)
   const { dev, ino } = statSync(path)
   return { address, path, inode: `${dev}:${ino}` }
 }
 
-async function inspect(question: ContainerQuestion): Promise<ContainerAnswer> {
+async function inspect(question: ContainerLivenessQuery): Promise<ContainerLivenessResult> {
   const [answer] = await hostContainers.inspect([question])
   assert.ok(answer)
   return answer
@@ -248,8 +251,8 @@ async function inspect(question: ContainerQuestion): Promise<ContainerAnswer> {
 function inspectWithout(
   first: string,
   second: string,
-  question: ContainerQuestion,
-): ContainerAnswer {
+  question: ContainerLivenessQuery,
+): ContainerLivenessResult {
   const { path, inode } = question
   const program = `import { hostContainers } from ${JSON.stringify(module)}
     const asked = ${JSON.stringify([{ path, inode }])}

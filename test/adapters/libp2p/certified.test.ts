@@ -2,16 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Credentials } from '../../../src/adapters/libp2p/certified.ts'
-import { ascendingKeys, gossipReady, node } from './cluster.ts'
+import type { HandshakeCredentials } from '../../../src/adapters/libp2p/certified.ts'
+import { ascendingKeys, startTestNode, waitForGossip } from './cluster.ts'
 
 const pass = new Uint8Array([1, 2, 3])
 
 const credentials = (
   own: Uint8Array | undefined,
   required: boolean,
-  more: Partial<Credentials> = {},
-): { credentials: Credentials } => ({
+  more: Partial<HandshakeCredentials> = {},
+): { credentials: HandshakeCredentials } => ({
   credentials: {
     required,
     own: () => own,
@@ -28,13 +28,13 @@ const [low, high] = ascendingKeys(2) as [
 
 describe('a node that needs certificates', () => {
   it('connects to a node that has one, and both exchange records', async (t) => {
-    const b = await node(t, high, credentials(pass, true))
-    const a = await node(t, low, {
+    const b = await startTestNode(t, high, credentials(pass, true))
+    const a = await startTestNode(t, low, {
       ...credentials(pass, true),
       seeds: [`127.0.0.1:${b.port}`],
     })
     await Promise.all([a.connected(b), b.connected(a)])
-    await gossipReady(a, b)
+    await waitForGossip(a, b)
     for (const each of [a, b]) assert.deepEqual(each.of('peer-connected')[0]?.certificate, pass)
   })
 
@@ -43,8 +43,8 @@ describe('a node that needs certificates', () => {
     ['that it comes to', true],
   ] as const) {
     it(`connects to one ${who}, and needs none itself if the other has one`, async (t) => {
-      const b = await node(t, high, credentials(pass, !dials))
-      const a = await node(t, low, {
+      const b = await startTestNode(t, high, credentials(pass, !dials))
+      const a = await startTestNode(t, low, {
         ...credentials(pass, dials),
         seeds: [`127.0.0.1:${b.port}`],
       })
@@ -53,8 +53,8 @@ describe('a node that needs certificates', () => {
   }
 
   it('refuses a node without one, says why, and exchanges nothing', async (t) => {
-    const b = await node(t, high, credentials(pass, true))
-    const a = await node(t, low, {
+    const b = await startTestNode(t, high, credentials(pass, true))
+    const a = await startTestNode(t, low, {
       ...credentials(undefined, false),
       seeds: [`127.0.0.1:${b.port}`],
     })
@@ -68,16 +68,16 @@ describe('a node that needs certificates', () => {
   })
 
   it('refuses a node that does not know certificates', async (t) => {
-    const b = await node(t, high, credentials(pass, true))
-    const a = await node(t, low, { seeds: [`127.0.0.1:${b.port}`] })
+    const b = await startTestNode(t, high, credentials(pass, true))
+    const a = await startTestNode(t, low, { seeds: [`127.0.0.1:${b.port}`] })
     await a.event('problem-reported')
     assert.deepEqual([...a.of('peer-connected'), ...b.of('peer-connected')], [])
   })
 
   it('accepts a node that gets its certificate later', async (t) => {
     let own: Uint8Array | undefined
-    const b = await node(t, high, credentials(pass, true))
-    const a = await node(t, low, {
+    const b = await startTestNode(t, high, credentials(pass, true))
+    const a = await startTestNode(t, low, {
       ...credentials(undefined, true, { own: () => own }),
       seeds: [`127.0.0.1:${b.port}`],
     })
@@ -89,8 +89,8 @@ describe('a node that needs certificates', () => {
   it('disconnects a node that is no longer admitted', async (t) => {
     let admits = true
     const refusal = () => (admits ? undefined : 'the operator revoked it')
-    const b = await node(t, high, credentials(pass, true, { refusal }))
-    const a = await node(t, low, {
+    const b = await startTestNode(t, high, credentials(pass, true, { refusal }))
+    const a = await startTestNode(t, low, {
       ...credentials(pass, true),
       seeds: [`127.0.0.1:${b.port}`],
     })

@@ -3,12 +3,12 @@
 import type { TestContext } from 'node:test'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import { libp2pTransport } from '../../../src/adapters/libp2p/transport.ts'
-import type { Verdict, WantedPeer } from '../../../src/core/effect.ts'
+import type { GossipVerdict, WantedPeer } from '../../../src/core/effect.ts'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
 import { systemClock } from '../../../src/ports/system-clock.ts'
-import { noTraffic } from '../../../src/ports/traffic.ts'
+import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
-import { type KeyPair, keyPairFromSeed, sealer } from '../../../src/wire/signature.ts'
+import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../../src/wire/signature.ts'
 import { prefixOf } from '../../core/specimens.ts'
 import { freePort } from '../free-port.ts'
 
@@ -29,9 +29,9 @@ export class TestNode {
   readonly port: number
   readonly events: TransportEvent[] = []
   readonly transport: Transport
-  readonly traffic = noTraffic()
+  readonly traffic = emptyTrafficCounters()
   /** Validates incoming gossip, in place of the core. */
-  judge: (event: EventOf<'gossip-received'>) => Verdict | undefined = () => 'accept'
+  validateGossip: (event: EventOf<'gossip-received'>) => GossipVerdict | undefined = () => 'accept'
   readonly #waiting = new Set<() => void>()
 
   constructor(keys: KeyPair, port: number, options: Partial<Libp2pOptions> = {}) {
@@ -71,8 +71,8 @@ export class TestNode {
     await this.transport.start((event) => {
       this.events.push(event)
       if (event.type === 'gossip-received') {
-        const verdict = this.judge(event)
-        if (verdict) this.transport.judge(event.id, verdict)
+        const verdict = this.validateGossip(event)
+        if (verdict) this.transport.reportVerdict(event.id, verdict)
       }
       for (const check of this.#waiting) check()
     })
@@ -126,12 +126,12 @@ export class TestNode {
   }
 
   entry(seqno: number, name = 'node'): Entry {
-    return sealer(this.keys)(recordOf(this.id, seqno, name))
+    return createEntrySigner(this.keys)(recordOf(this.id, seqno, name))
   }
 }
 
 /** Starts a node, which stops at the end of the test, whatever its outcome. */
-export async function node(
+export async function startTestNode(
   t: TestContext,
   keys: KeyPair,
   options: Partial<Libp2pOptions> = {},
@@ -145,7 +145,7 @@ export async function node(
  * Publishes new entries until each of `others` has received one. This is needed because gossipsub starts to use a
  * connection only a moment after it opens.
  */
-export async function gossipReady(from: TestNode, ...others: TestNode[]): Promise<void> {
+export async function waitForGossip(from: TestNode, ...others: TestNode[]): Promise<void> {
   let seqno = 1_000_000
   const reached = (other: TestNode) =>
     other

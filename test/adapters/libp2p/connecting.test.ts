@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, gossipReady, node } from './cluster.ts'
+import { ascendingKeys, startTestNode, waitForGossip } from './cluster.ts'
 
 test('a node finds another through its seed, and each is told once', async (t) => {
   const [low, high] = ascendingKeys(2)
-  const a = await node(t, low!)
-  const b = await node(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   const [atA, atB] = await Promise.all([a.connected(b), b.connected(a)])
   assert.equal(atB.address, `127.0.0.1:${a.port}`)
   assert.match(atA.address, /^127\.0\.0\.1:[0-9]+$/)
@@ -16,9 +16,9 @@ test('a node finds another through its seed, and each is told once', async (t) =
 
 test('the lower of two wanted peers dials, whichever asks', async (t) => {
   const [low, middle, high] = ascendingKeys(3)
-  const b = await node(t, middle!)
-  const a = await node(t, low!, { seeds: [`127.0.0.1:${b.port}`] })
-  const c = await node(t, high!, { seeds: [`127.0.0.1:${b.port}`] })
+  const b = await startTestNode(t, middle!)
+  const a = await startTestNode(t, low!, { seeds: [`127.0.0.1:${b.port}`] })
+  const c = await startTestNode(t, high!, { seeds: [`127.0.0.1:${b.port}`] })
   await Promise.all([a.connected(b), c.connected(b)])
   assert.equal(c.of('peer-connected').length, 1)
   c.transport.connect([a.wanted])
@@ -30,9 +30,9 @@ test('the lower of two wanted peers dials, whichever asks', async (t) => {
 
 test('a wanted peer must have the wanted identity', async (t) => {
   const [low, middle, high] = ascendingKeys(3)
-  const a = await node(t, low!)
-  const b = await node(t, middle!)
-  const c = await node(t, high!)
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, middle!)
+  const c = await startTestNode(t, high!)
   a.transport.connect([{ ...c.wanted, addresses: b.wanted.addresses }])
   a.transport.connect([
     { ...c.wanted, addresses: [...b.wanted.addresses, '/nonsense', ...c.wanted.addresses] },
@@ -48,11 +48,11 @@ test("two nodes that are each other's seeds and start together connect once", as
   const [low, high] = ascendingKeys(2)
   const ports = [await freePort(), await freePort()]
   const [a, b] = await Promise.all([
-    node(t, low!, { port: ports[0]!, seeds: [`127.0.0.1:${ports[1]}`] }),
-    node(t, high!, { port: ports[1]!, seeds: [`127.0.0.1:${ports[0]}`] }),
+    startTestNode(t, low!, { port: ports[0]!, seeds: [`127.0.0.1:${ports[1]}`] }),
+    startTestNode(t, high!, { port: ports[1]!, seeds: [`127.0.0.1:${ports[0]}`] }),
   ])
   await Promise.all([a.connected(b), b.connected(a)])
-  await Promise.all([gossipReady(a, b), gossipReady(b, a)])
+  await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
   assert.equal(a.of('peer-connected').length, 1)
   assert.equal(b.of('peer-connected').length, 1)
   assert.deepEqual([...a.of('peer-disconnected'), ...b.of('peer-disconnected')], [])
@@ -61,9 +61,9 @@ test("two nodes that are each other's seeds and start together connect once", as
 test("a seed's name that stands for many hosts connects to all of them", async (t) => {
   const port = await freePort()
   const [low, middle, high] = ascendingKeys(3)
-  const a = await node(t, low!, { port, listen: ['127.0.0.2'] })
-  const b = await node(t, middle!, { port, listen: ['127.0.0.3'] })
-  const c = await node(t, high!, {
+  const a = await startTestNode(t, low!, { port, listen: ['127.0.0.2'] })
+  const b = await startTestNode(t, middle!, { port, listen: ['127.0.0.3'] })
+  const c = await startTestNode(t, high!, {
     port,
     seeds: [`hosts:${port}`],
     lookUp: async () => ['127.0.0.2', '127.0.0.3', '127.0.0.4'],
@@ -73,35 +73,35 @@ test("a seed's name that stands for many hosts connects to all of them", async (
 
 test('a peer that stops and returns on its port is redialled', async (t) => {
   const [low, high] = ascendingKeys(2)
-  const a = await node(t, low!)
-  const b = await node(t, high!)
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, high!)
   a.transport.connect([b.wanted])
   await a.connected(b)
   await b.transport.stop()
   await a.disconnected(b)
-  const again = await node(t, high!, { port: b.port })
+  const again = await startTestNode(t, high!, { port: b.port })
   await a.connected(again, 2)
   await again.connected(a)
-  await gossipReady(again, a)
+  await waitForGossip(again, a)
   assert.equal(a.of('peer-disconnected').length, 1)
 })
 
 test('a seed that stops and returns on its port is redialled by the higher node too', async (t) => {
   const [low, high] = ascendingKeys(2)
-  const a = await node(t, low!)
-  const b = await node(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   await b.connected(a)
   await a.transport.stop()
   await b.disconnected(a)
-  const again = await node(t, low!, { port: a.port })
+  const again = await startTestNode(t, low!, { port: a.port })
   await Promise.all([b.connected(again, 2), again.connected(b)])
 })
 
 test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
   const [own, seedKeys, otherKeys] = ascendingKeys(3)
   const port = await freePort()
-  const other = await node(t, otherKeys!)
-  const a = await node(t, own!, {
+  const other = await startTestNode(t, otherKeys!)
+  const a = await startTestNode(t, own!, {
     seeds: [`127.0.0.1:${port}`],
     hasMember: () => true,
     memberAt: (address) => (address === `/ip4/127.0.0.1/tcp/${port}` ? seedKeys?.id : undefined),
@@ -113,10 +113,10 @@ test('a seed that is known as a member is left to its watchers once another peer
 
 test('sixteen nodes on one address form a full mesh that gossip reaches', async (t) => {
   const keys = ascendingKeys(16)
-  const first = await node(t, keys[0]!)
+  const first = await startTestNode(t, keys[0]!)
   const nodes = [first]
   for (const pair of keys.slice(1)) {
-    nodes.push(await node(t, pair, { seeds: [`127.0.0.1:${first.port}`] }))
+    nodes.push(await startTestNode(t, pair, { seeds: [`127.0.0.1:${first.port}`] }))
   }
   for (const each of nodes) each.transport.connect(nodes.map(({ wanted }) => wanted))
   await Promise.all(
@@ -124,6 +124,6 @@ test('sixteen nodes on one address form a full mesh that gossip reaches', async 
       each.until(() => each.of('peer-connected').length === 15, 'fifteen connected peers'),
     ),
   )
-  await gossipReady(nodes[7]!, ...nodes.filter((each) => each !== nodes[7]))
+  await waitForGossip(nodes[7]!, ...nodes.filter((each) => each !== nodes[7]))
   for (const each of nodes) assert.deepEqual(each.of('peer-disconnected'), [])
 })

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Connection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { type DialHost, Dialler } from '../../../src/adapters/libp2p/dial.ts'
+import { Dialler, type DiallerDeps } from '../../../src/adapters/libp2p/dial.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { FakeClock } from './fake-clock.ts'
 
@@ -15,7 +15,7 @@ const at = (port: number) => [multiaddr(`/ip4/127.0.0.1/tcp/${port}`)]
 function world() {
   const clock = new FakeClock()
   const dials: { begin(): void; accept(): void; finish(): void; signal?: AbortSignal }[] = []
-  const dial: DialHost['dial'] = (_addresses, { onProgress, signal }) =>
+  const dial: DiallerDeps['dial'] = (_addresses, { onProgress, signal }) =>
     new Promise((resolve, reject) => {
       signal?.addEventListener('abort', () => reject(signal.reason))
       dials.push({

@@ -5,8 +5,8 @@ import { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { Accounts, allowances } from '../../../src/adapters/libp2p/accounts.ts'
-import { addressKey, Gate, gateLimits } from '../../../src/adapters/libp2p/gate.ts'
+import { PeerAccounts, peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
+import { addressKey, ConnectionGate, gateLimits } from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodeOf, recordOf } from '../../core/specimens.ts'
@@ -34,14 +34,14 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
   const clock = new FakeClock()
   const knows = (node: NodeId) => known.includes(node)
   const reports: ProblemReport[] = []
-  const accounts = new Accounts({
+  const accounts = new PeerAccounts({
     clock,
     knows,
     joins: () => phase.joins,
     nodesMax,
     report: (report) => reports.push(report),
   })
-  const gate = new Gate({ clock, accounts, knows })
+  const gate = new ConnectionGate({ clock, accounts, knows })
   const knock = (ip: string) => {
     const connection = new FakeConnection(ip)
     const denied = gate.denyInboundConnection(connection as unknown as MultiaddrConnection)
@@ -152,13 +152,13 @@ test('strangers from one address are limited, the newest lose, and a known node 
 test('more forgeries than an accident explains block a node for a minute, but not a known node at its address', async () => {
   const { clock, accounts, knock, enter } = world(['known'])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
-  for (let index = 0; index < allowances.forgeries.burst; index += 1) account.noteForgery()
+  for (let index = 0; index < peerRateLimits.forgeries.burst; index += 1) account.noteForgery()
   assert.equal(account.isBanned, false)
   account.noteForgery()
   assert.equal(enter(knock('10.0.1.9'), 'p'), false)
   assert.equal(enter(knock('10.0.1.9'), 'another'), false)
   assert.equal(enter(knock('10.0.1.9'), 'known'), true)
-  await clock.advance(allowances.banMs)
+  await clock.advance(peerRateLimits.banMs)
   assert.equal(enter(knock('10.0.1.9'), 'p'), true)
 })
 
@@ -167,7 +167,7 @@ test('unknown identities per minute are limited, and known ones do not count', a
   const { clock, accounts } = world([known.id])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
   const stranger = recordOf(nodeOf(2))
-  for (let index = 0; index < allowances.identities.burst; index += 1) {
+  for (let index = 0; index < peerRateLimits.identities.burst; index += 1) {
     assert.ok(account.mayCheck(stranger, 1))
   }
   assert.equal(account.mayCheck(stranger, 1), false)
@@ -185,16 +185,16 @@ test('while a node joins, peers may introduce a whole cluster, and later only a 
     )
   assert.ok(brings('10.0.1.9', nodesMax, 1))
   assert.ok(brings('10.0.1.9', 4 * nodesMax, 2))
-  assert.equal(brings('10.0.1.9', allowances.identities.burst + 1, 1), false)
+  assert.equal(brings('10.0.1.9', peerRateLimits.identities.burst + 1, 1), false)
   phase.joins = false
-  assert.equal(brings('10.0.1.10', allowances.identities.burst + 1, 1), false)
+  assert.equal(brings('10.0.1.10', peerRateLimits.identities.burst + 1, 1), false)
 })
 
 test('signature checks per minute are limited, for known nodes too', async () => {
   const known = nodeOf(1)
   const { clock, accounts } = world([known.id])
   const account = accounts.of(known.id, '10.0.1.9')
-  for (let index = 0; index < allowances.checks.burst; index += 1) {
+  for (let index = 0; index < peerRateLimits.checks.burst; index += 1) {
     assert.ok(account.mayCheck(recordOf(known), 1))
   }
   assert.equal(account.mayCheck(recordOf(known), 1), false)
@@ -205,12 +205,12 @@ test('signature checks per minute are limited, for known nodes too', async () =>
 test('certificates and revocations count towards the limit on entries', async () => {
   const { accounts, clock } = world(['peer'])
   const account = accounts.of('peer' as NodeId, '10.0.1.9')
-  const { burst, perMinute } = allowances.checks
-  assert.ok(account.mayBringSigned(burst - 1))
-  assert.ok(!account.mayBringSigned(2))
-  assert.ok(account.mayBringSigned(1))
+  const { burst, perMinute } = peerRateLimits.checks
+  assert.ok(account.mayCheckCredentials(burst - 1))
+  assert.ok(!account.mayCheckCredentials(2))
+  assert.ok(account.mayCheckCredentials(1))
   await clock.advance(60_000)
-  assert.ok(account.mayBringSigned(perMinute))
+  assert.ok(account.mayCheckCredentials(perMinute))
 })
 
 test('addresses of one IPv6 host count together, IPv4 addresses separately', () => {
@@ -225,7 +225,7 @@ test('a peer that sends too much is reported once, with its address, until a qui
   const { clock, accounts, reports } = world(['known'])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
   const flood = () => {
-    for (let index = 0; index <= allowances.forgeries.burst; index += 1) account.noteForgery()
+    for (let index = 0; index <= peerRateLimits.forgeries.burst; index += 1) account.noteForgery()
   }
   flood()
   flood()
@@ -237,14 +237,14 @@ test('a peer that sends too much is reported once, with its address, until a qui
   assert.equal(reports.length, 1)
   await clock.advance(60_000)
   assert.deepEqual(reports[1], { ...reported, reason: '', active: false })
-  assert.ok(!accounts.of('known' as NodeId, '10.0.1.10').mayBringSigned(100_000))
+  assert.ok(!accounts.of('known' as NodeId, '10.0.1.10').mayCheckCredentials(100_000))
   assert.equal(reports[2]?.subject, 'known at 10.0.1.10')
 })
 
 test('strangers from many addresses fill no list', () => {
   const { accounts, reports } = world()
   for (let index = 0; index < 100; index += 1) {
-    accounts.of('p' as NodeId, `10.0.2.${index}`).mayBringSigned(100_000)
+    accounts.of('p' as NodeId, `10.0.2.${index}`).mayCheckCredentials(100_000)
   }
   assert.equal(reports.length, 16)
 })

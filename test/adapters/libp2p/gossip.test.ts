@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/wire/body.ts'
-import { ascendingKeys, gossipReady, keysOf, node, type TestNode } from './cluster.ts'
-import { stranger } from './stranger.ts'
+import { ascendingKeys, keysOf, startTestNode, type TestNode, waitForGossip } from './cluster.ts'
+import { connectRoguePeer } from './stranger.ts'
 
 async function line(t: import('node:test').TestContext): Promise<[TestNode, TestNode, TestNode]> {
   const [first, second, third] = ascendingKeys(3)
-  const a = await node(t, first!)
-  const b = await node(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
-  const c = await node(t, third!, { seeds: [`127.0.0.1:${b.port}`] })
-  await gossipReady(a, b, c)
+  const a = await startTestNode(t, first!)
+  const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
+  const c = await startTestNode(t, third!, { seeds: [`127.0.0.1:${b.port}`] })
+  await waitForGossip(a, b, c)
   return [a, b, c]
 }
 
@@ -23,7 +23,7 @@ const seqnosOf = (each: TestNode, origin: TestNode): number[] =>
 test('only entries that the core accepted are forwarded', async (t) => {
   const [a, b, c] = await line(t)
   const verdicts = { 1: 'reject', 2: 'ignore', 3: 'accept', 4: 'reject', 5: 'accept' } as const
-  b.judge = ({ entry }) => verdicts[entry.body.version.seqno as 1] ?? 'accept'
+  b.validateGossip = ({ entry }) => verdicts[entry.body.version.seqno as 1] ?? 'accept'
   for (const seqno of [1, 2, 3, 4, 5]) a.transport.publish(a.entry(seqno))
   await c.until(() => seqnosOf(c, a).includes(5), 'the last entry')
   assert.deepEqual(seqnosOf(b, a), [1, 2, 3, 4, 5])
@@ -32,7 +32,7 @@ test('only entries that the core accepted are forwarded', async (t) => {
 
 test('an entry is forwarded when its verdict comes late', async (t) => {
   const [a, b, c] = await line(t)
-  b.judge = () => undefined
+  b.validateGossip = () => undefined
   a.transport.publish(a.entry(1))
   const { id, from } = await b.event(
     'gossip-received',
@@ -40,10 +40,10 @@ test('an entry is forwarded when its verdict comes late', async (t) => {
   )
   assert.equal(from, a.id)
   assert.deepEqual(seqnosOf(c, a), [])
-  b.transport.judge(id, 'accept')
+  b.transport.reportVerdict(id, 'accept')
   await c.until(() => seqnosOf(c, a).includes(1), 'the entry')
-  b.transport.judge(id, 'reject')
-  b.transport.judge(123_456_789, 'accept')
+  b.transport.reportVerdict(id, 'reject')
+  b.transport.reportVerdict(123_456_789, 'accept')
 })
 
 test("an entry arrives as it was sent, with its sender's signature", async (t) => {
@@ -56,10 +56,10 @@ test("an entry arrives as it was sent, with its sender's signature", async (t) =
 })
 
 test('malformed bytes and forged entries never reach the core, and close no connection', async (t) => {
-  const a = await node(t, keysOf(0))
-  const bad = await stranger(t, keysOf(1), a)
+  const a = await startTestNode(t, keysOf(0))
+  const bad = await connectRoguePeer(t, keysOf(1), a)
   await a.connected(bad)
-  await gossipReady(bad, a)
+  await waitForGossip(bad, a)
   const envelope = decodeEnvelope(bad.entry(1).envelope)
   const forged = encodeEnvelope({ ...envelope, publicKey: keysOf(2).publicKey })
   const torn = bad.entry(2).envelope.subarray(0, 100)
@@ -74,12 +74,12 @@ test('malformed bytes and forged entries never reach the core, and close no conn
 })
 
 test('a suspended peer does not delay gossip with others', async (t) => {
-  const a = await node(t, keysOf(0))
-  const suspended = await stranger(t, keysOf(1), a, 'mute')
+  const a = await startTestNode(t, keysOf(0))
+  const suspended = await connectRoguePeer(t, keysOf(1), a, 'mute')
   const { unanswered } = suspended
   await suspended.incoming
-  const b = await node(t, keysOf(2), { seeds: [`127.0.0.1:${a.port}`] })
-  await gossipReady(a, b)
+  const b = await startTestNode(t, keysOf(2), { seeds: [`127.0.0.1:${a.port}`] })
+  await waitForGossip(a, b)
   assert.ok(unanswered.length > 0, 'a speaks to the suspended one')
   assert.ok(
     unanswered.every(({ status }) => status === 'open'),
@@ -88,8 +88,8 @@ test('a suspended peer does not delay gossip with others', async (t) => {
 })
 
 test('a record reaches a peer that gossip does not reach yet, and no other peer twice', async (t) => {
-  const a = await node(t, keysOf(0))
-  const b = await node(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
+  const a = await startTestNode(t, keysOf(0))
+  const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
   const deltas = () =>
     a
       .of('sync-received')
@@ -101,7 +101,7 @@ test('a record reaches a peer that gossip does not reach yet, and no other peer 
   await a.until(() => deltas().length + seqnosOf(a, b).length > 0, 'the first record')
   assert.ok(deltas().every(({ seqno, last }) => seqno === 1 && !last))
 
-  await Promise.all([gossipReady(a, b), gossipReady(b, a)])
+  await Promise.all([waitForGossip(a, b), waitForGossip(b, a)])
   const { messages } = b.traffic.sync.sent.delta
   b.transport.publish(b.entry(2))
   await a.until(() => seqnosOf(a, b).includes(2), 'the second record')
@@ -109,24 +109,24 @@ test('a record reaches a peer that gossip does not reach yet, and no other peer 
 })
 
 test('publishing without connections is silent', async (t) => {
-  const a = await node(t, keysOf(0))
+  const a = await startTestNode(t, keysOf(0))
   a.transport.publish(a.entry(1))
   a.transport.publish(a.entry(1))
-  const b = await node(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
-  await gossipReady(a, b)
+  const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
+  await waitForGossip(a, b)
   assert.deepEqual(seqnosOf(b, a), [])
 })
 
 test('sent and received messages are counted, whatever happens to them', async (t) => {
   const [first, second] = ascendingKeys(2)
-  const a = await node(t, first!)
-  const b = await node(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
-  await gossipReady(a, b)
+  const a = await startTestNode(t, first!)
+  const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
+  await waitForGossip(a, b)
   const verdicts = { ...b.traffic.verdicts }
   const { sent } = a.traffic.gossip
   const { received } = b.traffic.gossip
   const before = { sent: { ...sent }, received: { ...received } }
-  b.judge = ({ entry }) => (entry.body.version.seqno === 1 ? 'accept' : 'reject')
+  b.validateGossip = ({ entry }) => (entry.body.version.seqno === 1 ? 'accept' : 'reject')
   const entries = [a.entry(1), a.entry(2)]
   for (const entry of entries) a.transport.publish(entry)
   await b.until(() => seqnosOf(b, a).length === 2, 'both')

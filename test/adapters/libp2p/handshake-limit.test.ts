@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
-import { HandshakeLimit } from '../../../src/adapters/libp2p/handshake-limit.ts'
+import { AdaptiveHandshakeTimeout } from '../../../src/adapters/libp2p/handshake-limit.ts'
 import { FakeClock } from './fake-clock.ts'
 
 test('the limit grows while the process stays starved, and returns after 30 s of calm', async () => {
   const clock = new FakeClock()
   const connectionManager = { addressDialTimeout: 5_000, inboundUpgradeTimeout: 5_000 }
   const node = await createLibp2p({ start: false, transports: [tcp()], connectionManager })
-  const limit = new HandshakeLimit(clock, node)
+  const limit = new AdaptiveHandshakeTimeout(clock, node)
   const { upgrader, connectionManager: manager } = Reflect.get(node, 'components')
   const assertLimit = (ms: number) =>
     assert.deepEqual(

@@ -5,15 +5,15 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
 import { until } from '../../../simulations/lab/poll.ts'
-import { Accounts } from '../../../src/adapters/libp2p/accounts.ts'
+import { PeerAccounts } from '../../../src/adapters/libp2p/accounts.ts'
 import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
-import { Links } from '../../../src/adapters/libp2p/links.ts'
-import { encodeBeat } from '../../../src/adapters/libp2p/sync-stream.ts'
+import { PeerLinks } from '../../../src/adapters/libp2p/links.ts'
+import { encodeHeartbeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { noTraffic } from '../../../src/ports/traffic.ts'
+import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { TransportEvent } from '../../../src/ports/transport.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
-import { Verified } from '../../../src/wire/verified.ts'
+import { VerifiedEntryCache } from '../../../src/wire/verified.ts'
 import { FakeClock } from './fake-clock.ts'
 
 const peer = 'peer' as NodeId
@@ -21,7 +21,7 @@ const peer = 'peer' as NodeId
 /** Returns a stream on which the answer to a heartbeat arrives. */
 async function pong(): Promise<Stream> {
   const [near, far] = await streamPair()
-  await lpStream(far).write(encodeBeat({ asks: false, root: '0'.repeat(16) }))
+  await lpStream(far).write(encodeHeartbeat({ asks: false, root: '0'.repeat(16) }))
   return near
 }
 
@@ -30,7 +30,7 @@ function world(gossips = () => true) {
   const clock = new FakeClock()
   const seen: string[] = []
   const lost: number[] = []
-  const accounts = new Accounts({
+  const accounts = new PeerAccounts({
     clock,
     knows: () => true,
     joins: () => false,
@@ -38,19 +38,19 @@ function world(gossips = () => true) {
     report: () => undefined,
   })
   const inbox = new Inbox(clock)
-  const links = new Links({
+  const links = new PeerLinks({
     inbox,
     joins: () => false,
     clock,
     watchMs: 1_000,
     syncProtocol: '/sync',
-    verified: new Verified(),
+    verified: new VerifiedEntryCache(),
     deliver: (event: TransportEvent) => void seen.push(event.type),
     lost: (_peer, livedMs) => void lost.push(livedMs),
     recovered: () => void seen.push('recovered'),
     gossips,
     account: () => accounts.of(peer, ''),
-    traffic: noTraffic(),
+    traffic: emptyTrafficCounters(),
   })
   links.start()
   const connect = (id = peer) => {

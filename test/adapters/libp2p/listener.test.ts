@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { listeningTransport } from '../../../src/adapters/libp2p/listener.ts'
+import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listener.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { nodeOf, recordOf } from '../../core/specimens.ts'
@@ -22,7 +22,7 @@ function listening() {
     },
     goOnline: () => undefined,
     publish: () => sent.push('publish'),
-    judge: () => sent.push('judge'),
+    reportVerdict: () => sent.push('judge'),
     send: (_peer, message) => sent.push(JSON.stringify(message)),
     digest: () => sent.push('digest'),
     connect: () => sent.push('connect'),
@@ -34,7 +34,7 @@ function listening() {
       sent.push('stop')
     },
   }
-  const transport = listeningTransport(inner, self.id)
+  const transport = createListenOnlyTransport(inner, self.id)
   void transport.start((event) => received.push(event))
   const send = (message: SyncMessage) => deliver({ type: 'sync-received', peer: other.id, message })
   return { transport, sent, received, send }

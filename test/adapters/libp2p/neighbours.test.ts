@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { prefixOf } from '../../core/specimens.ts'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, node } from './cluster.ts'
+import { ascendingKeys, startTestNode } from './cluster.ts'
 
 const [first, second] = ascendingKeys(2) as [never, never]
 const address = '127.0.0.1'
@@ -12,21 +12,21 @@ const address = '127.0.0.1'
 describe('a neighbour', () => {
   it('is dialled until it is connected', async (t) => {
     const port = await freePort()
-    const one = await node(t, first)
+    const one = await startTestNode(t, first)
     one.transport.seek([{ address, port }])
     const { report } = await one.event('problem-reported')
     assert.deepEqual(
       [report.code, report.subject, report.heard],
       ['seed-unreachable', `127.0.0.1:${port} (heard on the LAN)`, true],
     )
-    const other = await node(t, second, { port })
+    const other = await startTestNode(t, second, { port })
     await one.connected(other)
     await one.event('problem-reported', (event) => !event.report.active)
   })
 
   it('outside dialNetworks is not dialled', async (t) => {
-    const other = await node(t, second)
-    const one = await node(t, first, { dialNetworks: [prefixOf('10.0.0.0/8')] })
+    const other = await startTestNode(t, second)
+    const one = await startTestNode(t, first, { dialNetworks: [prefixOf('10.0.0.0/8')] })
     one.transport.seek([{ address, port: other.port }])
     const { report } = await one.event('problem-reported')
     assert.equal(report.code, 'dial-forbidden')
@@ -34,8 +34,10 @@ describe('a neighbour', () => {
   })
 
   it('with another key is reported until nobody announces it any more', async (t) => {
-    const other = await node(t, second, { clusterKeys: () => [new Uint8Array(32).fill(1)] })
-    const one = await node(t, first, { clusterKeys: () => [new Uint8Array(32).fill(2)] })
+    const other = await startTestNode(t, second, {
+      clusterKeys: () => [new Uint8Array(32).fill(1)],
+    })
+    const one = await startTestNode(t, first, { clusterKeys: () => [new Uint8Array(32).fill(2)] })
     one.transport.seek([{ address, port: other.port }])
     const { report } = await one.event('problem-reported', (event) => event.report.active)
     assert.deepEqual([report.code, report.heard], ['handshake-failed', true])

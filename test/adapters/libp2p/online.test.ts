@@ -4,12 +4,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ascendingKeys, keysOf, node } from './cluster.ts'
+import { ascendingKeys, keysOf, startTestNode } from './cluster.ts'
 
 test('a node that looks for its own identity elsewhere finds it, and is noticed there', async (t) => {
-  const original = await node(t, keysOf(1))
-  const copy = await node(t, keysOf(1))
-  const stranger = await node(t, keysOf(2))
+  const original = await startTestNode(t, keysOf(1))
+  const copy = await startTestNode(t, keysOf(1))
+  const stranger = await startTestNode(t, keysOf(2))
   const probe = (addresses: readonly string[]) => copy.transport.probe(copy.id, addresses)
   probe(original.wanted.addresses)
   assert.deepEqual((await copy.event('peer-probed')).answer, { type: 'connected' })
@@ -25,8 +25,8 @@ test('a node that looks for its own identity elsewhere finds it, and is noticed 
 test('an offline node has no connections until it is online again', async (t) => {
   const [low, high] = ascendingKeys(2)
   assert.ok(low && high)
-  const a = await node(t, low)
-  const b = await node(t, high)
+  const a = await startTestNode(t, low)
+  const b = await startTestNode(t, high)
   a.transport.connect([b.wanted])
   await b.connected(a)
   b.transport.goOnline(false)

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { Outbox } from '../../../src/adapters/libp2p/sync-stream.ts'
+import { FrameSendQueue } from '../../../src/adapters/libp2p/sync-stream.ts'
 
 it('after a dropped delta it takes no other, because the last one says that the peer has them all', () => {
-  const outbox = new Outbox(assert.fail)
+  const outbox = new FrameSendQueue(assert.fail)
   let taken = 0
   while (outbox.pushDelta(new Uint8Array(50_000))) taken += 1
   assert.equal(taken, 20)

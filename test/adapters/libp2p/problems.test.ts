@@ -5,7 +5,7 @@ import type { ProblemReport } from '../../../src/core/event.ts'
 import { CodedError } from '../../../src/ports/thrown.ts'
 import { describe } from '../../product.ts'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, keysOf, node, TestNode } from './cluster.ts'
+import { ascendingKeys, keysOf, startTestNode, TestNode } from './cluster.ts'
 
 const keyA = new Uint8Array(32).fill(1)
 const keyB = new Uint8Array(32).fill(2)
@@ -23,9 +23,12 @@ suite('troubles', { concurrency: 8 }, () => {
     [keyA, undefined],
   ] as const) {
     test(`${keyNames.get(ours)} against ${keyNames.get(theirs)}: no peer, one trouble`, async (t) => {
-      const a = await node(t, keysOf(0), { clusterKeys: () => (theirs ? [theirs] : []) })
+      const a = await startTestNode(t, keysOf(0), { clusterKeys: () => (theirs ? [theirs] : []) })
       const seed = `127.0.0.1:${a.port}`
-      const b = await node(t, keysOf(1), { clusterKeys: () => (ours ? [ours] : []), seeds: [seed] })
+      const b = await startTestNode(t, keysOf(1), {
+        clusterKeys: () => (ours ? [ours] : []),
+        seeds: [seed],
+      })
       const { report } = await b.event('problem-reported')
       assert.equal(report.code, 'handshake-failed')
       assert.equal(report.subject, seed)
@@ -39,14 +42,17 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('nodes with one cluster key connect', async (t) => {
     const [low, high] = ascendingKeys(2)
-    const a = await node(t, low!, { clusterKeys: () => [keyA] })
-    const b = await node(t, high!, { clusterKeys: () => [keyA], seeds: [`127.0.0.1:${a.port}`] })
+    const a = await startTestNode(t, low!, { clusterKeys: () => [keyA] })
+    const b = await startTestNode(t, high!, {
+      clusterKeys: () => [keyA],
+      seeds: [`127.0.0.1:${a.port}`],
+    })
     await Promise.all([a.connected(b), b.connected(a)])
   })
 
   test('nodes of two clusters do not become peers', async (t) => {
-    const a = await node(t, keysOf(0), { cluster: 'one' })
-    const b = await node(t, keysOf(1), { cluster: 'two', seeds: [`127.0.0.1:${a.port}`] })
+    const a = await startTestNode(t, keysOf(0), { cluster: 'one' })
+    const b = await startTestNode(t, keysOf(1), { cluster: 'two', seeds: [`127.0.0.1:${a.port}`] })
     const isReported = ({ report }: { report: ProblemReport }) =>
       /another cluster/.test(report.reason)
     const { report } = await b.event('problem-reported', isReported)
@@ -58,12 +64,12 @@ suite('troubles', { concurrency: 8 }, () => {
     const [low, high] = ascendingKeys(2)
     const port = await freePort()
     const seed = `127.0.0.1:${port}`
-    const b = await node(t, high!, { seeds: [seed] })
+    const b = await startTestNode(t, high!, { seeds: [seed] })
     const { report } = await b.event('problem-reported')
     assert.equal(report.code, 'seed-unreachable')
     assert.equal(report.subject, seed)
     assert.match(report.reason, /refused/)
-    const a = await node(t, low!, { port })
+    const a = await startTestNode(t, low!, { port })
     await b.connected(a)
     const over = await b.event('problem-reported', () => true, 2)
     assert.deepEqual(over.report, { ...report, active: false })
@@ -71,9 +77,9 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test("a seed's name without addresses is reported, and looked up again until it has some", async (t) => {
     const [low, high] = ascendingKeys(2)
-    const a = await node(t, low!)
+    const a = await startTestNode(t, low!)
     let addresses: string[] | undefined
-    const b = await node(t, high!, {
+    const b = await startTestNode(t, high!, {
       seeds: [`nowhere:${a.port}`],
       lookUp: async () => {
         if (addresses) return addresses
@@ -97,7 +103,7 @@ suite('troubles', { concurrency: 8 }, () => {
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     t.after(() => server.close())
     const { port } = server.address() as AddressInfo
-    const a = await node(t, keysOf(0), { seeds: [`127.0.0.1:${port}`] })
+    const a = await startTestNode(t, keysOf(0), { seeds: [`127.0.0.1:${port}`] })
     await a.event('problem-reported', () => true, 2)
     const [long, failed] = a.of('problem-reported').map(({ report }) => report)
     assert.match(long?.reason ?? '', /has not answered the handshake yet/)
@@ -111,7 +117,7 @@ suite('troubles', { concurrency: 8 }, () => {
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       t.after(() => server.close())
       const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
-      const a = await node(t, keysOf(0), { seeds, clusterKeys: () => (key ? [key] : []) })
+      const a = await startTestNode(t, keysOf(0), { seeds, clusterKeys: () => (key ? [key] : []) })
       await a.event('problem-reported', () => true, 2)
       const notes = a.of('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)
@@ -125,13 +131,13 @@ suite('troubles', { concurrency: 8 }, () => {
   test('if all seeds are this node itself, that is reported once', async (t) => {
     const port = await freePort()
     // 127.0.0.1 is an address of this host. The node finds out that 127.0.0.2 leads to itself only by dialling it.
-    const a = await node(t, keysOf(0), {
+    const a = await startTestNode(t, keysOf(0), {
       port,
       listen: ['0.0.0.0'],
       seeds: [`127.0.0.1:${port}`, `127.0.0.2:${port}`],
     })
     await a.event('seeds-are-self')
-    const b = await node(t, keysOf(1), { seeds: [`127.0.0.1:${port}`] })
+    const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${port}`] })
     await b.connected(a)
     assert.equal(a.of('seeds-are-self').length, 1)
     assert.deepEqual(a.of('problem-reported'), [])
@@ -141,10 +147,13 @@ suite('troubles', { concurrency: 8 }, () => {
     const [low, high] = ascendingKeys(2)
     const port = await freePort()
     const other = await freePort()
-    const a = await node(t, low!, { port, seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`] })
+    const a = await startTestNode(t, low!, {
+      port,
+      seeds: [`127.0.0.1:${port}`, `127.0.0.1:${other}`],
+    })
     await a.event('problem-reported')
     assert.deepEqual(a.of('seeds-are-self'), [])
-    const b = await node(t, high!, { port: other })
+    const b = await startTestNode(t, high!, { port: other })
     await a.connected(b)
   })
 
@@ -170,8 +179,8 @@ suite('troubles', { concurrency: 8 }, () => {
 
   test('a node that listens on both families can be reached through both', async (t) => {
     const [low, high] = ascendingKeys(2)
-    const a = await node(t, low!, { listen: ['0.0.0.0', '::'] })
-    const b = await node(t, high!, { seeds: [`[::1]:${a.port}`] })
+    const a = await startTestNode(t, low!, { listen: ['0.0.0.0', '::'] })
+    const b = await startTestNode(t, high!, { seeds: [`[::1]:${a.port}`] })
     const { address } = await b.connected(a)
     assert.equal(address, `[::1]:${a.port}`)
   })

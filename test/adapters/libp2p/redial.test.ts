@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Redial, type RedialTask } from '../../../src/adapters/libp2p/redial.ts'
+import { RedialScheduler, type RedialTask } from '../../../src/adapters/libp2p/redial.ts'
 import { FakeClock } from './fake-clock.ts'
 
 /** Records when each attempt began. */
 class World {
   readonly began: number[] = []
   readonly #clock = new FakeClock()
-  readonly redial = new Redial(this.#clock, () => 1)
+  readonly redial = new RedialScheduler(this.#clock, () => 1)
 
   get now(): number {
     return this.#clock.now()

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it, type TestContext } from 'node:test'
 import { clusterKeyOf } from '../../../src/wire/cluster-key.ts'
-import { ascendingKeys, node, type TestNode } from './cluster.ts'
+import { ascendingKeys, startTestNode, type TestNode } from './cluster.ts'
 
 const [before, after, foreign] = [1, 2, 3].map((byte) => new Uint8Array(32).fill(byte)) as [
   Uint8Array,
@@ -21,8 +21,11 @@ async function pair(
   dialler: readonly Uint8Array[],
   listener: readonly Uint8Array[],
 ): Promise<[TestNode, TestNode]> {
-  const b = await node(t, high, { clusterKeys: () => listener })
-  const a = await node(t, low, { clusterKeys: () => dialler, seeds: [`127.0.0.1:${b.port}`] })
+  const b = await startTestNode(t, high, { clusterKeys: () => listener })
+  const a = await startTestNode(t, low, {
+    clusterKeys: () => dialler,
+    seeds: [`127.0.0.1:${b.port}`],
+  })
   return [a, b]
 }
 
@@ -45,9 +48,9 @@ describe('two nodes', () => {
   }
 
   it('do not connect if the one that dials refuses the key that the other has', async (t) => {
-    const b = await node(t, high, { clusterKeys: () => [before] })
+    const b = await startTestNode(t, high, { clusterKeys: () => [before] })
     const oldId = clusterKeyOf(Buffer.from(before).toString('hex')).id
-    const a = await node(t, low, {
+    const a = await startTestNode(t, low, {
       clusterKeys: () => [after, before],
       admitsKey: (_peer, keyId) => keyId !== oldId,
       seeds: [`127.0.0.1:${b.port}`],

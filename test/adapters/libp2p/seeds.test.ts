@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addressOf, parseSeed, SeedResolver } from '../../../src/adapters/libp2p/seeds.ts'
+import { parseSeed, SeedResolver, tcpMultiaddr } from '../../../src/adapters/libp2p/seeds.ts'
 import { keysOf } from './cluster.ts'
 
 const peer = keysOf(0).id
@@ -97,8 +97,8 @@ test('names are looked up one at a time, and a failure does not stop the next', 
 })
 
 test('addresses of every kind become multiaddrs', () => {
-  assert.equal(addressOf('10.0.1.1', 1).toString(), '/ip4/10.0.1.1/tcp/1')
-  assert.equal(addressOf('fd00::1', 1).toString(), '/ip6/fd00::1/tcp/1')
-  assert.equal(addressOf('fe80::1%eth0', 1).toString(), '/ip6zone/eth0/ip6/fe80::1/tcp/1')
-  assert.equal(addressOf('10.0.1.1', 1, peer).toString(), `/ip4/10.0.1.1/tcp/1/p2p/${peer}`)
+  assert.equal(tcpMultiaddr('10.0.1.1', 1).toString(), '/ip4/10.0.1.1/tcp/1')
+  assert.equal(tcpMultiaddr('fd00::1', 1).toString(), '/ip6/fd00::1/tcp/1')
+  assert.equal(tcpMultiaddr('fe80::1%eth0', 1).toString(), '/ip6zone/eth0/ip6/fe80::1/tcp/1')
+  assert.equal(tcpMultiaddr('10.0.1.1', 1, peer).toString(), `/ip4/10.0.1.1/tcp/1/p2p/${peer}`)
 })

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
-import { keysOf, node } from './cluster.ts'
+import { keysOf, startTestNode } from './cluster.ts'
 
 /** Returns a function that probes the stopped process. Its backlog holds two connections. */
 async function hanging(t: TestContext, port: number) {
@@ -16,7 +16,7 @@ async function hanging(t: TestContext, port: number) {
   t.after(() => agent.kill('SIGKILL'))
   await once(agent.stdout, 'data')
   agent.kill('SIGSTOP')
-  const watcher = await node(t, keysOf(0), { port: port + 100 })
+  const watcher = await startTestNode(t, keysOf(0), { port: port + 100 })
   const probe = async (): Promise<string> => {
     const count = watcher.of('peer-probed').length
     watcher.transport.probe(keysOf(1).id, [`/ip4/127.0.0.1/tcp/${port}`])

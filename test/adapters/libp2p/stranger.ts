@@ -3,7 +3,7 @@
 import type { TestContext } from 'node:test'
 import type { Connection, Stream, StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { createNode, type Node, startNode } from '../../../src/adapters/libp2p/node.ts'
+import { createNode, type Libp2pNode, startNode } from '../../../src/adapters/libp2p/node.ts'
 import type { KeyPair } from '../../../src/wire/signature.ts'
 import { freePort } from '../free-port.ts'
 import { TestNode } from './cluster.ts'
@@ -11,15 +11,15 @@ import { TestNode } from './cluster.ts'
 export const syncProtocol = '/starling/test/sync/1.0.0'
 const topic = '/starling/test/records/1'
 
-export class Stranger extends TestNode {
-  readonly node: Node
+export class RoguePeer extends TestNode {
+  readonly node: Libp2pNode
   /** The sync stream that the other side opened. For a mute peer, the first incoming stream of any protocol. */
   readonly incoming: Promise<Stream>
   connection: Connection | undefined
   /** The incoming streams that a mute peer has left unanswered. */
   readonly unanswered: Stream[] = []
 
-  constructor(keys: KeyPair, port: number, node: Node, incoming: Promise<Stream>) {
+  constructor(keys: KeyPair, port: number, node: Libp2pNode, incoming: Promise<Stream>) {
     super(keys, port)
     this.node = node
     this.incoming = incoming
@@ -39,12 +39,12 @@ export class Stranger extends TestNode {
  * Connects a peer to `other`. The peer subscribes to gossip but sends nothing by itself. A `mute` peer does not even
  * respond, like a suspended host.
  */
-export async function stranger(
+export async function connectRoguePeer(
   t: TestContext,
   keys: KeyPair,
   other: TestNode,
   manner: 'polite' | 'mute' = 'polite',
-): Promise<Stranger> {
+): Promise<RoguePeer> {
   const options = {
     keys,
     clusterKeys: () => [],
@@ -66,7 +66,7 @@ export async function stranger(
   await startNode(node, options)
   t.after(() => node.stop())
   node.services.gossip.subscribe(topic)
-  const made = new Stranger(keys, options.port, node, promise)
+  const made = new RoguePeer(keys, options.port, node, promise)
   made.transport.publish = (entry) => void made.publishBytes(entry.envelope)
   if (manner === 'mute')
     node.addEventListener('connection:open', ({ detail }) => mute(detail, made.unanswered, resolve))

@@ -1,21 +1,28 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { lpStream } from '@libp2p/utils'
-import { allowances } from '../../../src/adapters/libp2p/accounts.ts'
+import { peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
 import type { Libp2pOptions } from '../../../src/adapters/libp2p/options.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
-import { keyPairFromSeed, sealer } from '../../../src/wire/signature.ts'
-import { ascendingKeys, type EventOf, keysOf, node, recordOf, type TestNode } from './cluster.ts'
-import { stranger } from './stranger.ts'
+import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.ts'
+import {
+  ascendingKeys,
+  type EventOf,
+  keysOf,
+  recordOf,
+  startTestNode,
+  type TestNode,
+} from './cluster.ts'
+import { connectRoguePeer } from './stranger.ts'
 
 async function pair(
   t: import('node:test').TestContext,
   options: Partial<Libp2pOptions> = {},
 ): Promise<[TestNode, TestNode]> {
   const [low, high] = ascendingKeys(2)
-  const a = await node(t, low!)
-  const b = await node(t, high!, { seeds: [`127.0.0.1:${a.port}`], ...options })
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`], ...options })
   await Promise.all([a.connected(b), b.connected(a)])
   return [a, b]
 }
@@ -52,8 +59,8 @@ test('sync messages arrive in order in both directions', async (t) => {
 
 test('a message sent as soon as a peer connects arrives', async (t) => {
   const [low, high] = ascendingKeys(2)
-  const a = await node(t, low!)
-  const b = await node(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
+  const a = await startTestNode(t, low!)
+  const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   await b.connected(a)
   b.transport.send(a.id, probe(1))
   await a.event('sync-received')
@@ -64,10 +71,10 @@ test('a message sent as soon as a peer connects arrives', async (t) => {
 })
 
 test('a joining node hears of all nodes of a large cluster at once, later only of as many as may join per minute', async (t) => {
-  const many = allowances.identities.burst + 200
+  const many = peerRateLimits.identities.burst + 200
   const entries = Array.from({ length: many }, (_, n) => {
     const keys = keyPairFromSeed(Buffer.alloc(32, `seed ${n}`))
-    return sealer(keys)(recordOf(keys.id, 1, `h${n}`))
+    return createEntrySigner(keys)(recordOf(keys.id, 1, `h${n}`))
   })
   for (const joins of [true, false]) {
     const [a, b] = await pair(t, { joins: () => joins })
@@ -109,8 +116,8 @@ test('a message that is too long or has no receiver is dropped without harm', as
 })
 
 test('the queue for a peer that does not read is limited, and the rest keeps its order', async (t) => {
-  const a = await node(t, keysOf(0))
-  const slow = await stranger(t, keysOf(1), a)
+  const a = await startTestNode(t, keysOf(0))
+  const slow = await connectRoguePeer(t, keysOf(1), a)
   const incoming = await slow.incoming
   incoming.pause()
   await a.connected(slow)
@@ -138,8 +145,8 @@ test('the queue for a peer that does not read is limited, and the rest keeps its
 })
 
 test('an unknown message is ignored, and a frame above the limit ends only the stream', async (t) => {
-  const a = await node(t, keysOf(0))
-  const rude = await stranger(t, keysOf(1), a)
+  const a = await startTestNode(t, keysOf(0))
+  const rude = await connectRoguePeer(t, keysOf(1), a)
   const stream = await rude.openStream()
   const frames = lpStream(stream)
   await frames.write(new Uint8Array([0xc1, 1, 2, 3]))
@@ -156,9 +163,9 @@ test('an unknown message is ignored, and a frame above the limit ends only the s
 })
 
 test('a node asked for a sign of life answers, and both exchange their digests', async (t) => {
-  const a = await node(t, keysOf(0))
+  const a = await startTestNode(t, keysOf(0))
   a.transport.digest('00112233445566ff')
-  const asking = await stranger(t, keysOf(1), a)
+  const asking = await connectRoguePeer(t, keysOf(1), a)
   const answers = lpStream(await asking.incoming)
   const frames = lpStream(await asking.openStream())
   const ping = [1, 0xab, 0xcd, 0, 0, 0, 0, 0, 0x12]
@@ -178,8 +185,8 @@ test('a node asked for a sign of life answers, and both exchange their digests',
 })
 
 test('a watched peer that falls silent is overdue within seconds', async (t) => {
-  const a = await node(t, keysOf(0))
-  const mute = await stranger(t, keysOf(1), a)
+  const a = await startTestNode(t, keysOf(0))
+  const mute = await connectRoguePeer(t, keysOf(1), a)
   await a.connected(mute)
   a.transport.connect([{ id: mute.id, addresses: [], watched: true }])
   await a.event('peer-overdue', ({ peer }) => peer === mute.id)

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { prefixOf } from '../../../simulations/literal.ts'
-import { KeptTable } from '../../../src/adapters/firewall/table.ts'
+import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { ActivityReader } from '../../../src/adapters/netlink/activity.ts'
 import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
 import { inNamespace } from './in-namespace.ts'
@@ -49,7 +49,7 @@ if (await inNamespace(import.meta.url)) {
     const reader = new ActivityReader(83)
     t.after(() => reader.close())
     await assert.rejects(reader.read([4]), /ENOENT/)
-    const table = new KeptTable(['inet starling-paths'])
+    const table = new ManagedTable(['inet starling-paths'])
     await table.keep(contents)
     const seen = new Set<string>()
     for (const [from, to, port] of [

@@ -7,9 +7,13 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, isLinkLocal } from '../../../src/core/ip/address.ts'
-import { type BridgeAnswers, type KernelChange, noAnswers } from '../../../src/core/kernel/route.ts'
+import {
+  type KernelChange,
+  type NeighbourProxyConfig,
+  noNeighbourProxy,
+} from '../../../src/core/kernel/route.ts'
 import { EventLog } from '../../conformance/event-log.ts'
-import type { Host } from '../../conformance/kernel.ts'
+import type { ConformanceHost } from '../../conformance/kernel.ts'
 import { addressOf, eventually, ip, makeHost, makeKernel, prefixOf } from './host.ts'
 import { inNamespace } from './in-namespace.ts'
 
@@ -21,7 +25,7 @@ if (await inNamespace(import.meta.url)) {
 }
 
 function bridges(): void {
-  let host: Host
+  let host: ConformanceHost
   let log: EventLog
   beforeEach(async () => {
     host = await makeHost()
@@ -38,7 +42,7 @@ function bridges(): void {
         { address: addressOf('fd00:10:0:4::1'), length: 64 },
       ],
       former: [],
-      answers: noAnswers,
+      answers: noNeighbourProxy,
     })
 
   test('an address on a bridge without ports works at once, also in IPv6', async () => {
@@ -60,7 +64,7 @@ function bridges(): void {
         name: 'starling0',
         addresses: addresses.map(([text, length]) => ({ address: addressOf(text), length })),
         former: [],
-        answers: noAnswers,
+        answers: noNeighbourProxy,
       })
     assert.equal(await gateways(['172.16.4.1', 22]), undefined)
     await ip('route add 172.16.4.9/32 dev starling0')
@@ -73,7 +77,7 @@ function bridges(): void {
   })
 
   test('a bridge answers only for the addresses that it is told', async () => {
-    const answering = (answers: BridgeAnswers) =>
+    const answering = (answers: NeighbourProxyConfig) =>
       host.kernel.configureBridge({
         name: 'starling0',
         addresses: [
@@ -91,7 +95,7 @@ function bridges(): void {
         .filter((line) => line !== '')
         .sort()
     const [one, two] = ['fd00:10:0:4::5', 'fd00:10:0:4::6'].map(addressOf) as [Address, Address]
-    assert.equal(await answering(noAnswers), undefined)
+    assert.equal(await answering(noNeighbourProxy), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.equal(await answering({ arp: true, neighbours: [one] }), undefined)
     assert.deepEqual(
@@ -118,7 +122,7 @@ function bridges(): void {
       (await proxies()).map((line) => line.split(' ')[0]),
       ['fd00:10:0:4::6', 'fd00:10:0:4::9'],
     )
-    assert.equal(await answering(noAnswers), undefined)
+    assert.equal(await answering(noNeighbourProxy), undefined)
     assert.equal(setting('ipv4/conf/IF/proxy_arp'), '0')
     assert.deepEqual(
       (await proxies()).map((line) => line.split(' ')[0]),
@@ -148,27 +152,27 @@ function bridges(): void {
     assert.deepEqual(reported, [])
   })
 
-  const hardwareAddress = async () => {
+  const macAddress = async () => {
     const [bridge] = JSON.parse(await ip('-json link show starling0')) as { address: string }[]
     return bridge?.address
   }
 
   test('a bridge keeps its hardware address when ports are added', async () => {
     assert.equal(await configure(), undefined)
-    const before = await hardwareAddress()
+    const before = await macAddress()
     await ip(`link set ${host.link}p address 00:00:00:00:00:01`)
     await ip(`link set ${host.link}p master starling0`)
-    assert.equal(await hardwareAddress(), before)
+    assert.equal(await macAddress(), before)
   })
 
   test('a deleted bridge is reported and created again', async () => {
     assert.equal(await configure(), undefined)
-    const before = await hardwareAddress()
+    const before = await macAddress()
     await ip('link del starling0')
     const removed = await log.change('the removal', (change) => change.type === 'link-removed')
     assert.equal(removed.type === 'link-removed' && removed.name, 'starling0')
     assert.equal(await configure(), undefined)
-    assert.equal(await hardwareAddress(), before, 'containers know it as their neighbour')
+    assert.equal(await macAddress(), before, 'containers know it as their neighbour')
     assert.match(await ip('address show dev starling0'), /172\.16\.4\.1\/22/)
   })
 
@@ -240,12 +244,12 @@ function bridges(): void {
     await ip('link add starling0 type bridge')
     await plugIn('starling0')
     await ip('link set port0 address 02:00:00:00:00:01')
-    const before = await hardwareAddress()
+    const before = await macAddress()
     assert.equal(before, '02:00:00:00:00:01')
     assert.equal(await configure(), undefined)
-    assert.equal(await hardwareAddress(), before)
+    assert.equal(await macAddress(), before)
     await ip('link del port0')
-    assert.equal(await hardwareAddress(), before)
+    assert.equal(await macAddress(), before)
   })
 
   test('a bridge that has lost its last port gets a valid hardware address', async () => {
@@ -253,9 +257,9 @@ function bridges(): void {
     await plugIn('starling0')
     await ip('link del port0')
     const none = '00:00:00:00:00:00'
-    assert.equal(await hardwareAddress(), none)
+    assert.equal(await macAddress(), none)
     assert.equal(await configure(), undefined)
-    assert.notEqual(await hardwareAddress(), none)
+    assert.notEqual(await macAddress(), none)
   })
 
   test('a port that somebody detaches is reported and attached again', async () => {
@@ -299,7 +303,7 @@ const isLinkLocalNews = (change: KernelChange): boolean =>
 const advertiser = fileURLToPath(new URL('./advertise.py', import.meta.url))
 
 function uplinks(): void {
-  let host: Host
+  let host: ConformanceHost
   beforeEach(async () => {
     host = await makeHost()
     await ip('link add other0 type bridge')
@@ -393,7 +397,7 @@ function uplinks(): void {
       name: 'starling0',
       addresses: [{ address: addressOf('172.16.0.1'), length: 22 }],
       former: [],
-      answers: noAnswers,
+      answers: noNeighbourProxy,
     })
     assert.equal((await kernel.locateUplink([])).name, host.link)
     await ip('address add 172.16.0.8/22 dev other0')

@@ -8,14 +8,14 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
-import { RouteWriter } from '../../../src/adapters/netlink/route-writer.ts'
+import { NetlinkRouteWriter } from '../../../src/adapters/netlink/route-writer.ts'
 import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, parseAddress } from '../../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteKey, RouteResult } from '../../../src/core/kernel/route.ts'
 import type { Kernel, KernelScope } from '../../../src/ports/kernel.ts'
-import type { Hand, HandRoute, Host } from '../../conformance/kernel.ts'
+import type { ConformanceHost, ExternalChanges, ExternalRoute } from '../../conformance/kernel.ts'
 
 const execute = promisify(execFile)
 
@@ -32,12 +32,12 @@ export async function ip(command: string): Promise<string> {
 }
 
 /** Simulates another program that writes routes with the given route protocol, as fast as the adapter does. */
-export class Meddler {
+export class ExternalRouteWriter {
   readonly #socket = new RequestSocket(512)
-  readonly #writer: RouteWriter
+  readonly #writer: NetlinkRouteWriter
 
   constructor(protocol: number) {
-    this.#writer = new RouteWriter(this.#socket, { table: scope.table, protocol })
+    this.#writer = new NetlinkRouteWriter(this.#socket, { table: scope.table, protocol })
   }
 
   async write(changes: readonly RouteChange[]): Promise<readonly RouteResult[]> {
@@ -94,7 +94,7 @@ export async function ipBatch(commands: readonly string[], family: 4 | 6 = 4): P
 export async function makeHost(
   uplink: Partial<UplinkOptions> = {},
   reader?: string,
-): Promise<Host> {
+): Promise<ConformanceHost> {
   await removeHost()
   await ip('link set lo up')
   await ip(`link add ${link} type veth peer name ${link}p`)
@@ -139,7 +139,7 @@ async function removeHost(): Promise<void> {
   }
 }
 
-const hand: Hand = {
+const hand: ExternalChanges = {
   addRoute: async (route) => void (await ip(`route add ${routeText(route)}`)),
   removeRoute: async (route) => void (await ip(`route del ${routeText(route)}`)),
   setLink: async (name, state) => void (await ip(`link set ${name} ${state}`)),
@@ -160,7 +160,7 @@ const hand: Hand = {
   },
 }
 
-function routeText({ prefix, via, metric, protocol, table }: HandRoute): string {
+function routeText({ prefix, via, metric, protocol, table }: ExternalRoute): string {
   const number = protocol === 'ours' ? scope.protocol : 'static'
   return `${prefix} via ${via} proto ${number}${metric === undefined ? '' : ` metric ${metric}`}${table === undefined ? '' : ` table ${table}`}`
 }

@@ -6,10 +6,16 @@ import { writeAddress } from '../../../src/adapters/netlink/address-message.ts'
 import { Interner } from '../../../src/adapters/netlink/interner.ts'
 import { readLink, writeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
-import { MonitorQueue, type News } from '../../../src/adapters/netlink/monitor-queue.ts'
-import { bareMessage, MonitorSieve } from '../../../src/adapters/netlink/monitor-sieve.ts'
+import {
+  MonitorQueue,
+  type NotificationBatch,
+} from '../../../src/adapters/netlink/monitor-queue.ts'
+import {
+  headerOnlyMessage,
+  NotificationFilter,
+} from '../../../src/adapters/netlink/monitor-sieve.ts'
 import { readNotifications } from '../../../src/adapters/netlink/notification.ts'
-import { writeChange } from '../../../src/adapters/netlink/route-message.ts'
+import { writeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { byteScope, ScopeFilter, watchKey } from '../../../src/adapters/netlink/scope.ts'
 import { addressOf, prefixOf, scope } from './host.ts'
@@ -34,7 +40,7 @@ function route(reported: Reported): Buffer {
   const nextHop = addressOf(reported.via ?? '10.0.1.71')
   const target = { type: 'via', nextHop, ifindex: 3 } as const
   writer.seq = reported.seq ?? 0
-  writeChange(
+  writeRouteChange(
     writer,
     reported.type === 'add' ? { type: 'add', key, target } : { type: 'remove', key },
     {
@@ -71,7 +77,7 @@ function linkWith(flags: number, mtu = 1500): Buffer {
 
 /** Passes notifications from the reader to the queue. */
 class GatewayProbe {
-  readonly #sieve = new MonitorSieve()
+  readonly #sieve = new NotificationFilter()
   readonly #queue = new MonitorQueue()
 
   watch(watched: readonly string[]): void {
@@ -86,9 +92,9 @@ class GatewayProbe {
     }
   }
 
-  take(): News {
+  take(): NotificationBatch {
     if (this.#sieve.hasForeign) {
-      this.#pass(bareMessage(messageType.noop, { seq: this.#sieve.takeForeign() }))
+      this.#pass(headerOnlyMessage(messageType.noop, { seq: this.#sieve.takeForeign() }))
     }
     return this.#queue.take()
   }
@@ -109,7 +115,7 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
   return way
 }
 
-function textsOf(news: News, watched: readonly string[] = []): string[] {
+function textsOf(news: NotificationBatch, watched: readonly string[] = []): string[] {
   const { protocol } = scope
   const filter = new ScopeFilter(byteScope(scope))
   for (const key of watched) filter.watch(key)

@@ -11,21 +11,21 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { nativeReader } from '../../../src/adapters/netlink/monitor.ts'
-import type { Order } from '../../../src/adapters/netlink/monitor-order.ts'
-import { encodeOrder } from '../../../src/adapters/netlink/monitor-order.ts'
+import { nativeMonitorPath } from '../../../src/adapters/netlink/monitor.ts'
+import type { MonitorConfig } from '../../../src/adapters/netlink/monitor-order.ts'
+import { encodeMonitorConfig } from '../../../src/adapters/netlink/monitor-order.ts'
 import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { byteScope, watchKey } from '../../../src/adapters/netlink/scope.ts'
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
-import type { Host } from '../../conformance/kernel.ts'
+import type { ConformanceHost } from '../../conformance/kernel.ts'
 import {
   addressOf,
+  ExternalRouteWriter,
   eventually,
   hostKeys,
   ip,
   isMonitor,
-  Meddler,
   makeHost,
   monitorPid,
   prefixOf,
@@ -35,14 +35,14 @@ import { inNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
 
 if (await inNamespace(import.meta.url)) {
-  assert.notEqual(nativeReader(), '', 'npm run build has compiled the reader')
-  describe('the monitor with the native reader', () => suite(nativeReader()))
+  assert.notEqual(nativeMonitorPath(), '', 'npm run build has compiled the reader')
+  describe('the monitor with the native reader', () => suite(nativeMonitorPath()))
   describe('the monitor with a Node that reads', () => suite(''))
   describe('either reader', readers)
 }
 
 function suite(reader: string): void {
-  let host: Host
+  let host: ConformanceHost
   let model: RouteModel
   let ifindex: number
 
@@ -82,8 +82,8 @@ function suite(reader: string): void {
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
-    const ours = new Meddler(scope.protocol)
-    const alien = new Meddler(4)
+    const ours = new ExternalRouteWriter(scope.protocol)
+    const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     const keys = hostKeys(12_500)
     await ours.write([...keys.map(add), ...keys.map(remove), ...own.slice(0, 32).map(remove)])
@@ -212,17 +212,17 @@ function readers(): void {
 
   test('both pass on and count the same', async () => {
     const host = await makeHost()
-    const order: Order = {
+    const config: MonitorConfig = {
       ownPort: 1,
       readsRoutes: true,
       scope: byteScope(scope),
       watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchKey(prefixOf(text))),
     }
-    const output = [nativeReader(), ''].map((program) => ({ program, texts: [] as string[] }))
+    const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))
     const processes = output.map(
       ({ program, texts }) =>
         new MonitorProcess(program, {
-          order: () => encodeOrder(order),
+          order: () => encodeMonitorConfig(config),
           message: (message) => {
             const { type, seq, data, start, end } = message
             const isForeign = type === messageType.noop

@@ -5,8 +5,8 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { noAnswers } from '../../../src/core/kernel/route.ts'
-import type { Host } from '../../conformance/kernel.ts'
+import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
+import type { ConformanceHost } from '../../conformance/kernel.ts'
 import { addressOf, ip, ipBatch, makeHost } from './host.ts'
 import { inNamespace } from './in-namespace.ts'
 
@@ -16,7 +16,7 @@ const bridge = 'starling0'
 const gateways = { 4: '172.16.8.1', 6: 'fd00:10:0:8::1' } as const
 
 function suite(): void {
-  let host: Host
+  let host: ConformanceHost
   /** The running containers, with their ports. */
   const ports = new Map<ChildProcess, string>()
 
@@ -32,7 +32,7 @@ function suite(): void {
       name: bridge,
       addresses,
       former: [],
-      answers: noAnswers,
+      answers: noNeighbourProxy,
     })
     assert.equal(error, undefined)
     // All neighbours answer within a quarter of a second here.

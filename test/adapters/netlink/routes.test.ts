@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { FibView, reconcileKey } from '../../../src/core/kernel/kernel-routes.ts'
+import { FibView, reconcileRoute } from '../../../src/core/kernel/kernel-routes.ts'
 import type {
   KernelChange,
   RouteChange,
   RouteKey,
   RouteTarget,
 } from '../../../src/core/kernel/route.ts'
-import type { Host } from '../../conformance/kernel.ts'
+import type { ConformanceHost } from '../../conformance/kernel.ts'
 import {
   addressOf,
+  ExternalRouteWriter,
   hostKeys,
   ip,
   ipBatch,
-  Meddler,
   makeHost,
   monitorPid,
   prefixOf,
@@ -27,7 +27,7 @@ import { RouteModel } from './model.ts'
 if (await inNamespace(import.meta.url)) describe('routes on a real kernel', suite)
 
 function suite(): void {
-  let host: Host
+  let host: ConformanceHost
   let model: RouteModel
   let ifindex: number
 
@@ -233,8 +233,8 @@ function suite(): void {
   })
 
   test('50,000 changes by another process all arrive, or are reported as missed', async (context) => {
-    const ours = new Meddler(scope.protocol)
-    const alien = new Meddler(4)
+    const ours = new ExternalRouteWriter(scope.protocol)
+    const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
     await apply(hostKeys(50).map((key) => add(key)))
     const batch = hostKeys(12_500)
@@ -254,7 +254,7 @@ function suite(): void {
     await apply([add(key, 'fd00:1::71')])
     await ip('-6 route append fd00:10:4::/64 via fd00:1::99 proto static')
     const fib = FibView.of((await host.kernel.dump()).routes)
-    const changes = reconcileKey(key, undefined, fib, { removals: 'allowed' })
+    const changes = reconcileRoute(key, undefined, fib, { removals: 'allowed' })
     const results = await host.kernel.apply(changes)
     assert.deepEqual(
       results.map(({ outcome }) => outcome),

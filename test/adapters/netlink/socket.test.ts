@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { writeLinkQuestion } from '../../../src/adapters/netlink/link-message.ts'
+import { writeLinkQuery } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter } from '../../../src/adapters/netlink/message.ts'
-import { type Exchange, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
+import { type NetlinkExchange, RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 
-function dump(socket: RequestSocket, visit: Exchange['visit']): Promise<void> {
+function dump(socket: RequestSocket, visit: NetlinkExchange['visit']): Promise<void> {
   const writer = new MessageWriter(64)
   const seq = socket.reserve(1)
   writer.seq = seq
-  writeLinkQuestion(writer)
+  writeLinkQuery(writer)
   return socket.exchange({ bytes: writer.bytes, firstSeq: seq, lastSeq: seq, visit })
 }
 
@@ -29,7 +29,7 @@ function ask(socket: RequestSocket): Promise<void> {
 }
 
 test('a missing answer is a failure, and the next exchange works on the same port', async () => {
-  const socket = new RequestSocket(32_768, { patienceMs: 20 })
+  const socket = new RequestSocket(32_768, { timeoutMs: 20 })
   const { port } = socket
   await assert.rejects(ask(socket), { code: 'ETIMEDOUT' })
   let links = 0

@@ -1,6 +1,6 @@
 /** Prints as JSON what the kernel adapter can do without CAP_NET_ADMIN. */
 
-import { noAnswers } from '../../../src/core/kernel/route.ts'
+import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
 import { addressOf, link, makeKernel, prefixOf } from './host.ts'
 
 const kernel = makeKernel()
@@ -17,7 +17,7 @@ const bridge = await kernel.configureBridge({
   name: 'starling0',
   addresses: [{ address: addressOf('172.16.4.1'), length: 22 }],
   former: [],
-  answers: noAnswers,
+  answers: noNeighbourProxy,
 })
 await kernel.stop()
 const outcomes = results.map(({ outcome, error }) => [outcome, error])

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
-import { openAdmission } from '../../../src/adapters/store/admission.ts'
-import { credentialText, operatorText, tokenText } from '../../../src/wire/credential.ts'
+import { loadAdmissionConfig } from '../../../src/adapters/store/admission.ts'
+import { formatCredential, formatOperatorKey, formatToken } from '../../../src/wire/credential.ts'
 import { certificateFor, operator, tokenOf } from '../../core/admission/operator.ts'
-import { cluster, nodeOf } from '../../core/specimens.ts'
-import { savings } from '../../wire/files/savings.ts'
-import { inScratch } from './scratch.ts'
+import { nodeOf, testClusterName } from '../../core/specimens.ts'
+import { textEncodings } from '../../wire/files/savings.ts'
+import { withTempDirectory } from './scratch.ts'
 
 const node = nodeOf(1)
 const certificate = certificateFor(node)
@@ -20,23 +20,29 @@ async function admitted(files: {
   readonly joinTokenFile?: string
 }): Promise<Uint8Array | string | undefined> {
   const none = { certificateFile: undefined, joinToken: undefined, joinTokenFile: undefined }
-  const operatorKeys = [operatorText(operator.publicKey)]
-  const place = { name: 'h1', cluster, clusterKey: undefined, operatorKeys, listen: [] }
+  const operatorKeys = [formatOperatorKey(operator.publicKey)]
+  const place = {
+    name: 'h1',
+    cluster: testClusterName,
+    clusterKey: undefined,
+    operatorKeys,
+    listen: [],
+  }
   const stored = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
   const config = { ...place, ...none, ...files }
-  const admission = await openAdmission({ config, keys: node.keys, stored })
+  const admission = await loadAdmissionConfig({ config, keys: node.keys, stored })
   return typeof admission === 'string' ? admission : admission.certificate
 }
 
 describe('the papers of a node', () => {
-  for (const [way, save] of savings) {
+  for (const [way, save] of textEncodings) {
     it(`are read from files that are saved ${way}`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         const certificateFile = join(directory, 'paper')
-        await writeFile(certificateFile, save(`# h1\n${credentialText(certificate)}\n`))
+        await writeFile(certificateFile, save(`# h1\n${formatCredential(certificate)}\n`))
         assert.deepEqual(await admitted({ certificateFile }), certificate)
         const joinTokenFile = join(directory, 'token')
-        await writeFile(joinTokenFile, save(`"${tokenText(tokenOf(1))}" \n`))
+        await writeFile(joinTokenFile, save(`"${formatToken(tokenOf(1))}" \n`))
         assert.ok((await admitted({ joinTokenFile })) instanceof Uint8Array)
       }))
   }

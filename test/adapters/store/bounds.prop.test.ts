@@ -3,17 +3,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  frame,
-  knownFrom,
-  knownMax,
-  ownFrom,
-  packKnown,
-  packOwn,
-  unframe,
+  decodeKnownEntries,
+  decodeOwnState,
+  decodeStateFile,
+  encodeStateFile,
+  knownEntriesMax,
+  packKnownEntries,
+  packOwnState,
 } from '../../../src/adapters/store/frame.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
 import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy.ts'
-import { bitsOf } from '../../../src/core/ip/address.ts'
+import { addressBits } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
@@ -22,35 +22,40 @@ import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/cod
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
 import { addressOf, claimOf, nodeOf, recordOf } from '../../core/specimens.ts'
 import { fc } from '../../seed.ts'
-import { bodyBy } from '../../wire/arbitraries.ts'
+import { anyBodyBy } from '../../wire/arbitraries.ts'
 
 const self = nodeOf(1)
 
 /** Writes the file and reads it back. */
 function stored(contents: unknown): unknown {
   const file = { kind: 'own', owner: self.id } as const
-  const unframed = unframe(Buffer.from(frame({ ...file, contents })), file)
+  const unframed = decodeStateFile(Buffer.from(encodeStateFile({ ...file, contents })), file)
   assert.ok(unframed.ok)
   return unframed.contents
 }
 
 test('every body within its limits fits an envelope, a message and the state files', () => {
   fc.assert(
-    fc.property(bodyBy(self.id), fc.nat(), fc.array(anyPrefix), (body, incarnation, announced) => {
-      const entry = self.seal(body)
-      assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })
-      const remainMs = body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000
-      const carried = [{ entry, remainMs }]
-      const message = { type: 'delta', carried, want: [], last: true } as const
-      assert.deepEqual(decodeMessage(encodeMessage(message)), { ok: true, value: message })
-      assert.deepEqual(knownFrom(stored(packKnown(carried))), carried)
-      const extras = announced.slice(0, recordLimits.extras)
-      const credentials = body.certificate
-        ? { credentials: [body.certificate, body.certificate] }
-        : {}
-      const own = { entry, incarnation, announced: extras, gateways: [], ...credentials }
-      assert.deepEqual(ownFrom(stored(packOwn(own))), own)
-    }),
+    fc.property(
+      anyBodyBy(self.id),
+      fc.nat(),
+      fc.array(anyPrefix),
+      (body, incarnation, announced) => {
+        const entry = self.seal(body)
+        assert.deepEqual(decodeEntry(entry.envelope), { ok: true, value: entry })
+        const remainMs = body.kind === 'record' ? Number.POSITIVE_INFINITY : 1_000
+        const carried = [{ entry, remainMs }]
+        const message = { type: 'delta', carried, want: [], last: true } as const
+        assert.deepEqual(decodeMessage(encodeMessage(message)), { ok: true, value: message })
+        assert.deepEqual(decodeKnownEntries(stored(packKnownEntries(carried))), carried)
+        const extras = announced.slice(0, recordLimits.extras)
+        const credentials = body.certificate
+          ? { credentials: [body.certificate, body.certificate] }
+          : {}
+        const own = { entry, incarnation, announced: extras, gateways: [], ...credentials }
+        assert.deepEqual(decodeOwnState(stored(packOwnState(own))), own)
+      },
+    ),
     { numRuns: 200 },
   )
 })
@@ -60,7 +65,7 @@ test('the progress of a rotation and of staged settings survives a restart', () 
   const rotation = { keyId: '5d0e7a41c9b3f286', sharedKeyId: '', awaited }
   const base = { entry: undefined, incarnation: 1, announced: [], gateways: [] }
   const own = { ...base, rotation, inEffect: ['encrypt', 'isolate'] }
-  assert.deepEqual(ownFrom(stored(packOwn(own))), own)
+  assert.deepEqual(decodeOwnState(stored(packOwnState(own))), own)
 })
 
 test('others can read a record with everything at its limit', () => {
@@ -69,7 +74,7 @@ test('others can read a record with everything at its limit', () => {
       prefix(
         6,
         (0x1111n << 112n) | (BigInt(from + index) << 16n) | (0x1111_2222n << 64n),
-        bitsOf(6),
+        addressBits(6),
       ),
     )
   const entry = self.seal(
@@ -107,7 +112,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
         set.merge({ entry, remainMs: isRecord ? Number.POSITIVE_INFINITY : remainMs }, 0)
       }
       const all = set.allCarried(0)
-      assert.deepEqual(knownFrom(stored(packKnown(all))), all)
+      assert.deepEqual(decodeKnownEntries(stored(packKnownEntries(all))), all)
       const empty = new RecordMap(60_000)
       for (const summary of answerBuckets(empty, set.buckets)) {
         assert.ok(decodeMessage(encodeMessage(summary)).ok)
@@ -127,10 +132,10 @@ test('a list of known nodes at its limit is read whole, and a longer one as far 
   const one = self.seal(recordOf(self))
   const another = nodeOf(2).seal(recordOf(nodeOf(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
-  const full = Array.from({ length: knownMax }, () => item)
+  const full = Array.from({ length: knownEntriesMax }, () => item)
   const beyond = [...full, { ...item, entry: another }]
-  const packed = packKnown(full)
-  assert.equal(knownFrom(packed).length, knownMax)
-  assert.deepEqual(packKnown(beyond), packed)
-  assert.equal(knownFrom([...(packed as unknown[]), 'nonsense']).length, knownMax)
+  const packed = packKnownEntries(full)
+  assert.equal(decodeKnownEntries(packed).length, knownEntriesMax)
+  assert.deepEqual(packKnownEntries(beyond), packed)
+  assert.equal(decodeKnownEntries([...(packed as unknown[]), 'nonsense']).length, knownEntriesMax)
 })

@@ -11,11 +11,11 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { selfKeys } from '../../conformance/store.ts'
-import { inScratch, outputOf, spawnWriter, spawnWriterOn } from './scratch.ts'
+import { outputOf, spawnWriter, spawnWriterOn, withTempDirectory } from './scratch.ts'
 
 describe('store under kill -9', () => {
   it('has the last state that was written, or the one being written', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       let durable = 0
       for (let round = 0; round < 8; round += 1) {
         const writer = spawnWriter('loop', directory)
@@ -34,7 +34,7 @@ describe('store under kill -9', () => {
     }))
 
   it('has a whole identity or none if killed during its start', () =>
-    inScratch(async (scratch) => {
+    withTempDirectory(async (scratch) => {
       for (let round = 0; round < 6; round += 1) {
         const directory = join(scratch, String(round))
         const writer = spawnWriter('loop', directory)
@@ -50,7 +50,7 @@ describe('store under kill -9', () => {
 
 describe('store on a disk that fails', () => {
   it('says what to do if the filesystem is read-only', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const output = await outputOf(
         spawnWriterOn({ options: 'size=1m,ro', mode: 'once' }, directory),
       )
@@ -59,7 +59,7 @@ describe('store on a disk that fails', () => {
     }))
 
   it('says what to do if the disk is full, and continues with what fits', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const output = await outputOf(spawnWriterOn({ options: 'size=64k', mode: 'once' }, directory))
       assert.match(output, /^known: unwritable: .*known cannot be written \(ENOSPC\): free space/m)
       for (const step of ['identity', 'own', 'own again']) {
@@ -69,7 +69,7 @@ describe('store on a disk that fails', () => {
     }))
 
   it('says what to do if it has no permission', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const output = await outputOf(spawnWriter('unprivileged', directory))
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EACCES\): give/m)
       assert.match(output, /^own: unwritable: /m)

@@ -8,7 +8,7 @@ import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import { keysOf, ownState, selfKeys } from '../../conformance/store.ts'
-import { inScratch } from './scratch.ts'
+import { withTempDirectory } from './scratch.ts'
 
 const seed = () => selfKeys.seed
 const noSeed = () => assert.fail('a new identity was made')
@@ -25,7 +25,7 @@ async function refusal(directory: string): Promise<StoreError> {
 
 describe('identity', () => {
   it('is created once, with its directory, for its owner alone', () =>
-    inScratch(async (scratch) => {
+    withTempDirectory(async (scratch) => {
       const directory = join(scratch, 'var', 'starling')
       const created = await openIdentity(directory, seed)
       assert.equal(created.id, selfKeys.id)
@@ -35,7 +35,7 @@ describe('identity', () => {
     }))
 
   it('is the same for all processes that create it at the same time', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const opened = await Promise.all(
         Array.from({ length: 8 }, (_, index) =>
           openIdentity(directory, () => keysOf(index + 10).seed),
@@ -45,7 +45,7 @@ describe('identity', () => {
     }))
 
   it('is refused if cut short at any byte', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await openIdentity(directory, seed)
       const file = join(directory, 'identity')
       const whole = await readFile(file)
@@ -58,7 +58,7 @@ describe('identity', () => {
     }))
 
   it('is refused if any byte was changed', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await openIdentity(directory, seed)
       const file = join(directory, 'identity')
       const whole = await readFile(file)
@@ -71,7 +71,7 @@ describe('identity', () => {
     }))
 
   it('is refused if a newer version wrote it', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await openIdentity(directory, seed)
       const file = join(directory, 'identity')
       const text = await readFile(file, 'latin1')
@@ -81,7 +81,7 @@ describe('identity', () => {
 
   for (const name of ['own', 'known'] as const) {
     it(`is not created again if \`${name}\` of a former one is left`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         const store = await openStore(directory, (await openIdentity(directory, seed)).id)
         if (name === 'own') await store.persistOwn(ownState(1))
         else await store.persistKnown([])
@@ -93,7 +93,7 @@ describe('identity', () => {
   }
 
   it('is refused if a directory has its name, and the message says what to do', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await mkdir(join(directory, 'identity'))
       const error = await refusal(directory)
       assert.equal(error.code, 'unreadable')

@@ -9,7 +9,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { type OpenedLeases, openLeases } from '../../../src/adapters/store/leases.ts'
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
-import { type Naming, namingOf } from '../../../src/core/addresses/naming.ts'
+import { type DnsNaming, toDnsNaming } from '../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { addressOf, nodeOf, prefixOf } from '../../core/specimens.ts'
 
@@ -105,30 +105,30 @@ describe('the file of the leases', () => {
       service: 'db',
       ...more,
     })
-    const rows: readonly (readonly [string, Naming | undefined, Workload])[] = [
+    const rows: readonly (readonly [string, DnsNaming | undefined, Workload])[] = [
       [
         'default/Billing/db',
-        namingOf(['db.billing', 'billing'], 'billing'),
+        toDnsNaming(['db.billing', 'billing'], 'billing'),
         job('Billing', 'Billing'),
       ],
       [
         'prod/shop/db',
-        namingOf(['db.shop.prod', 'shop.prod'], 'shop.prod'),
+        toDnsNaming(['db.shop.prod', 'shop.prod'], 'shop.prod'),
         job('shop', 'shop', { namespace: 'prod' }),
       ],
       ['default/касса/веб', undefined, job('касса', 'касса', { service: 'веб' })],
       [
         'default/a/periodic-1/db',
-        namingOf(['db.a-periodic-1', 'a-periodic-1'], 'a-periodic-1'),
+        toDnsNaming(['db.a-periodic-1', 'a-periodic-1'], 'a-periodic-1'),
         job('a/periodic-1', 'a'),
       ],
-      ['default/a/b/c', namingOf(['b-c.a', 'a'], 'a'), job('a', 'a', { service: 'b/c' })],
+      ['default/a/b/c', toDnsNaming(['b-c.a', 'a'], 'a'), job('a', 'a', { service: 'b/c' })],
       [
         '',
-        namingOf(['shop-_db_1', 'db.shop'], 'shop'),
+        toDnsNaming(['shop-_db_1', 'db.shop'], 'shop'),
         job('shop-_db_1', 'shop-', { aliases: ['db'] }),
       ],
-      ['', namingOf(['db', 'sql']), { name: 'db', aliases: ['sql'] }],
+      ['', toDnsNaming(['db', 'sql']), { name: 'db', aliases: ['sql'] }],
       ['shop/pod', undefined, {}],
     ]
     const labels = [['starling.allow', 'ops']] as const

@@ -4,19 +4,19 @@ import assert from 'node:assert/strict'
 import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { ownFrom, packOwn } from '../../../src/adapters/store/frame.ts'
+import { decodeOwnState, packOwnState } from '../../../src/adapters/store/frame.ts'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openLeases } from '../../../src/adapters/store/leases.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { isRecord } from '../../../src/core/records/record.ts'
 import { decodeEntry } from '../../../src/wire/codec.ts'
-import { sealer } from '../../../src/wire/signature.ts'
-import { inScratch } from './scratch.ts'
+import { createEntrySigner } from '../../../src/wire/signature.ts'
+import { withTempDirectory } from './scratch.ts'
 
 const released = join(import.meta.dirname, '../../released/state')
 
 test('the state directory of the released version can be read whole', () =>
-  inScratch(async (directory) => {
+  withTempDirectory(async (directory) => {
     await cp(released, directory, { recursive: true })
     const keys = await openIdentity(directory, () => assert.fail('a new identity was made'))
     const { own, known } = await (await openStore(directory, keys.id)).load()
@@ -41,7 +41,7 @@ test('the state directory of the released version can be read whole', () =>
     )
     await leases.close()
     // The contents, signed again, have the bytes that agents of that version write and read.
-    assert.deepEqual(sealer(keys)(body).envelope, envelope)
+    assert.deepEqual(createEntrySigner(keys)(body).envelope, envelope)
     assert.ok(decodeEntry(envelope).ok)
   }))
 
@@ -50,7 +50,7 @@ test('credentials are stored under the keys that released versions read', () => 
   const revocation = new Uint8Array([2])
   const bare = { entry: undefined, incarnation: 1, announced: [], gateways: [] }
   const own = { ...bare, certificate, credentials: [revocation] }
-  const packed = packOwn(own)
+  const packed = packOwnState(own)
   assert.partialDeepStrictEqual(packed, { certificate, papers: [revocation] })
-  assert.deepEqual(ownFrom(packed), own)
+  assert.deepEqual(decodeOwnState(packed), own)
 })

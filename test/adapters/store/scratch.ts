@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** Runs `use` with an empty directory, and removes it afterwards. */
-export async function inScratch<T>(use: (directory: string) => Promise<T>): Promise<T> {
+export async function withTempDirectory<T>(use: (directory: string) => Promise<T>): Promise<T> {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))
   try {
     return await use(directory)

@@ -9,7 +9,7 @@ import { crc32 } from 'node:zlib'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import { keysOf, ownState, record, selfKeys, storeConformance } from '../../conformance/store.ts'
-import { inScratch } from './scratch.ts'
+import { withTempDirectory } from './scratch.ts'
 
 storeConformance('a directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))
@@ -51,7 +51,7 @@ function ofVersion(bytes: Buffer, version: number): Buffer {
 describe('state files', () => {
   for (const name of files) {
     it(`says that \`${name}\` is damaged if it is cut short at any byte`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         await fill(directory)
         const file = join(directory, name)
         const whole = await readFile(file)
@@ -64,7 +64,7 @@ describe('state files', () => {
       }))
 
     it(`says that \`${name}\` is damaged if any of its bytes was changed`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         await fill(directory)
         const file = join(directory, name)
         const whole = await readFile(file)
@@ -77,7 +77,7 @@ describe('state files', () => {
       }))
 
     it(`says that \`${name}\` is of a newer version, and how to continue`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         await fill(directory)
         const file = join(directory, name)
         await writeFile(file, ofVersion(await readFile(file), 2))
@@ -87,7 +87,7 @@ describe('state files', () => {
       }))
 
     it(`says that \`${name}\` belongs to another identity`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         await fill(directory)
         await rm(join(directory, name === 'own' ? 'known' : 'own'))
         const error = await refusal(directory, keysOf(9).id)
@@ -97,28 +97,28 @@ describe('state files', () => {
       }))
 
     it(`writes \`${name}\` so that only its owner can read it`, () =>
-      inScratch(async (directory) => {
+      withTempDirectory(async (directory) => {
         await fill(directory)
         assert.equal((await stat(join(directory, name))).mode & 0o777, 0o600)
       }))
   }
 
   it('does not confuse one file with another', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await fill(directory)
       await writeFile(join(directory, 'own'), await readFile(join(directory, 'known')))
       assert.equal((await refusal(directory)).code, 'damaged')
     }))
 
   it('refuses an own state whose record another node wrote', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const store = await openStore(directory, selfKeys.id)
       await store.persistOwn({ ...ownState(1), entry: record(keysOf(2), 1) })
       assert.equal((await refusal(directory)).code, 'foreign-key')
     }))
 
   it('ignores and deletes the temporary file of a killed process', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await fill(directory)
       // No process can have this pid: it is above the kernel's maximum.
       await writeFile(join(directory, 'own.0011.99999999.tmp'), 'half a fi')
@@ -129,7 +129,7 @@ describe('state files', () => {
     }))
 
   it('keeps the temporary file of a running process', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       await writeFile(join(directory, `own.0011.${process.ppid}.tmp`), 'half a fi')
       await writeFile(join(directory, 'report.99999999.tmp'), "the operator's")
       await openStore(directory, selfKeys.id)
@@ -140,7 +140,7 @@ describe('state files', () => {
     }))
 
   it('writes again after a failed write', () =>
-    inScratch(async (directory) => {
+    withTempDirectory(async (directory) => {
       const state = join(directory, 'state')
       const store = await openStore(state, selfKeys.id)
       await assert.rejects(async () => store.persistOwn(ownState(1)), { code: 'unwritable' })

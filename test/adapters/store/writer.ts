@@ -6,7 +6,7 @@ import { chmodSync } from 'node:fs'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import type { Answer } from '../../../src/ports/answer.ts'
+import type { AsyncResult } from '../../../src/ports/answer.ts'
 import { ownState, selfKeys } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)
@@ -41,7 +41,7 @@ async function once(state: string): Promise<void> {
   process.stdout.write(`loaded ${own.incarnation}\n`)
 }
 
-async function attempt<T>(step: string, action: () => Answer<T>): Promise<T | undefined> {
+async function attempt<T>(step: string, action: () => AsyncResult<T>): Promise<T | undefined> {
   try {
     const value = await action()
     process.stdout.write(`${step}: ok\n`)

@@ -5,11 +5,11 @@ import { request } from 'node:http'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { listenOnWeb, WebError } from '../../../src/adapters/web/listener.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { freePort } from '../free-port.ts'
 
 let port = 0
-let listener: Listener
+let listener: ClosableListener
 
 before(async () => {
   port = await freePort()

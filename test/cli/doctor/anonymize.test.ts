@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { anonymizer } from '../../../src/cli/doctor/anonymize.ts'
+import { createAnonymizer } from '../../../src/cli/doctor/anonymize.ts'
 import {
   address,
-  bitsOf,
+  addressBits,
   type Family,
   isPrivate,
   parseAddress,
@@ -20,12 +20,12 @@ const names = [
   { name: 'default/payroll', kind: 'lease' },
   { name: 'starling', kind: 'cluster' },
 ]
-const replace = anonymizer(names, key)
+const replace = createAnonymizer(names, key)
 
 /** Returns how many leading bits two addresses share. */
 function shared(a: bigint, b: bigint, family: Family): number {
   const difference = (a ^ b).toString(2)
-  return a === b ? bitsOf(family) : bitsOf(family) - difference.length
+  return a === b ? addressBits(family) : addressBits(family) - difference.length
 }
 
 const numberOf = (text: string): bigint => {
@@ -43,16 +43,21 @@ describe('anonymized', () => {
   for (const family of [4, 6] as const) {
     test(`addresses of IPv${family} share as many leading bits as before, except the last eight`, () => {
       fc.assert(
-        fc.property(text(family), text(family), fc.nat(bitsOf(family)), (one, random, bits) => {
-          // Random addresses would hardly share any bits, so the second one is derived from the first.
-          const other = address(family, numberOf(one) ^ (numberOf(random) >> BigInt(bits))).text
-          const a = numberOf(replace(one))
-          const b = numberOf(replace(other))
-          const before = shared(numberOf(one), numberOf(other), family)
-          const after = shared(a, b, family)
-          fc.pre(replace(one) !== one && replace(other) !== other)
-          assert.equal(before, after)
-        }),
+        fc.property(
+          text(family),
+          text(family),
+          fc.nat(addressBits(family)),
+          (one, random, bits) => {
+            // Random addresses would hardly share any bits, so the second one is derived from the first.
+            const other = address(family, numberOf(one) ^ (numberOf(random) >> BigInt(bits))).text
+            const a = numberOf(replace(one))
+            const b = numberOf(replace(other))
+            const before = shared(numberOf(one), numberOf(other), family)
+            const after = shared(a, b, family)
+            fc.pre(replace(one) !== one && replace(other) !== other)
+            assert.equal(before, after)
+          },
+        ),
         { numRuns: 200 },
       )
     })
@@ -110,7 +115,7 @@ describe('anonymized', () => {
   })
 
   test('the key decides: another bundle has other addresses', () => {
-    const other = anonymizer(names, Buffer.alloc(32, 7))
+    const other = createAnonymizer(names, Buffer.alloc(32, 7))
     assert.notEqual(
       other('10.64.8.9 192.168.3.4 8.8.4.4'),
       replace('10.64.8.9 192.168.3.4 8.8.4.4'),
@@ -122,7 +127,7 @@ test("the tunnel's guard gives no address away", () => {
   const rules =
     'jump from_10_2_0_72; chain from_fd00_2__72 { @th,224,32 0xac100400-0xac1007ff accept }'
   assert.equal(
-    anonymizer([], new Uint8Array(32))(rules),
+    createAnonymizer([], new Uint8Array(32))(rules),
     'jump sender1; chain sender2 { @th,224,32 ... accept }',
   )
 })

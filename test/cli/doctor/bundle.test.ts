@@ -7,7 +7,7 @@ import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { type FakeAgent, startFakeAgent, troubledView } from '../fake-agent.ts'
-import { run } from '../run.ts'
+import { runCliProcess } from '../run.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-bundle-'))
 const key = '5ec2e7'.repeat(11).slice(0, 64)
@@ -44,7 +44,7 @@ after(async () => {
 })
 
 const doctor = (...words: string[]) =>
-  run(['doctor', ...words], {
+  runCliProcess(['doctor', ...words], {
     STARLING_SOCKET: agent.socket,
     STARLING_CLUSTER_KEY: key,
     STARLING_STATE_DIR: directory,

@@ -2,20 +2,23 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Fact, known, unknown } from '../../../src/adapters/doctor/fact.ts'
-import type { Check, Facts, Verdict } from '../../../src/cli/doctor/check.ts'
+import { type HostFact, knownFact, unknownFact } from '../../../src/adapters/doctor/fact.ts'
+import type { CheckVerdict, DoctorCheck, DoctorFacts } from '../../../src/cli/doctor/check.ts'
 
-export type Case<Known> = readonly [
+export type DoctorCase<Known> = readonly [
   code: string,
-  verdict: Verdict,
+  verdict: CheckVerdict,
   what: RegExp,
   change: Partial<Known>,
 ]
 
-export const unseen: Fact<never> = unknown('it is not to be seen', 'look at the host')
+export const unreadableFact: HostFact<never> = unknownFact(
+  'it is not to be seen',
+  'look at the host',
+)
 
-export const filter = (...lines: readonly string[]) => ({
-  iptables: known([
+export const filterTableFacts = (...lines: readonly string[]) => ({
+  iptables: knownFact([
     {
       family: 4 as const,
       program: 'iptables-nft',
@@ -24,13 +27,13 @@ export const filter = (...lines: readonly string[]) => ({
   ]),
 })
 
-export function testChecks<Known extends Facts>(
-  checks: readonly Check<Known>[],
+export function testChecks<Known extends DoctorFacts>(
+  checks: readonly DoctorCheck<Known>[],
   sound: () => Known,
-  cases: readonly Case<Known>[],
+  cases: readonly DoctorCase<Known>[],
 ): void {
   test('finds nothing wrong with a healthy host', () => {
-    const findings = checks.flatMap(({ judge }) => judge(sound()))
+    const findings = checks.flatMap(({ evaluate }) => evaluate(sound()))
     assert.deepEqual(
       findings.filter(({ verdict }) => verdict !== 'ok'),
       [],
@@ -41,7 +44,7 @@ export function testChecks<Known extends Facts>(
     test(`${code} is ${verdict}: ${what.source}`, () => {
       const findings = checks
         .filter((check) => check.code === code)
-        .flatMap(({ judge }) => judge({ ...sound(), ...change }))
+        .flatMap(({ evaluate }) => evaluate({ ...sound(), ...change }))
       const finding = findings.find(({ message }) => what.test(message))
       assert.equal(finding?.verdict, verdict, JSON.stringify(findings))
       assert.equal(finding?.mend === '', verdict === 'ok', 'what is not well has a fix')

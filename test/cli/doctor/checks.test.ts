@@ -2,19 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { known } from '../../../src/adapters/doctor/fact.ts'
+import { knownFact } from '../../../src/adapters/doctor/fact.ts'
 import type { ForwardingChain } from '../../../src/adapters/doctor/forwarding.ts'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
-import type { AgentFacts, Facts, Line } from '../../../src/cli/doctor/check.ts'
-import { checksWith, diagnose as diagnoseBy, verdictOf } from '../../../src/cli/doctor/checks.ts'
-import { checksOf } from '../../../src/cli/feature.ts'
+import type { AgentFacts, DoctorFacts, ReportLine } from '../../../src/cli/doctor/check.ts'
+import { allChecks, runChecks as diagnoseBy, worstVerdict } from '../../../src/cli/doctor/checks.ts'
+import { loadFeatureChecks } from '../../../src/cli/feature.ts'
 import { features } from '../../../src/features/features.ts'
 import { prefixOf } from '../fake-agent.ts'
-import { type Case, filter, testChecks, unseen } from './cases.ts'
-import { agentFacts, route, setup, soundFacts } from './facts.ts'
+import { type DoctorCase, filterTableFacts, testChecks, unreadableFact } from './cases.ts'
+import { agentFacts, doctorSettings, healthyFacts, hostRouteOf } from './facts.ts'
 
 const sysctls = (...changed: readonly (readonly [string, string | undefined])[]) => ({
-  sysctls: new Map([...soundFacts().sysctls, ...changed]),
+  sysctls: new Map([...healthyFacts().sysctls, ...changed]),
 })
 const agentWith = (status: Partial<AgentFacts['status']>, rest: Partial<AgentFacts> = {}) => {
   const agent = agentFacts()
@@ -33,8 +33,8 @@ const offLink: AgentFacts['routes'][number] = {
   wrapped: '',
   path: null,
 }
-const routes = (...further: ReturnType<typeof route>[]) => ({
-  routes: { isWhole: true, routes: [...soundFacts().routes.routes, ...further] },
+const routes = (...further: ReturnType<typeof hostRouteOf>[]) => ({
+  routes: { isWhole: true, routes: [...healthyFacts().routes.routes, ...further] },
 })
 /** Describes one nftables chain by its verdict on packets from containers and to them. */
 const forwarding = (
@@ -54,7 +54,7 @@ const forwarding = (
     policy: 'accept',
     others: new Map(),
   } as const
-  return { forwarding: known([{ ...chain, verdicts, ...change }]) }
+  return { forwarding: knownFact([{ ...chain, verdicts, ...change }]) }
 }
 const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-source') => ({
   reachability: {
@@ -63,26 +63,26 @@ const probe = (outcome: 'answered' | 'refused' | 'unreachable' | 'silent' | 'no-
     left: 3,
   },
 })
-const seed = (facts: Partial<Facts['seeds'][number]>) => ({
+const seed = (facts: Partial<DoctorFacts['seeds'][number]>) => ({
   seeds: [{ seed: 'h9', addresses: ['10.0.9.9'], answer: undefined, ...facts }],
 })
 const kernel = (
-  modules: Partial<Facts['kernel']['modules']>,
-  settings: Partial<Facts['setup']> = {},
+  modules: Partial<DoctorFacts['kernel']['modules']>,
+  settings: Partial<DoctorFacts['setup']> = {},
 ) => {
-  const sound = soundFacts().kernel
+  const sound = healthyFacts().kernel
   return {
     kernel: { ...sound, modules: { ...sound.modules, ...modules } },
-    setup: { ...setup, ...settings },
+    setup: { ...doctorSettings, ...settings },
   }
 }
 const noAgent = { agent: undefined, absence: 'no agent listens on /x' }
 const dropped = { outcome: 'silent', error: '', ms: 2_000 } as const
 
-const cases: readonly Case<Facts>[] = [
-  ['capability', 'fail', /CAP_NET_ADMIN is missing/, { ...noAgent, netAdmin: known(false) }],
+const cases: readonly DoctorCase<DoctorFacts>[] = [
+  ['capability', 'fail', /CAP_NET_ADMIN is missing/, { ...noAgent, netAdmin: knownFact(false) }],
   ['capability', 'ok', /is there/, noAgent],
-  ['capability', 'unknown', /not to be seen/, { ...noAgent, netAdmin: unseen }],
+  ['capability', 'unknown', /not to be seen/, { ...noAgent, netAdmin: unreadableFact }],
   ['kernel', 'fail', /module veth, so containers have no network/, kernel({ veth: 'not-built' })],
   ['kernel', 'unknown', /has bridge:/, kernel({ bridge: 'unknown' })],
   ['kernel', 'ok', /^the kernel has bridge.* veth$/, kernel({ nf_tables: 'not-built' })],
@@ -98,21 +98,21 @@ const cases: readonly Case<Facts>[] = [
     'state-space',
     'fail',
     /^0 MiB are free/,
-    { state: known({ path: '/s', freeBytes: 4_096, freeFiles: 9 }) },
+    { state: knownFact({ path: '/s', freeBytes: 4_096, freeFiles: 9 }) },
   ],
   [
     'state-space',
     'warn',
     /^20 MiB are free/,
-    { state: known({ path: '/s', freeBytes: 20 * 2 ** 20, freeFiles: undefined }) },
+    { state: knownFact({ path: '/s', freeBytes: 20 * 2 ** 20, freeFiles: undefined }) },
   ],
   [
     'state-space',
     'fail',
     /no more files/,
-    { state: known({ path: '/s', freeBytes: 2 ** 33, freeFiles: 0 }) },
+    { state: knownFact({ path: '/s', freeBytes: 2 ** 33, freeFiles: 0 }) },
   ],
-  ['state-space', 'unknown', /not to be seen/, { state: unseen }],
+  ['state-space', 'unknown', /not to be seen/, { state: unreadableFact }],
   ['state-write', 'ok', /after 1\.0 ms/, {}],
   ['state-write', 'warn', /after 150\.0 ms/, { write: { ms: 150 } }],
   ['state-write', 'fail', /no address is granted/, { write: { ms: 2_500 } }],
@@ -140,7 +140,7 @@ const cases: readonly Case<Facts>[] = [
     'fail',
     /net\.ipv6\.conf\.all\.forwarding/,
     {
-      setup: { ...setup, pools: [prefixOf('fd00::/48')] },
+      setup: { ...doctorSettings, pools: [prefixOf('fd00::/48')] },
       ...sysctls(['ipv6/conf/all/forwarding', '0']),
     },
   ],
@@ -200,51 +200,60 @@ const cases: readonly Case<Facts>[] = [
     'rp-filter',
     'warn',
     /leave by eth1/,
-    { ...sysctls(['ipv4/conf/all/rp_filter', '1']), ...routes(route('10.0.0.0/16', 'eth1')) },
+    { ...sysctls(['ipv4/conf/all/rp_filter', '1']), ...routes(hostRouteOf('10.0.0.0/16', 'eth1')) },
   ],
   ['rp-filter', 'unknown', /not known/, { uplink: '' }],
   [
     'networkd',
     'warn',
     /removes foreign routes/,
-    { networkd: known({ isRunning: true, managesForeignRoutes: true, bridgeFile: '' }) },
+    { networkd: knownFact({ isRunning: true, managesForeignRoutes: true, bridgeFile: '' }) },
   ],
   [
     'networkd',
     'ok',
     /leaves foreign/,
-    { networkd: known({ isRunning: true, managesForeignRoutes: false, bridgeFile: '' }) },
+    { networkd: knownFact({ isRunning: true, managesForeignRoutes: false, bridgeFile: '' }) },
   ],
-  ['networkd', 'unknown', /not to be seen/, { networkd: unseen }],
+  ['networkd', 'unknown', /not to be seen/, { networkd: unreadableFact }],
   [
     'networkd-bridge',
     'warn',
     /configures starling0 by \/all\.network, and takes containers off it$/,
     {
-      networkd: known({ isRunning: true, managesForeignRoutes: false, bridgeFile: '/all.network' }),
+      networkd: knownFact({
+        isRunning: true,
+        managesForeignRoutes: false,
+        bridgeFile: '/all.network',
+      }),
     },
   ],
   [
     'networkd-bridge',
     'ok',
     /leaves starling0 alone/,
-    { networkd: known({ isRunning: true, managesForeignRoutes: false, bridgeFile: '' }) },
+    { networkd: knownFact({ isRunning: true, managesForeignRoutes: false, bridgeFile: '' }) },
   ],
   [
     'network-manager',
     'warn',
     /take over starling0/,
-    { networkManager: known({ isRunning: true, unmanaged: ['docker*'] }) },
+    { networkManager: knownFact({ isRunning: true, unmanaged: ['docker*'] }) },
   ],
   [
     'network-manager',
     'ok',
     /alone/,
-    { networkManager: known({ isRunning: true, unmanaged: ['starling*'] }) },
+    { networkManager: knownFact({ isRunning: true, unmanaged: ['starling*'] }) },
   ],
-  ['network-manager', 'unknown', /not to be seen/, { networkManager: unseen }],
+  ['network-manager', 'unknown', /not to be seen/, { networkManager: unreadableFact }],
   ['uplink', 'fail', /no interface/, agentWith({ nextHops: [], uplink: '' })],
-  ['uplink', 'fail', /no interface eth7/, { ...noAgent, setup: { ...setup, interface: 'eth7' } }],
+  [
+    'uplink',
+    'fail',
+    /no interface eth7/,
+    { ...noAgent, setup: { ...doctorSettings, interface: 'eth7' } },
+  ],
   [
     'uplink',
     'fail',
@@ -268,49 +277,52 @@ const cases: readonly Case<Facts>[] = [
     'mtu',
     'fail',
     /1200/,
-    { links: new Map([['eth0', 1_200]]), setup: { ...setup, pools: [prefixOf('fd00::/48')] } },
+    {
+      links: new Map([['eth0', 1_200]]),
+      setup: { ...doctorSettings, pools: [prefixOf('fd00::/48')] },
+    },
   ],
   ['mtu', 'unknown', /not known/, { uplink: '' }],
   [
     'pool-overlap',
     'warn',
     /Docker's 172\.17\.0\.0\/16 on docker0: 6\.2 % of it/,
-    routes(route('172.17.0.0/16', 'docker0')),
+    routes(hostRouteOf('172.17.0.0/16', 'docker0')),
   ],
   [
     'pool-overlap',
     'warn',
     /the VPN 172\.20\.0\.0\/24 on wg0/,
-    routes(route('172.20.0.0/24', 'wg0')),
+    routes(hostRouteOf('172.20.0.0/24', 'wg0')),
   ],
   [
     'pool-overlap',
     'warn',
     /the network 172\.21/,
-    routes(route('172.21.0.0/24', 'eth1'), route('172.21.0.0/24', 'eth1')),
+    routes(hostRouteOf('172.21.0.0/24', 'eth1'), hostRouteOf('172.21.0.0/24', 'eth1')),
   ],
   [
     'pool-overlap',
     'warn',
     /the route 172\.22/,
-    routes(route('172.22.0.0/24', 'eth0', { isOnLink: false })),
+    routes(hostRouteOf('172.22.0.0/24', 'eth0', { isOnLink: false })),
   ],
   [
     'pool-overlap',
     'warn',
     /56\.2 % of it/,
-    routes(route('172.16.0.0/13', 'eth1'), route('172.24.0.0/16', 'eth2')),
+    routes(hostRouteOf('172.16.0.0/13', 'eth1'), hostRouteOf('172.24.0.0/16', 'eth2')),
   ],
   [
     'pool-overlap',
     'fail',
     /fd00::\/49.* all of it/,
     {
-      setup: { ...setup, pools: [prefixOf('172.16.0.0/12'), prefixOf('fd00::/48')] },
+      setup: { ...doctorSettings, pools: [prefixOf('172.16.0.0/12'), prefixOf('fd00::/48')] },
       ...routes(
-        route('172.20.0.0/24', 'wg0'),
-        route('fd00::/49', 'eth1'),
-        route('fd00:0:0:8000::/49', 'eth2'),
+        hostRouteOf('172.20.0.0/24', 'wg0'),
+        hostRouteOf('fd00::/49', 'eth1'),
+        hostRouteOf('fd00:0:0:8000::/49', 'eth2'),
       ),
     },
   ],
@@ -318,7 +330,10 @@ const cases: readonly Case<Facts>[] = [
     'pool-overlap',
     'ok',
     /no network/,
-    routes(route('172.16.0.0/12', 'eth1', { isOnLink: false }), route('172.0.0.0/8', 'eth1')),
+    routes(
+      hostRouteOf('172.16.0.0/12', 'eth1', { isOnLink: false }),
+      hostRouteOf('172.0.0.0/8', 'eth1'),
+    ),
   ],
   [
     'pool-overlap',
@@ -327,7 +342,9 @@ const cases: readonly Case<Facts>[] = [
     {
       routes: {
         isWhole: false,
-        routes: [{ ...route('172.16.4.0/22', 'eth0', { isOnLink: false }), protocol: undefined }],
+        routes: [
+          { ...hostRouteOf('172.16.4.0/22', 'eth0', { isOnLink: false }), protocol: undefined },
+        ],
       },
     },
   ],
@@ -335,15 +352,15 @@ const cases: readonly Case<Facts>[] = [
     'docker-pools',
     'warn',
     /172\.17\.0\.0\/16/,
-    { docker: known({ isThere: true, pools: undefined }) },
+    { docker: knownFact({ isThere: true, pools: undefined }) },
   ],
   [
     'docker-pools',
     'ok',
     /elsewhere/,
-    { docker: known({ isThere: true, pools: ['192.168.0.0/16'] }) },
+    { docker: knownFact({ isThere: true, pools: ['192.168.0.0/16'] }) },
   ],
-  ['docker-pools', 'unknown', /not to be seen/, { docker: unseen }],
+  ['docker-pools', 'unknown', /not to be seen/, { docker: unreadableFact }],
   [
     'next-hop',
     'warn',
@@ -370,23 +387,31 @@ const cases: readonly Case<Facts>[] = [
     /1 of them behind routers/,
     {
       ...noAgent,
-      setup: { ...setup, wraps: true },
+      setup: { ...doctorSettings, wraps: true },
       seeds: [{ seed: 'h2', addresses: ['10.9.0.2'], answer: dropped }],
     },
   ],
   ['next-hop', 'ok', /2 next hops/, {}],
-  ['forward-policy', 'fail', /FORWARD drops.*iptables-nft/, filter(':FORWARD DROP [0:0]')],
+  [
+    'forward-policy',
+    'fail',
+    /FORWARD drops.*iptables-nft/,
+    filterTableFacts(':FORWARD DROP [0:0]'),
+  ],
   [
     'forward-policy',
     'fail',
     /FORWARD drops/,
-    filter(':FORWARD ACCEPT [0:0]', '-A FORWARD -j REJECT --reject-with icmp-host-prohibited'),
+    filterTableFacts(
+      ':FORWARD ACCEPT [0:0]',
+      '-A FORWARD -j REJECT --reject-with icmp-host-prohibited',
+    ),
   ],
   [
     'forward-policy',
     'ok',
     /lets/,
-    filter(
+    filterTableFacts(
       ':FORWARD DROP [0:0]',
       ':STARLING - [0:0]',
       '-A FORWARD -j DOCKER-USER',
@@ -399,21 +424,21 @@ const cases: readonly Case<Facts>[] = [
     'forward-policy',
     'fail',
     /FORWARD drops/,
-    filter(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
+    filterTableFacts(':FORWARD DROP [0:0]', '-A FORWARD -p tcp --dport 80 -j ACCEPT'),
   ],
   [
     'forward-policy',
     'ok',
     /lets/,
-    filter(':FORWARD DROP [0:0]', '-A FORWARD -s 172.16.0.0/12 -j ACCEPT'),
+    filterTableFacts(':FORWARD DROP [0:0]', '-A FORWARD -s 172.16.0.0/12 -j ACCEPT'),
   ],
   [
     'forward-policy',
     'ok',
     /lets/,
-    filter(':FORWARD ACCEPT [0:0]', '-A FORWARD -p tcp --dport 25 -j DROP'),
+    filterTableFacts(':FORWARD ACCEPT [0:0]', '-A FORWARD -p tcp --dport 25 -j DROP'),
   ],
-  ['forward-policy', 'unknown', /not to be seen/, { iptables: unseen }],
+  ['forward-policy', 'unknown', /not to be seen/, { iptables: unreadableFact }],
   ['forward-chain', 'fail', /chain f of table inet t drops/, forwarding('t', ['pass', 'drop'])],
   ['forward-chain', 'ok', /no chain/, forwarding('t', ['pass', 'pass'], { policy: 'drop' })],
   ['forward-chain', 'ok', /no chain/, forwarding('t', ['unknown', 'pass'])],
@@ -423,7 +448,7 @@ const cases: readonly Case<Facts>[] = [
     /it depends/,
     forwarding('t', ['unknown', 'pass'], { policy: 'drop' }),
   ],
-  ['forward-chain', 'unknown', /not to be seen/, { forwarding: unseen }],
+  ['forward-chain', 'unknown', /not to be seen/, { forwarding: unreadableFact }],
   ['firewalld', 'ok', /does not run/, {}],
   ['firewalld', 'fail', /from and to containers/, forwarding('firewalld', ['drop', 'drop'])],
   ['firewalld', 'fail', /packets to containers/, forwarding('firewalld', ['pass', 'drop'])],
@@ -432,14 +457,17 @@ const cases: readonly Case<Facts>[] = [
     'bridge-filter',
     'warn',
     /do not reach each other/,
-    { ...filter(':FORWARD DROP [0:0]'), ...sysctls(['bridge/bridge-nf-call-iptables', '1']) },
+    {
+      ...filterTableFacts(':FORWARD DROP [0:0]'),
+      ...sysctls(['bridge/bridge-nf-call-iptables', '1']),
+    },
   ],
   ['bridge-filter', 'ok', /lets them through/, sysctls(['bridge/bridge-nf-call-iptables', '1'])],
   [
     'bridge-filter',
     'unknown',
     /not known/,
-    { iptables: unseen, ...sysctls(['bridge/bridge-nf-call-iptables', '1']) },
+    { iptables: unreadableFact, ...sysctls(['bridge/bridge-nf-call-iptables', '1']) },
   ],
   ['forward-unlimited', 'warn', /IPv4 and IPv6 forwarding/, { unlimited: [4, 6] }],
   ['agent', 'unknown', /no agent listens/, noAgent],
@@ -566,30 +594,30 @@ const cases: readonly Case<Facts>[] = [
   ],
 ]
 
-const baseChecks = checksWith([])
-const checks = checksWith(await checksOf(features))
-const diagnose = (facts: Facts) => diagnoseBy(facts, baseChecks)
+const baseChecks = allChecks([])
+const checks = allChecks(await loadFeatureChecks(features))
+const diagnose = (facts: DoctorFacts) => diagnoseBy(facts, baseChecks)
 
-const linesOf = (code: string, change: Partial<Facts>): readonly Line[] =>
-  diagnose({ ...soundFacts(), ...change }).filter((line) => line.code === code)
+const linesOf = (code: string, change: Partial<DoctorFacts>): readonly ReportLine[] =>
+  diagnose({ ...healthyFacts(), ...change }).filter((line) => line.code === code)
 
 describe('the doctor', () => {
-  testChecks(baseChecks, soundFacts, cases)
+  testChecks(baseChecks, healthyFacts, cases)
 
   test('has one code for each check', () => {
     assert.equal(new Set(checks.map(({ code }) => code)).size, checks.length)
   })
 
   test('says nothing about a firewall if no bridge is managed', () => {
-    const lines = diagnose({ ...soundFacts(), setup: { ...setup, bridge: '' } })
+    const lines = diagnose({ ...healthyFacts(), setup: { ...doctorSettings, bridge: '' } })
     assert.ok(!lines.some(({ code, group }) => group === 'firewall' || code === 'kernel'))
   })
 
   test('reports what it can about a host without an agent, and calls the rest unknown', () => {
-    const lines = diagnose({ ...soundFacts(), ...noAgent, reachability: undefined })
+    const lines = diagnose({ ...healthyFacts(), ...noAgent, reachability: undefined })
     const cluster = lines.filter(({ group }) => group === 'cluster').map(({ code }) => code)
     assert.deepEqual(cluster, ['agent', 'seed'])
-    assert.equal(verdictOf(lines), 'unknown')
+    assert.equal(worstVerdict(lines), 'unknown')
   })
 })
 
@@ -600,24 +628,27 @@ test("a tunnel's far end is not taken for the destination of its route", () => {
 
 test('suggests no setting that is already on, and never opens the host to the LAN', () => {
   const closed = forwarding('firewalld', ['drop', 'drop'])
-  const fixOf = (changed: Partial<Facts>) =>
+  const fixOf = (changed: Partial<DoctorFacts>) =>
     linesOf('firewalld', { ...closed, ...changed })[0]?.mend
   assert.match(fixOf({}) ?? '', /--zone=trusted --add-source=172\.16\.0\.0\/12 && .*=7871\/tcp/)
   assert.match(
-    fixOf(routes(route('172.31.0.0/16', 'eth0'))) ?? '',
+    fixOf(routes(hostRouteOf('172.31.0.0/16', 'eth0'))) ?? '',
     /--add-ingress-zone=ANY && .*=7871\/tcp/,
   )
-  assert.match(fixOf({ setup: { ...setup, wraps: true } }) ?? '', /--add-port=4790\/udp/)
-  const opens = { setup: { ...setup, opens: true } }
-  for (const change of [filter(':FORWARD DROP [0:0]'), forwarding('t', ['drop', 'drop'])]) {
-    const fixes = diagnose({ ...soundFacts(), ...change, ...opens }).map(({ mend: fix }) => fix)
+  assert.match(fixOf({ setup: { ...doctorSettings, wraps: true } }) ?? '', /--add-port=4790\/udp/)
+  const opens = { setup: { ...doctorSettings, opens: true } }
+  for (const change of [
+    filterTableFacts(':FORWARD DROP [0:0]'),
+    forwarding('t', ['drop', 'drop']),
+  ]) {
+    const fixes = diagnose({ ...healthyFacts(), ...change, ...opens }).map(({ mend: fix }) => fix)
     assert.ok(fixes.some((fix) => /^(iptables|nft) /.test(fix)))
     assert.ok(!fixes.some((fix) => fix.includes('--open-forward')))
   }
 })
 
 test('the fix for a module follows from why it is missing', () => {
-  const fixOf = (change: Partial<Facts>) =>
+  const fixOf = (change: Partial<DoctorFacts>) =>
     linesOf('kernel', change)
       .map(({ mend }) => mend)
       .join()

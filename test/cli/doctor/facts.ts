@@ -1,14 +1,14 @@
 /** Describes a healthy host, for tests that make one thing wrong. */
 
-import { known } from '../../../src/adapters/doctor/fact.ts'
-import { modulesOf } from '../../../src/adapters/doctor/modules.ts'
+import { knownFact } from '../../../src/adapters/doctor/fact.ts'
+import { mapModules } from '../../../src/adapters/doctor/modules.ts'
 import type { HostRoute } from '../../../src/adapters/doctor/routes.ts'
 import { claimMessage, peerMessage, statusMessage } from '../../../src/api/views.ts'
-import type { AgentFacts, Facts, Setup } from '../../../src/cli/doctor/check.ts'
+import type { AgentFacts, DoctorFacts, DoctorSettings } from '../../../src/cli/doctor/check.ts'
 import { catalogue } from '../../product.ts'
 import { healthyView, prefixOf } from '../fake-agent.ts'
 
-export const setup: Setup = {
+export const doctorSettings: DoctorSettings = {
   pools: [prefixOf('172.16.0.0/12')],
   bridge: 'starling0',
   interface: '',
@@ -24,7 +24,7 @@ export const setup: Setup = {
   wraps: false,
 }
 
-export const route = (
+export const hostRouteOf = (
   prefix: string,
   link: string,
   { isOnLink = true, protocol = 2 }: { isOnLink?: boolean; protocol?: number | undefined } = {},
@@ -51,16 +51,16 @@ export const emptyIptables = [
   'COMMIT',
 ]
 
-export function soundFacts(): Facts {
+export function healthyFacts(): DoctorFacts {
   return {
-    setup,
+    setup: doctorSettings,
     agent: agentFacts(),
     absence: '',
     ownSoftware: healthyView().own.software,
-    netAdmin: known(true),
-    kernel: { release: '6.8.0-1010-aws', modules: modulesOf(() => 'there') },
+    netAdmin: knownFact(true),
+    kernel: { release: '6.8.0-1010-aws', modules: mapModules(() => 'there') },
     featureNeeds: [],
-    state: known({ path: '/var/lib/starling', freeBytes: 2 ** 33, freeFiles: 1_000 }),
+    state: knownFact({ path: '/var/lib/starling', freeBytes: 2 ** 33, freeFiles: 1_000 }),
     write: { ms: 1 },
     links: new Map([
       ['lo', 65_536],
@@ -82,18 +82,18 @@ export function soundFacts(): Facts {
     routes: {
       isWhole: true,
       routes: [
-        route('0.0.0.0/0', 'eth0', { isOnLink: false }),
-        route('10.0.0.0/16', 'eth0'),
-        route('172.16.0.0/22', 'starling0'),
-        route('172.16.4.0/22', 'eth0', { isOnLink: false, protocol: 83 }),
+        hostRouteOf('0.0.0.0/0', 'eth0', { isOnLink: false }),
+        hostRouteOf('10.0.0.0/16', 'eth0'),
+        hostRouteOf('172.16.0.0/22', 'starling0'),
+        hostRouteOf('172.16.4.0/22', 'eth0', { isOnLink: false, protocol: 83 }),
       ],
     },
     uplink: 'eth0',
-    networkd: known({ isRunning: false, managesForeignRoutes: true, bridgeFile: '' }),
-    networkManager: known({ isRunning: false, unmanaged: [] }),
-    docker: known({ isThere: false, pools: undefined }),
-    iptables: known([{ family: 4, program: 'iptables-nft', saved: emptyIptables.join('\n') }]),
-    forwarding: known([]),
+    networkd: knownFact({ isRunning: false, managesForeignRoutes: true, bridgeFile: '' }),
+    networkManager: knownFact({ isRunning: false, unmanaged: [] }),
+    docker: knownFact({ isThere: false, pools: undefined }),
+    iptables: knownFact([{ family: 4, program: 'iptables-nft', saved: emptyIptables.join('\n') }]),
+    forwarding: knownFact([]),
     unlimited: [],
     seeds: [
       {

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
+  availabilityOf,
   type KernelFiles,
-  type Presence,
-  presenceOf,
+  type ModuleAvailability,
 } from '../../../src/adapters/doctor/modules.ts'
 
 const blind: KernelFiles = {
@@ -18,7 +18,7 @@ const blind: KernelFiles = {
 const built = (value: string) => ({ config: new Map([['NF_CONNTRACK', value]]) })
 const other = 'kernel/net/netfilter/nf_conntrack_netlink.ko.xz:'
 
-const cases: readonly (readonly [string, Partial<KernelFiles>, Presence])[] = [
+const cases: readonly (readonly [string, Partial<KernelFiles>, ModuleAvailability])[] = [
   ['a container that sees nothing', {}, 'unknown'],
   ['a container that sees the configuration', built('m'), 'unknown'],
   [
@@ -49,4 +49,4 @@ const cases: readonly (readonly [string, Partial<KernelFiles>, Presence])[] = [
 
 for (const [name, files, presence] of cases)
   test(`${name}: ${presence}`, () =>
-    assert.equal(presenceOf('nf_conntrack', { ...blind, ...files }), presence))
+    assert.equal(availabilityOf('nf_conntrack', { ...blind, ...files }), presence))

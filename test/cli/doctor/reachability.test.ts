@@ -6,10 +6,10 @@ import { type AddressInfo, createServer } from 'node:net'
 import { describe, test } from 'node:test'
 import { parseIpRoutes } from '../../../src/adapters/doctor/routes.ts'
 import type { Reachability } from '../../../src/cli/doctor/check.ts'
-import { uplinkBy } from '../../../src/cli/doctor/gather.ts'
-import { probeGateways, sampled } from '../../../src/cli/doctor/reachability.ts'
-import { seedPlace } from '../../../src/wire/seed.ts'
-import { agentFacts, route } from './facts.ts'
+import { guessUplink } from '../../../src/cli/doctor/gather.ts'
+import { probeGateways, randomSample } from '../../../src/cli/doctor/reachability.ts'
+import { parseSeedEndpoint } from '../../../src/wire/seed.ts'
+import { agentFacts, hostRouteOf } from './facts.ts'
 
 describe('a thousand gateways', () => {
   const { status, claims, peers } = agentFacts()
@@ -59,10 +59,10 @@ describe('a thousand gateways', () => {
   test('are sampled evenly', () => {
     const items = Array.from({ length: 10 }, (_, index) => index)
     assert.deepEqual(
-      sampled(items, 3, () => 0.999),
+      randomSample(items, 3, () => 0.999),
       [7, 8, 9],
     )
-    assert.equal(new Set(sampled(items, 20)).size, 10)
+    assert.equal(new Set(randomSample(items, 20)).size, 10)
   })
 })
 
@@ -70,7 +70,7 @@ test('seeds are found, however they are written', () => {
   const places = ['h1', 'h1:99', '10.0.1.70', '[fd00::1]:99', '[fd00::1]', 'fd00::1']
   assert.deepEqual(
     [...places, '/ip4/10.0.1.70/tcp/99/p2p/x', '/dns4/h1/tcp/99', 'a b:c'].map((text) => {
-      const place = seedPlace(text)
+      const place = parseSeedEndpoint(text)
       return place && `${place.host} ${place.port ?? 7871}`
     }),
     [
@@ -82,15 +82,15 @@ test('seeds are found, however they are written', () => {
 
 test('the uplink is on the most specific route to a seed, else on the default route', () => {
   const routes = [
-    route('0.0.0.0/0', 'eth0', { isOnLink: false }),
-    route('10.9.0.0/16', 'eth1'),
-    route('10.9.9.0/24', 'eth2'),
-    route('172.16.0.0/22', 'starling0'),
+    hostRouteOf('0.0.0.0/0', 'eth0', { isOnLink: false }),
+    hostRouteOf('10.9.0.0/16', 'eth1'),
+    hostRouteOf('10.9.9.0/24', 'eth2'),
+    hostRouteOf('172.16.0.0/22', 'starling0'),
   ]
-  assert.equal(uplinkBy(routes, ['10.9.9.1'], 'starling0'), 'eth2')
-  assert.equal(uplinkBy(routes, [], 'starling0'), 'eth0')
-  assert.equal(uplinkBy(routes.slice(1), [], 'starling0'), '', 'two of them')
-  assert.equal(uplinkBy(routes.slice(1, 2), [], 'starling0'), 'eth1')
+  assert.equal(guessUplink(routes, ['10.9.9.1'], 'starling0'), 'eth2')
+  assert.equal(guessUplink(routes, [], 'starling0'), 'eth0')
+  assert.equal(guessUplink(routes.slice(1), [], 'starling0'), '', 'two of them')
+  assert.equal(guessUplink(routes.slice(1, 2), [], 'starling0'), 'eth1')
 })
 
 test('routes are read as ip prints them, in words and in numbers', () => {

@@ -11,13 +11,13 @@ import type {
   LeaseRequest,
   StoredLeases,
 } from '../../../src/core/addresses/lease.ts'
-import type { Reserve } from '../../../src/core/addresses/reserve.ts'
+import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
 import { addressOf, configOf, nodeOf, prefixOf } from '../specimens.ts'
 
-export interface Asked {
+export interface AllocationOptions {
   readonly name?: string
   readonly addresses?: readonly string[]
   readonly families?: readonly Family[] | 'served'
@@ -25,7 +25,7 @@ export interface Asked {
   readonly inode?: string
 }
 
-export class Desk {
+export class AllocatorFixture {
   readonly #problems: ProblemsByTopic = new Map()
   context: Context
   bootId = 'boot'
@@ -35,7 +35,7 @@ export class Desk {
   ipam: Ipam
   /** All effects other than replies and lease writes. */
   readonly others: Effect[] = []
-  readonly #reserve: readonly Reserve[]
+  readonly #reserve: readonly ReservedRange[]
   readonly #rng: () => number
   readonly #witnessed: boolean
   #subnets: readonly string[]
@@ -45,7 +45,7 @@ export class Desk {
   constructor(
     subnets: readonly string[],
     options: {
-      reserve?: readonly Reserve[]
+      reserve?: readonly ReservedRange[]
       rng?: () => number
       stored?: StoredLeases | string
       witnessed?: boolean
@@ -85,17 +85,17 @@ export class Desk {
   }
 
   /** Requests addresses for container `id`. Returns the command id, for use with `answer`. */
-  ask(id: string, asked: Asked = {}): number {
+  request(id: string, requested: AllocationOptions = {}): number {
     this.#ids += 1
-    const request = requestOf(id, asked)
-    const inode = asked.inode ?? `4:${this.#ids}`
+    const request = requestOf(id, requested)
+    const inode = requested.inode ?? `4:${this.#ids}`
     const witness = { bootId: this.bootId, path: `/run/netns/${id}`, inode }
     this.ipam.allocate(this.#ids, this.#witnessed ? { ...request, witness } : request)
     this.perform()
     return this.#ids
   }
 
-  askRelease(id: string, only?: string): number {
+  requestRelease(id: string, only?: string): number {
     this.#ids += 1
     const address = only === undefined ? undefined : addressOf(only)
     this.ipam.release(this.#ids, attachmentOf(id), address)
@@ -103,7 +103,7 @@ export class Desk {
     return this.#ids
   }
 
-  askAdopt(held: readonly { id: string; address: Address }[]): number {
+  requestAdopt(held: readonly { id: string; address: Address }[]): number {
     this.#ids += 1
     const all = held.map(({ id, address }) => ({ ...requestOf(id, {}), address }))
     this.ipam.adopt(this.#ids, all)
@@ -137,16 +137,16 @@ export class Desk {
   }
 
   /** Requests an address and completes the store writes. Returns the granted addresses, or the error code. */
-  get(id: string, asked: Asked = {}): string {
-    const question = this.ask(id, asked)
+  get(id: string, requested: AllocationOptions = {}): string {
+    const question = this.request(id, requested)
     this.writeAll()
-    return textOf(this.answer(question))
+    return formatAllocationResult(this.answer(question))
   }
 
   free(id: string, only?: string): string {
-    const question = this.askRelease(id, only)
+    const question = this.requestRelease(id, only)
     this.writeAll()
-    return textOf(this.answer(question))
+    return formatAllocationResult(this.answer(question))
   }
 
   #open(now: number): Context {
@@ -188,16 +188,16 @@ export const attachmentOf = (id: string): Attachment => ({
   ifname: 'eth0',
 })
 
-export const requestOf = (id: string, asked: Asked): LeaseRequest => ({
+export const requestOf = (id: string, requested: AllocationOptions): LeaseRequest => ({
   attachment: attachmentOf(id),
-  name: asked.name ?? '',
-  addresses: (asked.addresses ?? []).map(addressOf),
-  families: asked.families ?? 'served',
+  name: requested.name ?? '',
+  addresses: (requested.addresses ?? []).map(addressOf),
+  families: requested.families ?? 'served',
   witness: { bootId: '', path: '', inode: '' },
   mac: '',
 })
 
-export const textOf = (result: CommandResult | undefined): string => {
+export const formatAllocationResult = (result: CommandResult | undefined): string => {
   if (!result) return 'no answer yet'
   return result.ok
     ? (result.leases ?? []).map(({ address }) => address.text).join(' ')

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { fc } from '../../seed.ts'
-import { Desk } from './desk.ts'
+import { AllocatorFixture } from './desk.ts'
 
 const id = fc.integer({ min: 0, max: 7 }).map((number) => `c${number}`)
 const address = fc.integer({ min: 0, max: 7 }).map((host) => `172.16.8.${host}`)
@@ -45,7 +45,7 @@ type Step = typeof step extends fc.Arbitrary<infer T> ? T : never
 
 /** The answers that clients received, and may rely on. */
 class World {
-  readonly desk = new Desk(['172.16.8.0/29'], { rng: () => 0.3 })
+  readonly desk = new AllocatorFixture(['172.16.8.0/29'], { rng: () => 0.3 })
   readonly held = new Map<string, Map<string, string>>()
   #open = new Map<number, { id: string; type: 'allocate' | 'release' }>()
 
@@ -54,14 +54,14 @@ class World {
     switch (step.type) {
       case 'allocate': {
         const addresses = step.address === null ? [] : [step.address]
-        this.#open.set(desk.ask(step.id, { addresses }), step)
+        this.#open.set(desk.request(step.id, { addresses }), step)
         break
       }
       case 'release':
         // A client that asks for a release no longer relies on the address.
         if (step.address === null) this.held.delete(step.id)
         else this.held.get(step.id)?.delete(step.address)
-        this.#open.set(desk.askRelease(step.id, step.address ?? undefined), step)
+        this.#open.set(desk.requestRelease(step.id, step.address ?? undefined), step)
         break
       case 'write':
         if (desk.pending) desk.write(step.fails ? 'EIO' : undefined)

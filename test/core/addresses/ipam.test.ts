@@ -2,23 +2,23 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { parseReserve } from '../../../src/core/addresses/reserve.ts'
+import { parseReservedRange } from '../../../src/core/addresses/reserve.ts'
 import { addressOf, prefixOf } from '../specimens.ts'
-import { Desk, textOf } from './desk.ts'
+import { AllocatorFixture, formatAllocationResult } from './desk.ts'
 
 const small = '172.16.8.0/29'
 
 describe('ipam', () => {
   it('grants every address of a /22 except the network, the gateway and the broadcast address', () => {
-    const desk = new Desk(['172.16.8.0/22'], { rng: () => 0.7 })
+    const fixture = new AllocatorFixture(['172.16.8.0/22'], { rng: () => 0.7 })
     const granted = new Set<string>()
-    for (let index = 0; index < 1_021; index += 1) granted.add(desk.get(`c${index}`))
+    for (let index = 0; index < 1_021; index += 1) granted.add(fixture.get(`c${index}`))
     assert.equal(granted.size, 1_021)
     for (const never of ['172.16.8.0', '172.16.8.1', '172.16.11.255'])
       assert.ok(!granted.has(never))
-    assert.equal(desk.get('one-more'), 'exhausted')
-    desk.free('c500')
-    assert.match(desk.get('one-more'), /^172/)
+    assert.equal(fixture.get('one-more'), 'exhausted')
+    fixture.free('c500')
+    assert.match(fixture.get('one-more'), /^172/)
   })
 
   for (const [subnet, all] of [
@@ -26,45 +26,45 @@ describe('ipam', () => {
     ['fd00::/126', ['fd00::2', 'fd00::3']],
   ] as const) {
     it(`grants exactly ${all.join(' and ')} of ${subnet}`, () => {
-      const desk = new Desk([subnet])
+      const fixture = new AllocatorFixture([subnet])
       assert.deepEqual(
-        all.map((_, index) => desk.get(`c${index}`)),
+        all.map((_, index) => fixture.get(`c${index}`)),
         all,
       )
-      assert.equal(desk.get('one-more'), 'exhausted')
+      assert.equal(fixture.get('one-more'), 'exhausted')
     })
   }
 
   it('starts at a random point, and lets a released address rest as long as possible', () => {
-    const desk = new Desk([small], { rng: () => 0.5 })
-    assert.equal(desk.get('a'), '172.16.8.4')
-    assert.equal(desk.get('b'), '172.16.8.5')
-    desk.free('a')
-    desk.free('b')
+    const fixture = new AllocatorFixture([small], { rng: () => 0.5 })
+    assert.equal(fixture.get('a'), '172.16.8.4')
+    assert.equal(fixture.get('b'), '172.16.8.5')
+    fixture.free('a')
+    fixture.free('b')
     // Addresses that were never used come first, then the one released longest ago.
     assert.deepEqual(
-      ['c', 'd', 'e', 'f', 'g'].map((id) => desk.get(id)),
+      ['c', 'd', 'e', 'f', 'g'].map((id) => fixture.get(id)),
       ['172.16.8.6', '172.16.8.2', '172.16.8.3', '172.16.8.4', '172.16.8.5'],
     )
   })
 
   it("withholds addresses of another node's containers until those have ended", () => {
-    const desk = new Desk([small], { rng: () => 0 })
-    for (const id of ['a', 'b', 'c']) desk.get(id)
-    desk.free('b')
-    desk.ipam.allocator.withhold(['172.16.8.3', '172.16.8.5'].map(addressOf))
-    const view = desk.ipam.view().subnets[0]
+    const fixture = new AllocatorFixture([small], { rng: () => 0 })
+    for (const id of ['a', 'b', 'c']) fixture.get(id)
+    fixture.free('b')
+    fixture.ipam.allocator.withhold(['172.16.8.3', '172.16.8.5'].map(addressOf))
+    const view = fixture.ipam.view().subnets[0]
     assert.deepEqual([view?.used, view?.resting, view?.withheld, view?.free], [2, 0, 2, 1n])
-    assert.equal(desk.get('d'), '172.16.8.6')
-    assert.equal(desk.get('e'), 'exhausted')
-    assert.equal(desk.get('e', { addresses: ['172.16.8.5'] }), 'address-taken')
-    desk.ipam.allocator.withhold([])
-    assert.deepEqual(['e', 'f'].map((id) => desk.get(id)).sort(), ['172.16.8.3', '172.16.8.5'])
+    assert.equal(fixture.get('d'), '172.16.8.6')
+    assert.equal(fixture.get('e'), 'exhausted')
+    assert.equal(fixture.get('e', { addresses: ['172.16.8.5'] }), 'address-taken')
+    fixture.ipam.allocator.withhold([])
+    assert.deepEqual(['e', 'f'].map((id) => fixture.get(id)).sort(), ['172.16.8.3', '172.16.8.5'])
   })
 
   it('remembers across a restart in which order addresses were released', () => {
-    const desk = new Desk(['172.16.8.0/30'])
-    const wide = new Desk([small])
+    const fixture = new AllocatorFixture(['172.16.8.0/30'])
+    const wide = new AllocatorFixture([small])
     for (const id of ['a', 'b', 'c', 'd', 'e']) wide.get(id)
     for (const id of ['d', 'b', 'e']) {
       wide.wait(10)
@@ -75,33 +75,33 @@ describe('ipam', () => {
       ['x', 'y', 'z'].map((id) => wide.get(id)),
       ['172.16.8.5', '172.16.8.3', '172.16.8.6'],
     )
-    assert.equal(desk.get('a'), '172.16.8.2')
+    assert.equal(fixture.get('a'), '172.16.8.2')
   })
 
   it('answers the same request with the same addresses, in all families', () => {
-    const desk = new Desk([small, 'fd00:8::/64'])
-    const first = desk.get('a')
+    const fixture = new AllocatorFixture([small, 'fd00:8::/64'])
+    const first = fixture.get('a')
     assert.equal(first, '172.16.8.2 fd00:8::2')
-    assert.equal(desk.get('a'), first)
-    desk.restart()
-    assert.equal(desk.get('a'), first)
-    assert.equal(desk.free('a'), first)
-    assert.equal(desk.free('a'), '')
+    assert.equal(fixture.get('a'), first)
+    fixture.restart()
+    assert.equal(fixture.get('a'), first)
+    assert.equal(fixture.free('a'), first)
+    assert.equal(fixture.free('a'), '')
   })
 
   it('answers two requests with one key with one lease, before and after it is durable', () => {
-    const desk = new Desk([small])
-    const first = desk.ask('a')
-    const second = desk.ask('a')
-    assert.equal(textOf(desk.answer(first)), 'no answer yet')
-    desk.writeAll()
-    assert.equal(textOf(desk.answer(first)), '172.16.8.2')
-    assert.deepEqual(desk.answer(second), desk.answer(first))
+    const fixture = new AllocatorFixture([small])
+    const first = fixture.request('a')
+    const second = fixture.request('a')
+    assert.equal(formatAllocationResult(fixture.answer(first)), 'no answer yet')
+    fixture.writeAll()
+    assert.equal(formatAllocationResult(fixture.answer(first)), '172.16.8.2')
+    assert.deepEqual(fixture.answer(second), fixture.answer(first))
   })
 
   it('grants the requested addresses all together or not at all', () => {
-    const desk = new Desk([small])
-    assert.equal(desk.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
+    const fixture = new AllocatorFixture([small])
+    assert.equal(fixture.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
     const refused: readonly [readonly string[], string][] = [
       [['172.16.8.3', '172.16.8.4'], 'address-taken'],
       [['172.16.8.3', '172.16.9.1'], 'address-outside'],
@@ -109,140 +109,146 @@ describe('ipam', () => {
       [['172.16.8.3', '172.16.8.7'], 'address-unusable'],
       [['fd00::3'], 'address-outside'],
     ]
-    for (const [addresses, code] of refused) assert.equal(desk.get('b', { addresses }), code)
-    assert.equal(desk.get('b', { addresses: ['172.16.8.3'] }), '172.16.8.3')
-    assert.equal(desk.get('b', { addresses: ['172.16.8.5'] }), 'other-address')
-    assert.equal(desk.get('c', { families: [6] }), 'no-subnet')
-    const { used, resting, free } = desk.ipam.view().subnets[0] ?? assert.fail()
+    for (const [addresses, code] of refused) assert.equal(fixture.get('b', { addresses }), code)
+    assert.equal(fixture.get('b', { addresses: ['172.16.8.3'] }), '172.16.8.3')
+    assert.equal(fixture.get('b', { addresses: ['172.16.8.5'] }), 'other-address')
+    assert.equal(fixture.get('c', { families: [6] }), 'no-subnet')
+    const { used, resting, free } = fixture.ipam.view().subnets[0] ?? assert.fail()
     assert.deepEqual({ used, resting, free }, { used: 2, resting: 0, free: 3n })
   })
 
   it('releases only the named address', () => {
-    const desk = new Desk([small])
-    desk.get('a')
-    assert.equal(desk.free('a', '172.16.8.6'), 'other-address')
-    assert.equal(desk.free('a', '172.16.8.2'), '172.16.8.2')
+    const fixture = new AllocatorFixture([small])
+    fixture.get('a')
+    assert.equal(fixture.free('a', '172.16.8.6'), 'other-address')
+    assert.equal(fixture.free('a', '172.16.8.2'), '172.16.8.2')
   })
 
   it('grants reserved addresses only to requests that name them', () => {
     const reserve = ['+2', '172.16.8.4-172.16.8.5'].map(
-      (text) => parseReserve(text) ?? assert.fail(),
+      (text) => parseReservedRange(text) ?? assert.fail(),
     )
-    const desk = new Desk([small], { reserve })
-    assert.equal(desk.ipam.view().subnets[0]?.free, 2n)
-    assert.equal(desk.get('a'), '172.16.8.3')
-    assert.equal(desk.get('b', { addresses: ['172.16.8.4'] }), '172.16.8.4')
-    assert.equal(desk.ipam.view().subnets[0]?.free, 1n)
-    assert.equal(desk.get('c'), '172.16.8.6')
-    desk.free('b')
-    assert.equal(desk.get('d'), 'exhausted')
-    assert.equal(desk.ipam.view().subnets[0]?.free, 0n)
+    const fixture = new AllocatorFixture([small], { reserve })
+    assert.equal(fixture.ipam.view().subnets[0]?.free, 2n)
+    assert.equal(fixture.get('a'), '172.16.8.3')
+    assert.equal(fixture.get('b', { addresses: ['172.16.8.4'] }), '172.16.8.4')
+    assert.equal(fixture.ipam.view().subnets[0]?.free, 1n)
+    assert.equal(fixture.get('c'), '172.16.8.6')
+    fixture.free('b')
+    assert.equal(fixture.get('d'), 'exhausted')
+    assert.equal(fixture.ipam.view().subnets[0]?.free, 0n)
   })
 
   it('skips a reserved range of any size at once', () => {
-    const desk = new Desk(['fd00::/64'], { reserve: [parseReserve('fd00::/65') ?? assert.fail()] })
-    assert.equal(desk.get('a'), 'fd00::8000:0:0:0')
+    const fixture = new AllocatorFixture(['fd00::/64'], {
+      reserve: [parseReservedRange('fd00::/65') ?? assert.fail()],
+    })
+    assert.equal(fixture.get('a'), 'fd00::8000:0:0:0')
   })
 
   it('returns an address to its name while it is free, across a restart too', () => {
-    const desk = new Desk([small])
-    const web = desk.get('a', { name: 'default/web' })
-    desk.free('a')
-    desk.get('b')
-    desk.restart()
-    assert.equal(desk.get('c', { name: 'default/web' }), web)
-    assert.notEqual(desk.get('d', { name: 'default/web' }), web)
+    const fixture = new AllocatorFixture([small])
+    const web = fixture.get('a', { name: 'default/web' })
+    fixture.free('a')
+    fixture.get('b')
+    fixture.restart()
+    assert.equal(fixture.get('c', { name: 'default/web' }), web)
+    assert.notEqual(fixture.get('d', { name: 'default/web' }), web)
   })
 
   it('counts addresses that go to another container within a minute of their release', () => {
-    const desk = new Desk(['172.16.8.0/30'])
-    const early = () => desk.ipam.view().reusedEarly
-    desk.get('a', { name: 'default/web' })
-    desk.free('a')
-    desk.get('b', { name: 'default/web' })
-    desk.free('b')
-    desk.get('b')
+    const fixture = new AllocatorFixture(['172.16.8.0/30'])
+    const early = () => fixture.ipam.view().reusedEarly
+    fixture.get('a', { name: 'default/web' })
+    fixture.free('a')
+    fixture.get('b', { name: 'default/web' })
+    fixture.free('b')
+    fixture.get('b')
     assert.equal(early(), 0, 'of one name, and of one container')
-    desk.free('b')
-    desk.wait(59_000)
-    desk.get('c')
+    fixture.free('b')
+    fixture.wait(59_000)
+    fixture.get('c')
     assert.equal(early(), 1)
-    desk.free('c')
-    desk.wait(60_000)
-    desk.get('d')
+    fixture.free('c')
+    fixture.wait(60_000)
+    fixture.get('d')
     assert.equal(early(), 1)
   })
 
   it('writes everything that arrived while the store was busy at once', () => {
-    const desk = new Desk([small])
-    desk.ask('a')
-    for (const id of ['b', 'c', 'd']) desk.ask(id)
-    assert.equal(desk.pending?.length, 1)
-    desk.write()
-    assert.equal(desk.pending?.length, 3)
+    const fixture = new AllocatorFixture([small])
+    fixture.request('a')
+    for (const id of ['b', 'c', 'd']) fixture.request(id)
+    assert.equal(fixture.pending?.length, 1)
+    fixture.write()
+    assert.equal(fixture.pending?.length, 3)
   })
 
   it('undoes all waiting requests if the disk is full, and continues once it is not', () => {
-    const desk = new Desk([small])
-    desk.get('a')
-    const questions = [desk.ask('b'), desk.askRelease('a'), desk.ask('c')]
-    desk.write('no space left')
+    const fixture = new AllocatorFixture([small])
+    fixture.get('a')
+    const questions = [fixture.request('b'), fixture.requestRelease('a'), fixture.request('c')]
+    fixture.write('no space left')
     for (const question of questions)
-      assert.equal(textOf(desk.answer(question)), 'leases-unwritable')
-    assert.equal(desk.pending, undefined)
-    assert.equal(desk.get('a'), '172.16.8.2', 'what was held still is')
-    assert.equal(desk.get('c'), '172.16.8.3', 'what was not granted is free')
+      assert.equal(formatAllocationResult(fixture.answer(question)), 'leases-unwritable')
+    assert.equal(fixture.pending, undefined)
+    assert.equal(fixture.get('a'), '172.16.8.2', 'what was held still is')
+    assert.equal(fixture.get('c'), '172.16.8.3', 'what was not granted is free')
   })
 
   it('finds out by itself that the disk has room again', () => {
-    const desk = new Desk([small])
-    desk.ask('a')
+    const fixture = new AllocatorFixture([small])
+    fixture.request('a')
     for (const error of ['no space left', 'no space left']) {
-      desk.write(error)
-      desk.wait(10_000)
-      assert.deepEqual([desk.problems, desk.pending], [['leases-unwritable'], []])
+      fixture.write(error)
+      fixture.wait(10_000)
+      assert.deepEqual([fixture.problems, fixture.pending], [['leases-unwritable'], []])
     }
-    desk.write()
-    desk.wait(60_000)
-    assert.deepEqual([desk.problems, desk.pending], [[], undefined])
+    fixture.write()
+    fixture.wait(60_000)
+    assert.deepEqual([fixture.problems, fixture.pending], [[], undefined])
   })
 
   it('does not replace an unreadable file in order to test the disk', () => {
-    const desk = new Desk([small], { stored: '/x/leases is damaged' })
-    desk.askAdopt([])
-    desk.write('no space left')
-    desk.wait(60_000)
-    assert.equal(desk.pending, undefined)
+    const fixture = new AllocatorFixture([small], { stored: '/x/leases is damaged' })
+    fixture.requestAdopt([])
+    fixture.write('no space left')
+    fixture.wait(60_000)
+    assert.equal(fixture.pending, undefined)
   })
 
   it('answers within two seconds if the disk hangs, and grants nothing twice', () => {
-    const desk = new Desk([small])
-    const first = desk.ask('a')
-    desk.wait(1_999)
-    assert.equal(textOf(desk.answer(first)), 'no answer yet')
-    desk.wait(1)
-    assert.equal(textOf(desk.answer(first)), 'leases-slow')
-    assert.deepEqual(desk.problems, ['leases-slow'])
-    assert.equal(textOf(desk.answer(desk.ask('b'))), 'leases-slow', 'at once')
-    desk.write()
+    const fixture = new AllocatorFixture([small])
+    const first = fixture.request('a')
+    fixture.wait(1_999)
+    assert.equal(formatAllocationResult(fixture.answer(first)), 'no answer yet')
+    fixture.wait(1)
+    assert.equal(formatAllocationResult(fixture.answer(first)), 'leases-slow')
+    assert.deepEqual(fixture.problems, ['leases-slow'])
+    assert.equal(
+      formatAllocationResult(fixture.answer(fixture.request('b'))),
+      'leases-slow',
+      'at once',
+    )
+    fixture.write()
     // The client was refused, so it will not release the address.
-    desk.writeAll()
-    assert.deepEqual(desk.ipam.view().leases(), [])
-    assert.deepEqual(desk.problems, [])
-    assert.equal(desk.get('a'), '172.16.8.3', 'the other one rests')
+    fixture.writeAll()
+    assert.deepEqual(fixture.ipam.view().leases(), [])
+    assert.deepEqual(fixture.problems, [])
+    assert.equal(fixture.get('a'), '172.16.8.3', 'the other one rests')
   })
 
   it('releases a lease that is still being granted, after the grant', () => {
-    const desk = new Desk([small])
-    const granted = desk.ask('a')
-    const released = desk.askRelease('a')
-    const again = desk.ask('a')
-    desk.writeAll()
-    assert.equal(textOf(desk.answer(granted)), '172.16.8.2')
-    assert.equal(textOf(desk.answer(released)), '172.16.8.2')
-    assert.equal(textOf(desk.answer(again)), '172.16.8.3')
-    desk.restart()
-    assert.equal(desk.get('a'), '172.16.8.3')
+    const fixture = new AllocatorFixture([small])
+    const granted = fixture.request('a')
+    const released = fixture.requestRelease('a')
+    const again = fixture.request('a')
+    fixture.writeAll()
+    assert.equal(formatAllocationResult(fixture.answer(granted)), '172.16.8.2')
+    assert.equal(formatAllocationResult(fixture.answer(released)), '172.16.8.2')
+    assert.equal(formatAllocationResult(fixture.answer(again)), '172.16.8.3')
+    fixture.restart()
+    assert.equal(fixture.get('a'), '172.16.8.3')
   })
 
   it('answers a repeated release like the first one, and not earlier', () => {
@@ -250,99 +256,104 @@ describe('ipam', () => {
       [undefined, '172.16.8.2'],
       ['no space left', 'leases-unwritable'],
     ] as const) {
-      const desk = new Desk([small])
-      desk.get('a')
-      const questions = [desk.askRelease('a'), desk.askRelease('a'), desk.askRelease('a')]
+      const fixture = new AllocatorFixture([small])
+      fixture.get('a')
+      const questions = [
+        fixture.requestRelease('a'),
+        fixture.requestRelease('a'),
+        fixture.requestRelease('a'),
+      ]
       for (const question of questions) {
-        assert.equal(textOf(desk.answer(question)), 'no answer yet')
+        assert.equal(formatAllocationResult(fixture.answer(question)), 'no answer yet')
       }
-      desk.write(error)
-      for (const question of questions) assert.equal(textOf(desk.answer(question)), answer)
-      assert.equal(desk.free('a'), error === undefined ? '' : '172.16.8.2')
+      fixture.write(error)
+      for (const question of questions)
+        assert.equal(formatAllocationResult(fixture.answer(question)), answer)
+      assert.equal(fixture.free('a'), error === undefined ? '' : '172.16.8.2')
     }
   })
 
   it('keeps what was granted meanwhile if its release cannot be written', () => {
-    const desk = new Desk([small])
-    const granted = desk.ask('a')
-    const released = desk.askRelease('a')
-    desk.write()
-    assert.equal(textOf(desk.answer(granted)), '172.16.8.2')
-    desk.write('no space left')
-    assert.equal(textOf(desk.answer(released)), 'leases-unwritable')
-    assert.equal(desk.get('a'), '172.16.8.2')
-    assert.equal(desk.ipam.view().subnets[0]?.used, 1)
+    const fixture = new AllocatorFixture([small])
+    const granted = fixture.request('a')
+    const released = fixture.requestRelease('a')
+    fixture.write()
+    assert.equal(formatAllocationResult(fixture.answer(granted)), '172.16.8.2')
+    fixture.write('no space left')
+    assert.equal(formatAllocationResult(fixture.answer(released)), 'leases-unwritable')
+    assert.equal(fixture.get('a'), '172.16.8.2')
+    assert.equal(fixture.ipam.view().subnets[0]?.used, 1)
   })
 
   it('keeps old leases, and starts afresh in another subnet', () => {
-    const desk = new Desk([small])
-    desk.get('a')
-    desk.get('b')
-    desk.free('b')
-    desk.serve(['172.16.16.0/29'])
-    desk.writeAll()
-    assert.equal(desk.table.stored().resting.length, 0, 'what rested is forgotten')
-    assert.equal(desk.get('a'), '172.16.8.2')
-    assert.equal(desk.get('c'), '172.16.16.2')
-    assert.equal(desk.free('a'), '172.16.8.2')
-    assert.equal(desk.table.stored().resting.length, 0)
-    desk.serve([])
-    assert.equal(desk.get('d'), 'no-subnet')
-    assert.equal(desk.get('c'), 'no-subnet', 'it may be another node that has the subnet')
+    const fixture = new AllocatorFixture([small])
+    fixture.get('a')
+    fixture.get('b')
+    fixture.free('b')
+    fixture.serve(['172.16.16.0/29'])
+    fixture.writeAll()
+    assert.equal(fixture.table.stored().resting.length, 0, 'what rested is forgotten')
+    assert.equal(fixture.get('a'), '172.16.8.2')
+    assert.equal(fixture.get('c'), '172.16.16.2')
+    assert.equal(fixture.free('a'), '172.16.8.2')
+    assert.equal(fixture.table.stored().resting.length, 0)
+    fixture.serve([])
+    assert.equal(fixture.get('d'), 'no-subnet')
+    assert.equal(fixture.get('c'), 'no-subnet', 'it may be another node that has the subnet')
   })
 
   it('calls no subnet used before a lease is stored, because a restart would take the missing file for a loss', () => {
-    const desk = new Desk([small])
-    desk.ask('a')
-    assert.equal(desk.ipam.used.length, 0)
-    desk.write('no space left')
-    desk.ask('a')
-    assert.equal(desk.ipam.used.length, 0)
-    desk.write()
-    assert.equal(desk.ipam.used[0]?.text, small)
-    desk.restart()
-    desk.serve([small])
-    assert.equal(desk.ipam.used[0]?.text, small)
+    const fixture = new AllocatorFixture([small])
+    fixture.request('a')
+    assert.equal(fixture.ipam.used.length, 0)
+    fixture.write('no space left')
+    fixture.request('a')
+    assert.equal(fixture.ipam.used.length, 0)
+    fixture.write()
+    assert.equal(fixture.ipam.used[0]?.text, small)
+    fixture.restart()
+    fixture.serve([small])
+    assert.equal(fixture.ipam.used[0]?.text, small)
   })
 
   it('counts a release right after its grant once, even if the subnet changes meanwhile', () => {
-    const desk = new Desk([small])
-    desk.ask('a')
-    desk.serve(['172.16.16.0/29'])
-    desk.askRelease('a')
-    desk.serve([small])
-    desk.writeAll()
-    assert.equal(desk.ipam.view().subnets[0]?.used, 0)
-    assert.deepEqual(desk.ipam.used, [])
+    const fixture = new AllocatorFixture([small])
+    fixture.request('a')
+    fixture.serve(['172.16.16.0/29'])
+    fixture.requestRelease('a')
+    fixture.serve([small])
+    fixture.writeAll()
+    assert.equal(fixture.ipam.view().subnets[0]?.used, 0)
+    assert.deepEqual(fixture.ipam.used, [])
   })
 
   it('grants nothing while the stored leases cannot be read, until they are rebuilt', () => {
-    const desk = new Desk([small], { stored: '/x/leases is damaged' })
-    assert.equal(desk.get('a'), 'leases-unreadable')
-    assert.equal(desk.free('a'), 'leases-unreadable')
+    const fixture = new AllocatorFixture([small], { stored: '/x/leases is damaged' })
+    assert.equal(fixture.get('a'), 'leases-unreadable')
+    assert.equal(fixture.free('a'), 'leases-unreadable')
     const held = [
       { id: 'a', address: addressOf('172.16.8.2') },
       { id: 'b', address: addressOf('10.0.0.1') },
     ]
-    const question = desk.askAdopt(held)
-    desk.writeAll()
-    assert.equal(textOf(desk.answer(question)), '172.16.8.2')
-    assert.equal(desk.get('a'), '172.16.8.2')
-    assert.equal(desk.get('c'), '172.16.8.3')
+    const question = fixture.requestAdopt(held)
+    fixture.writeAll()
+    assert.equal(formatAllocationResult(fixture.answer(question)), '172.16.8.2')
+    assert.equal(fixture.get('a'), '172.16.8.2')
+    assert.equal(fixture.get('c'), '172.16.8.3')
   })
 
   it('is as fast in a /16 that is 99 % full as in an empty one', () => {
     const subnet = prefixOf('10.1.0.0/16')
-    const desk = new Desk([subnet.text])
-    for (let index = 0; index < 64_800; index += 1) desk.ask(`c${index}`)
-    desk.writeAll()
+    const fixture = new AllocatorFixture([subnet.text])
+    for (let index = 0; index < 64_800; index += 1) fixture.request(`c${index}`)
+    fixture.writeAll()
     // Limits work instead of time: a search would look at tens of thousands of addresses for each grant.
     for (let round = 0; round < 2_000; round += 1) {
-      desk.ask(`x${round}`)
-      desk.writeAll()
-      desk.askRelease(`x${round}`)
-      desk.writeAll()
+      fixture.request(`x${round}`)
+      fixture.writeAll()
+      fixture.requestRelease(`x${round}`)
+      fixture.writeAll()
     }
-    assert.equal(desk.ipam.view().subnets[0]?.used, 64_800)
+    assert.equal(fixture.ipam.view().subnets[0]?.used, 64_800)
   })
 })

@@ -2,22 +2,22 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
-import { Leaks } from '../../../src/core/addresses/leaks.ts'
-import type { ContainerAnswer } from '../../../src/core/addresses/lease.ts'
+import { LeaseLeakDetector } from '../../../src/core/addresses/leaks.ts'
+import type { ContainerLivenessResult } from '../../../src/core/addresses/lease.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { addressOf } from '../specimens.ts'
-import { Desk } from './desk.ts'
+import { AllocatorFixture } from './desk.ts'
 
 const leakMs = 60_000
 const codes: readonly string[] = ['lease-leaked', 'leaks-held-back']
 
 /** Simulates a host on which containers start, end, and are sometimes hidden. */
 class Scene {
-  readonly desk = new Desk(['172.16.8.0/24'], { witnessed: true })
-  leaks = new Leaks(this.desk.context, this.desk.ipam)
+  readonly desk = new AllocatorFixture(['172.16.8.0/24'], { witnessed: true })
+  leaks = new LeaseLeakDetector(this.desk.context, this.desk.ipam)
   /** What the host shows of each container. A container that is not listed is gone. */
-  readonly seen = new Map<string, ContainerAnswer['life']>()
+  readonly seen = new Map<string, ContainerLivenessResult['life']>()
   view = '/run/netns 26:1'
   /** These addresses answer on the wire. */
   readonly answering = new Set<string>()
@@ -28,7 +28,7 @@ class Scene {
   readonly notes: string[] = []
 
   /** Starts a container and returns its address. */
-  start(id: string, life: ContainerAnswer['life'] = 'alive', inode?: string): string {
+  start(id: string, life: ContainerLivenessResult['life'] = 'alive', inode?: string): string {
     const address = this.desk.get(id, inode === undefined ? {} : { inode })
     this.seen.set(address, life)
     this.run()
@@ -57,7 +57,7 @@ class Scene {
   /** Restarts the agent with what is stored. */
   restart(): void {
     this.desk.restart()
-    this.leaks = new Leaks(this.desk.context, this.desk.ipam)
+    this.leaks = new LeaseLeakDetector(this.desk.context, this.desk.ipam)
     this.run()
   }
 
@@ -81,7 +81,7 @@ class Scene {
   #perform(effect: Effect): void {
     if (effect.type === 'inspect-containers') {
       const answers = effect.questions.map(
-        ({ address }): ContainerAnswer => ({
+        ({ address }): ContainerLivenessResult => ({
           address,
           life: this.seen.get(address.text) ?? 'gone',
           by: this.view,
@@ -292,7 +292,7 @@ describe('leaks', () => {
 
   it('ends leases from before a boot, and remembers their names', () => {
     const web = scene.desk.get('w', { name: 'default/web' })
-    scene.desk.askAdopt([{ id: 'adopted', address: addressOf('172.16.8.200') }])
+    scene.desk.requestAdopt([{ id: 'adopted', address: addressOf('172.16.8.200') }])
     scene.run()
     assert.ok(scene.held.includes('172.16.8.200'))
     scene.desk.bootId = 'next'

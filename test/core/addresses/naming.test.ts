@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { containerNaming, domain, namingOf } from '../../../src/core/addresses/naming.ts'
-import { chosenAliases } from '../../../src/core/addresses/workload.ts'
+import { clusterDomain, containerNaming, toDnsNaming } from '../../../src/core/addresses/naming.ts'
+import { explicitAliases } from '../../../src/core/addresses/workload.ts'
 import { fc } from '../../seed.ts'
 
 for (const [text, name] of [
@@ -19,19 +19,19 @@ for (const [text, name] of [
   ['a.'.repeat(101), undefined],
 ] as const) {
   it(`${JSON.stringify(text.slice(0, 20))} becomes ${name?.slice(0, 20) ?? 'no name'}`, () => {
-    assert.equal(namingOf([text])?.names[0], name)
+    assert.equal(toDnsNaming([text])?.names[0], name)
   })
 }
 
 it('any text gives a name that fits into DNS and into a list, and stays as it is', () => {
   fc.assert(
     fc.property(fc.array(fc.string({ unit: 'binary-ascii', size: 'large' })), (texts) => {
-      const naming = namingOf(texts, texts[0])
+      const naming = toDnsNaming(texts, texts[0])
       for (const name of naming?.names ?? []) {
         assert.match(name, /^[\w-]{1,63}(\.[\w-]{1,63})*$/)
-        assert.ok(`${name}.${domain}`.length <= 253)
+        assert.ok(`${name}.${clusterDomain}`.length <= 253)
       }
-      if (naming) assert.deepEqual(namingOf(naming.names, naming.project), naming)
+      if (naming) assert.deepEqual(toDnsNaming(naming.names, naming.project), naming)
     }),
   )
 })
@@ -42,7 +42,7 @@ it('aliases belong to the project, and the short id is no name', () => {
     containerNaming({
       name,
       project,
-      aliases: chosenAliases(given, { id: '4f2a9c0011223344', name, project }),
+      aliases: explicitAliases(given, { id: '4f2a9c0011223344', name, project }),
     })
   assert.deepEqual(naming('shop-db-1', aliases, 'shop'), {
     names: ['shop-db-1', 'db.shop', 'sql.shop'],

@@ -5,24 +5,24 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
-import { Unleased } from '../../../src/core/addresses/unleased.ts'
+import { UnleasedAddressScanner } from '../../../src/core/addresses/unleased.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { prefixOf } from '../specimens.ts'
-import { Desk } from './desk.ts'
+import { AllocatorFixture } from './desk.ts'
 
 describe('the search for containers without a lease', () => {
-  let desk: Desk
-  let unleased: Unleased
+  let fixture: AllocatorFixture
+  let unleased: UnleasedAddressScanner
   beforeEach(() => {
-    desk = new Desk(['172.16.8.0/29'])
-    unleased = new Unleased(desk.context, desk.ipam)
+    fixture = new AllocatorFixture(['172.16.8.0/29'])
+    unleased = new UnleasedAddressScanner(fixture.context, fixture.ipam)
   })
 
   /** The addresses that were probed since the last call. */
   const asked = (): Address[] => {
     unleased.flush()
-    desk.perform()
-    return desk.others
+    fixture.perform()
+    return fixture.others
       .splice(0)
       .flatMap((effect) => (effect.type === 'scan-bridge' ? effect.questions : []))
       .map(({ address }) => address)
@@ -33,23 +33,23 @@ describe('the search for containers without a lease', () => {
       const found = asked().filter(({ text }) => answering.includes(text))
       unleased.scanned({ answering: found, silentPorts: [7] })
     }
-    desk.perform()
-    desk.writeAll()
+    fixture.perform()
+    fixture.writeAll()
   }
 
   it('asks for addresses that nobody holds, and grants none that answer', () => {
-    const held = desk.get('a')
+    const held = fixture.get('a')
     scan('172.16.8.0/29', held, '172.16.8.4')
-    const granted = ['b', 'c', 'd'].map((id) => desk.get(id))
+    const granted = ['b', 'c', 'd'].map((id) => fixture.get(id))
     assert.ok(!granted.includes('172.16.8.4'))
-    assert.equal(desk.get('e'), 'exhausted')
-    assert.equal(desk.ipam.view().subnets[0]?.free, 0n)
+    assert.equal(fixture.get('e'), 'exhausted')
+    assert.equal(fixture.ipam.view().subnets[0]?.free, 0n)
   })
 
   it('stops asking a full subnet once every port has answered', () => {
-    desk = new Desk(['172.16.8.0/22'])
-    unleased = new Unleased(desk.context, desk.ipam)
-    for (let count = 0; count < 500; count += 1) desk.get(`c${count}`)
+    fixture = new AllocatorFixture(['172.16.8.0/22'])
+    unleased = new UnleasedAddressScanner(fixture.context, fixture.ipam)
+    for (let count = 0; count < 500; count += 1) fixture.get(`c${count}`)
     unleased.start([prefixOf('172.16.8.0/22')])
     unleased.scanned({ answering: asked(), silentPorts: [] })
     assert.deepEqual([asked(), unleased.subnets], [[], []])
@@ -57,12 +57,12 @@ describe('the search for containers without a lease', () => {
 
   it('grants an address to its container when that asks for it', () => {
     scan('172.16.8.0/29', '172.16.8.4')
-    assert.equal(desk.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
-    assert.equal(desk.get('b', { addresses: ['172.16.8.4'] }), 'address-taken')
-    assert.equal(desk.ipam.view().subnets[0]?.used, 1)
-    desk.restart()
+    assert.equal(fixture.get('a', { addresses: ['172.16.8.4'] }), '172.16.8.4')
+    assert.equal(fixture.get('b', { addresses: ['172.16.8.4'] }), 'address-taken')
+    assert.equal(fixture.ipam.view().subnets[0]?.used, 1)
+    fixture.restart()
     assert.deepEqual(
-      desk.ipam
+      fixture.ipam
         .view()
         .leases()
         .map(({ attachment }) => attachment.id),
@@ -72,7 +72,7 @@ describe('the search for containers without a lease', () => {
 
   it('keeps addresses of a subnet that is not served, as on a former node', () => {
     scan('172.16.0.0/24', '172.16.0.9')
-    const [stray] = desk.ipam.strays([prefixOf('172.16.8.0/29')])
+    const [stray] = fixture.ipam.strays([prefixOf('172.16.8.0/29')])
     assert.equal(stray?.address.text, '172.16.0.9')
   })
 

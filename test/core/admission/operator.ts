@@ -3,25 +3,25 @@
 import type { Certificate } from '../../../src/core/admission/credential.ts'
 import type { AdmissionConfig } from '../../../src/core/config.ts'
 import {
-  certifyBy,
+  certifyWithToken,
   credentialReader,
+  type JoinToken,
   makeToken,
   signCertificate,
   signRevocation,
-  type Token,
 } from '../../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../../src/wire/signature.ts'
-import { cluster, type Specimen } from '../specimens.ts'
+import { type NodeFixture, testClusterName } from '../specimens.ts'
 
 export const operator = keyPairFromSeed(new Uint8Array(32).fill(200))
-export const stranger = keyPairFromSeed(new Uint8Array(32).fill(201))
+export const untrustedOperator = keyPairFromSeed(new Uint8Array(32).fill(201))
 
-export const read = credentialReader([operator.publicKey])
+export const readTestCredential = credentialReader([operator.publicKey])
 
 type Content = Omit<Certificate, 'kind' | 'token'>
 
-export const contentFor = (node: Specimen, more: Partial<Content> = {}): Content => ({
-  cluster,
+export const certificateContentFor = (node: NodeFixture, more: Partial<Content> = {}): Content => ({
+  cluster: testClusterName,
   serial: 1,
   node: node.id,
   name: node.name,
@@ -32,28 +32,36 @@ export const contentFor = (node: Specimen, more: Partial<Content> = {}): Content
 })
 
 export const certificateFor = (
-  node: Specimen,
+  node: NodeFixture,
   more: Partial<Content> = {},
   by = operator,
-): Uint8Array => signCertificate(contentFor(node, more), by)
+): Uint8Array => signCertificate(certificateContentFor(node, more), by)
 
-export const revocationOf = (node: Pick<Specimen, 'id'>, serial = 2, by = operator): Uint8Array =>
-  signRevocation({ cluster, serial, subject: node.id }, by)
+export const revocationOf = (
+  node: Pick<NodeFixture, 'id'>,
+  serial = 2,
+  by = operator,
+): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, by)
 
 export const tokenOf = (
   number: number,
   more: { names?: string; notAfterMs?: number } = {},
-): Token =>
+): JoinToken =>
   makeToken(
-    { cluster, serial: 1, names: more.names ?? '*', notAfterMs: more.notAfterMs },
+    { cluster: testClusterName, serial: 1, names: more.names ?? '*', notAfterMs: more.notAfterMs },
     operator,
     new Uint8Array(32).fill(number),
   )
 
-export const byToken = (token: Token, node: Specimen): Uint8Array =>
-  certifyBy(token, node.id, node.name)
+export const certificateFromToken = (token: JoinToken, node: NodeFixture): Uint8Array =>
+  certifyWithToken(token, node.id, node.name)
 
 /** Returns the settings for signed admission. Omit `certificate` for a node that has none. */
 export const signedMode = (certificate?: Uint8Array): { admission: AdmissionConfig } => ({
-  admission: { mode: 'signed', read, listen: [], ...(certificate ? { certificate } : {}) },
+  admission: {
+    mode: 'signed',
+    read: readTestCredential,
+    listen: [],
+    ...(certificate ? { certificate } : {}),
+  },
 })

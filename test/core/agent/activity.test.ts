@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
 import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
-import { Table } from './harness.ts'
+import { TestCluster } from './harness.ts'
 
 const recordNumber = (number: number) =>
   recordOf(nodeOf(number), {
@@ -14,14 +14,14 @@ const recordNumber = (number: number) =>
   })
 
 function amongFour() {
-  const table = new Table()
-  const host = table.running(nodeOf(1), {})
+  const cluster = new TestCluster()
+  const host = cluster.running(nodeOf(1), {})
   const join = (number: number) => {
     host.receive(nodeOf(number).seal(recordNumber(number)))
-    table.pass(20_000)
+    cluster.pass(20_000)
   }
   for (const number of [2, 3, 4]) join(number)
-  return { table, host, join }
+  return { table: cluster, host, join }
 }
 
 it('the activity table exists only from five nodes on, and covers announced prefixes', () => {

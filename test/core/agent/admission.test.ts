@@ -5,56 +5,56 @@ import { describe, it } from 'node:test'
 import type { Command } from '../../../src/core/event.ts'
 import { tombstoneOf as endOf, isRecord } from '../../../src/core/records/record.ts'
 import {
-  byToken,
   certificateFor,
-  read,
+  certificateFromToken,
+  readTestCredential,
   revocationOf,
   signedMode,
-  stranger,
   tokenOf,
+  untrustedOperator,
 } from '../admission/operator.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const day = 24 * 3_600_000
 /** The harness starts at this time. */
 const wallMs = 1_700_000_000_000
 
 function cluster(
-  nodes: readonly Specimen[],
-  certify: (node: Specimen) => Uint8Array | undefined = (node) => certificateFor(node),
-  options: HostOptions = {},
-): { table: Table; hosts: Host[] } {
-  const table = new Table()
-  const hosts: Host[] = []
+  nodes: readonly NodeFixture[],
+  certify: (node: NodeFixture) => Uint8Array | undefined = (node) => certificateFor(node),
+  options: TestHostOptions = {},
+): { table: TestCluster; hosts: TestHost[] } {
+  const testCluster = new TestCluster()
+  const hosts: TestHost[] = []
   for (const node of nodes) {
     const seeded = hosts.length > 0
-    hosts.push(table.running(node, { seeded, ...signedMode(certify(node)), ...options }))
-    table.connectAll()
-    table.pass(3_000)
+    hosts.push(testCluster.running(node, { seeded, ...signedMode(certify(node)), ...options }))
+    testCluster.connectAll()
+    testCluster.pass(3_000)
   }
-  return { table, hosts }
+  return { table: testCluster, hosts }
 }
 
-function asked(table: Table, host: Host, command: Command): string {
+function asked(testCluster: TestCluster, host: TestHost, command: Command): string {
   const id = host.command(command)
-  table.settle()
+  testCluster.settle()
   const result = host.replies.get(id)
   return result === undefined ? 'no answer' : result.ok ? result.message : result.code
 }
 
-const codes = (host: Host) => host.agent.view().problems.map(({ code }) => code)
-const names = (host: Host) =>
+const codes = (host: TestHost) => host.agent.view().problems.map(({ code }) => code)
+const names = (host: TestHost) =>
   host.agent
     .view()
     .nodes.map(({ record }) => record.name)
@@ -87,13 +87,13 @@ describe('a cluster of certified nodes', () => {
 
   it('accepts no record from a node without a certificate, or with a contradicting one', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const claims = [claimOf('172.16.8.0/22')]
     const plain = recordOf(b, { claims })
     for (const [why, record] of [
       ['no-certificate', plain],
       ['forged', { ...plain, certificate: tampered(certificateFor(b)) }],
-      ['foreign-operator', { ...plain, certificate: certificateFor(b, {}, stranger) }],
+      ['foreign-operator', { ...plain, certificate: certificateFor(b, {}, untrustedOperator) }],
       ['foreign-cluster', { ...plain, certificate: certificateFor(b, { cluster: 'other' }) }],
       ['other-node', { ...plain, certificate: certificateFor(c) }],
       ['malformed', { ...plain, certificate: new Uint8Array([1, 2, 3]) }],
@@ -124,7 +124,7 @@ describe('a cluster of certified nodes', () => {
 
   it('reports a refused record for ten minutes after it last heard it', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     for (let round = 0; round < 2; round += 1) {
       host.receive(b.seal(recordOf(b)))
       table.pass(590_000)
@@ -136,7 +136,7 @@ describe('a cluster of certified nodes', () => {
 
   it('does not report a refused record that an admitted one has replaced', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const version = { incarnation: 9, seqno: 1 }
     host.receive(b.seal(recordOf(b, { version, certificate: certificateFor(b) })))
     host.receive(b.seal(recordOf(b)))
@@ -146,7 +146,7 @@ describe('a cluster of certified nodes', () => {
 
   it('accepts what a certificate allows, and certificates that ended within the last day', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, {
       pinned: [prefixOf('172.16.8.0/22')],
       announce: [prefixOf('192.168.0.0/16')],
@@ -163,7 +163,7 @@ describe('a cluster of certified nodes', () => {
 
   it('removes a node one day after its certificate has expired', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const certificate = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
     host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')], certificate })))
     table.pass(60_000)
@@ -175,7 +175,7 @@ describe('a cluster of certified nodes', () => {
 
   it('has room for another node once one is removed', () => {
     const { table, hosts } = cluster([a], undefined, { limits: { nodes: 2, routes: 4 } })
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const isFull = () => host.agent.view().problems.some(({ code }) => code === 'nodes-full')
     const ending = certificateFor(b, { notAfterMs: wallMs - day + 120_000 })
     host.receive(b.seal(recordOf(b, { certificate: ending })))
@@ -189,7 +189,7 @@ describe('a cluster of certified nodes', () => {
   it('gives a node the subnet that the operator pinned to it, whoever has held it', () => {
     const subnet = prefixOf('172.16.0.0/22')
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     table.pass(120_000)
     assert.deepEqual(first.claims, [subnet.text])
     const late = table.running(c, {
@@ -215,7 +215,7 @@ describe('a cluster of certified nodes', () => {
 
   it('accepts an eviction only from a certified author', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const victim = recordOf(b, {
       claims: [claimOf('172.16.8.0/22')],
       certificate: certificateFor(b),
@@ -234,7 +234,7 @@ describe('a cluster of certified nodes', () => {
   for (const when of ['during its handshake', 'before its record arrives']) {
     it(`disconnects a peer that is revoked ${when}, and no other`, () => {
       const { table, hosts } = cluster([a])
-      const [host] = hosts as [Host]
+      const [host] = hosts as [TestHost]
       const revoke = () => asked(table, host, { type: 'install', credentials: [revocationOf(b)] })
       if (when === 'during its handshake') revoke()
       for (const node of [b, c]) {
@@ -252,7 +252,7 @@ describe('a cluster of certified nodes', () => {
 
   it('drops an eviction whose author was revoked before it took effect', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
     for (const host of [first, second]) table.cut(third, host)
@@ -273,7 +273,7 @@ describe('a cluster of certified nodes', () => {
 
   it('ignores fences that others refuse, even while it hears of its own end', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [, , third] = hosts as [Host, Host, Host]
+    const [, , third] = hosts as [TestHost, TestHost, TestHost]
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
     const forger = nodeOf(950)
@@ -290,7 +290,7 @@ describe('a cluster of certified nodes', () => {
 
   it('lets a node leave, and evicts one that is gone', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     assert.deepEqual(names(first), [a.name, c.name].sort())
     table.cut(first, third)
@@ -327,20 +327,20 @@ describe('a node without a certificate', () => {
   })
 
   it('refuses a certificate that would not admit it', () => {
-    const table = new Table()
-    const host = table.running(b, { seeded: true, ...signedMode() })
+    const testCluster = new TestCluster()
+    const host = testCluster.running(b, { seeded: true, ...signedMode() })
     for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
-      ['foreign-operator', certificateFor(b, {}, stranger)],
+      ['foreign-operator', certificateFor(b, {}, untrustedOperator)],
       ['foreign-cluster', certificateFor(b, { cluster: 'other' })],
       ['expired', certificateFor(b, { notAfterMs: wallMs - 2 * day })],
       ['malformed', new Uint8Array([7])],
-      ['foreign-operator', revocationOf(a, 2, stranger)],
+      ['foreign-operator', revocationOf(a, 2, untrustedOperator)],
     ] as const) {
-      assert.equal(asked(table, host, { type: 'install', credentials: [credential] }), code)
+      assert.equal(asked(testCluster, host, { type: 'install', credentials: [credential] }), code)
     }
-    assert.equal(asked(table, host, { type: 'install', credentials: [] }), 'no-paper')
+    assert.equal(asked(testCluster, host, { type: 'install', credentials: [] }), 'no-paper')
     assert.deepEqual(codes(host), ['not-admitted-self'])
   })
 
@@ -357,7 +357,7 @@ describe('a node without a certificate', () => {
         announce,
       },
     )
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     assert.deepEqual(second.claims, ['172.16.40.0/22'])
     assert.deepEqual(first.routes, [
       `172.16.40.0/22 via ${b.nextHop.text}`,
@@ -370,7 +370,7 @@ describe('a node without a certificate', () => {
 
   it('moves to the subnet that a later certificate pins', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     const pinned = [prefixOf('172.16.40.0/22')]
     const later = certificateFor(b, { serial: 2, pinned })
     asked(table, second, { type: 'install', credentials: [later] })
@@ -388,16 +388,16 @@ describe('a node without a certificate', () => {
 describe('a pin that a later certificate removes', () => {
   it('no longer counts for anybody, including its own node', () => {
     const subnet = prefixOf('172.16.0.0/22')
-    const table = new Table()
+    const testCluster = new TestCluster()
     const pinned = certificateFor(b, { pinned: [subnet] })
-    const first = table.running(a, signedMode(certificateFor(a)))
-    const second = table.running(b, signedMode(pinned))
-    table.pass(5_000)
-    asked(table, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
-    table.pass(5_000)
+    const first = testCluster.running(a, signedMode(certificateFor(a)))
+    const second = testCluster.running(b, signedMode(pinned))
+    testCluster.pass(5_000)
+    asked(testCluster, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
+    testCluster.pass(5_000)
     assert.deepEqual([first.claims, second.claims], [[subnet.text], [subnet.text]])
-    table.connectAll()
-    table.pass(10_000)
+    testCluster.connectAll()
+    testCluster.pass(10_000)
     const [winner, loser] = first.claims[0] === subnet.text ? [first, second] : [second, first]
     assert.notDeepEqual(loser.claims, [subnet.text])
     assert.deepEqual(loser.routes, [`${subnet.text} via ${winner.node.nextHop.text}`])
@@ -408,7 +408,7 @@ describe('a pin that a later certificate removes', () => {
 describe('a revocation', () => {
   it("makes way for another node's prefix inside the revoked node's one", () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const wide = prefixOf('10.1.0.0/16')
     const narrow = prefixOf('10.1.2.0/24')
     for (const [node, extra] of [
@@ -429,7 +429,7 @@ describe('a revocation', () => {
     const { table, hosts } = cluster([a, b], (node) =>
       certificateFor(node, { announce: [prefixOf('10.0.0.0/8')] }),
     )
-    const [, second] = hosts as [Host, Host]
+    const [, second] = hosts as [TestHost, TestHost]
     const id = second.command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
     second.push({
       type: 'sync-received',
@@ -443,7 +443,7 @@ describe('a revocation', () => {
 
   it('removes a node everywhere, even if it is heard of later, and survives restarts', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     for (const host of [first, second]) table.cut(host, third)
     const out = revocationOf(b)
     assert.match(
@@ -477,7 +477,7 @@ describe('a revocation', () => {
 
   it('reaches a node that was down, whose kernel is then correct', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     for (const host of [first, second]) table.cut(host, third)
     asked(table, first, { type: 'install', credentials: [revocationOf(b)] })
     table.cut(first, second)
@@ -498,7 +498,7 @@ describe('a revocation', () => {
 
   it('ends certificates signed before it, but not later ones', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     asked(table, first, { type: 'install', credentials: [revocationOf(b, 5)] })
     const again = certificateFor(b, { serial: 6 })
     assert.match(asked(table, second, { type: 'install', credentials: [again] }), /installed/)
@@ -509,11 +509,14 @@ describe('a revocation', () => {
 
   it('by another operator has no effect', () => {
     const { table, hosts } = cluster([a, b])
-    const [first] = hosts as [Host]
+    const [first] = hosts as [TestHost]
     first.push({
       type: 'sync-received',
       peer: b.id,
-      message: { type: 'papers', credentials: [revocationOf(b, 9, stranger), new Uint8Array(3)] },
+      message: {
+        type: 'papers',
+        credentials: [revocationOf(b, 9, untrustedOperator), new Uint8Array(3)],
+      },
     })
     table.settle()
     assert.equal(first.routes.length, 1)
@@ -528,10 +531,12 @@ describe('a join token', () => {
       [c, b],
     ].map((order) => {
       const { table, hosts } = cluster([a])
-      const [host] = hosts as [Host]
+      const [host] = hosts as [TestHost]
       for (const node of order) {
         const claims = [claimOf(node === b ? '172.16.8.0/22' : '172.16.12.0/22')]
-        host.receive(node.seal(recordOf(node, { claims, certificate: byToken(token, node) })))
+        host.receive(
+          node.seal(recordOf(node, { claims, certificate: certificateFromToken(token, node) })),
+        )
         table.pass(1_000)
       }
       const note = host.notes('token-used-twice')[0]
@@ -554,11 +559,11 @@ describe('a join token', () => {
   it("admits none once it is revoked, and a node's own certificate takes precedence", () => {
     const token = tokenOf(8)
     const { table, hosts } = cluster([a, b], (node) =>
-      node === a ? certificateFor(a) : byToken(token, node),
+      node === a ? certificateFor(a) : certificateFromToken(token, node),
     )
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     assert.equal(first.routes.length, 1)
-    const credential = read(byToken(token, b))
+    const credential = readTestCredential(certificateFromToken(token, b))
     assert.ok(
       typeof credential === 'object' && credential.kind === 'certificate' && credential.token,
     )
@@ -576,7 +581,7 @@ describe('a join token', () => {
 describe('what an operator sees', () => {
   it('names every refused node, once per address, until it is admitted', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     const none = new Uint8Array()
     for (const port of [1, 2]) {
       const address = `10.0.1.9:${port}`
@@ -600,18 +605,18 @@ describe('what an operator sees', () => {
 
   it('warns that admission is open if the internet can reach it', () => {
     const open = (listen: string) => ({
-      admission: { mode: 'open' as const, read, listen: [addressOf(listen)] },
+      admission: { mode: 'open' as const, read: readTestCredential, listen: [addressOf(listen)] },
     })
-    const table = new Table()
-    assert.deepEqual(codes(table.running(a, open('0.0.0.0'))), [])
-    assert.deepEqual(codes(table.running(b, open('127.0.0.1'))), [])
-    assert.deepEqual(codes(table.running(c, open('192.0.2.1'))), ['open-admission'])
-    const atHome = table.running(b, open('10.0.0.1'))
+    const testCluster = new TestCluster()
+    assert.deepEqual(codes(testCluster.running(a, open('0.0.0.0'))), [])
+    assert.deepEqual(codes(testCluster.running(b, open('127.0.0.1'))), [])
+    assert.deepEqual(codes(testCluster.running(c, open('192.0.2.1'))), ['open-admission'])
+    const atHome = testCluster.running(b, open('10.0.0.1'))
     atHome.push({
       type: 'uplink-located',
       uplink: { ifindex: 2, name: 'wan0', nextHops: [addressOf('192.0.2.1')] },
     })
-    table.settle()
+    testCluster.settle()
     assert.deepEqual(codes(atHome), [], 'nobody reaches it at its next hop')
   })
 })

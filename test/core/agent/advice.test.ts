@@ -5,83 +5,95 @@ import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { messages } from '../../product.ts'
-import { nodesInOrder, type Specimen } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { type NodeFixture, nodesInOrder } from '../specimens.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
-function cluster(table: Table, nodes: readonly Specimen[], options: HostOptions = {}): Host[] {
+function cluster(
+  testCluster: TestCluster,
+  nodes: readonly NodeFixture[],
+  options: TestHostOptions = {},
+): TestHost[] {
   return nodes.map((node) => {
-    const host = table.running(node, { seeded: node.id !== a.id, ...options })
-    table.connectAll()
-    table.pass(3_000)
+    const host = testCluster.running(node, { seeded: node.id !== a.id, ...options })
+    testCluster.connectAll()
+    testCluster.pass(3_000)
     return host
   })
 }
 
-function asked(table: Table, host: Host, command: Command): CommandResult {
+function asked(testCluster: TestCluster, host: TestHost, command: Command): CommandResult {
   const id = host.command(command)
-  table.pass(5_000)
+  testCluster.pass(5_000)
   const result = host.replies.get(id)
   assert.ok(result)
   return result
 }
 
 const evictedBy = (text: string): string[] => text.match(/(?<=starling evict )[^\s,]+/g) ?? []
-const members = (host: Host) => host.agent.view().nodes.map(({ record }) => record.origin)
-const adviceOf = (host: Host, code: 'node-down' | 'reclaim-held'): string[] =>
+const members = (host: TestHost) => host.agent.view().nodes.map(({ record }) => record.origin)
+const adviceOf = (host: TestHost, code: 'node-down' | 'reclaim-held'): string[] =>
   host.problems(code).flatMap((note) => evictedBy(messages.get(code)?.describe(note).fix ?? ''))
 
 describe('the advice to evict', () => {
   it('hits the lost node, although its name has gone to another one since', () => {
-    const table = new Table()
-    const [first, lost] = cluster(table, [a, b]) as [Host, Host]
-    table.cut(first, lost)
-    table.pass(70_000)
+    const testCluster = new TestCluster()
+    const [first, lost] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
+    testCluster.cut(first, lost)
+    testCluster.pass(70_000)
     lost.end()
     const [node = ''] = adviceOf(first, 'node-down')
-    table.connect(first, table.running({ ...c, name: b.name }, { seeded: true }))
-    table.pass(3_000)
-    assert.match(asked(table, first, { type: 'evict', node }).message, /evicted/)
-    table.pass(70_000)
+    testCluster.connect(first, testCluster.running({ ...c, name: b.name }, { seeded: true }))
+    testCluster.pass(3_000)
+    assert.match(asked(testCluster, first, { type: 'evict', node }).message, /evicted/)
+    testCluster.pass(70_000)
     assert.deepEqual(members(first).sort(), [a.id, c.id])
   })
 
   it('names each node whose subnet is held', () => {
-    const table = new Table()
+    const testCluster = new TestCluster()
     const namesakes = [a, b, c].map((node) => ({ ...node, name: 'localhost' }))
     const timing = { reclaimMs: 60_000 }
-    const [first, ...lost] = cluster(table, namesakes, { timing }) as [Host, Host, Host]
-    for (const host of lost) table.cut(first, host)
-    table.pass(120_000)
-    for (const node of adviceOf(first, 'reclaim-held')) asked(table, first, { type: 'evict', node })
-    table.pass(70_000)
+    const [first, ...lost] = cluster(testCluster, namesakes, { timing }) as [
+      TestHost,
+      TestHost,
+      TestHost,
+    ]
+    for (const host of lost) testCluster.cut(first, host)
+    testCluster.pass(120_000)
+    for (const node of adviceOf(first, 'reclaim-held'))
+      asked(testCluster, first, { type: 'evict', node })
+    testCluster.pass(70_000)
     assert.deepEqual(members(first), [a.id])
   })
 
   it("is not misled by a node whose name is another one's id", () => {
-    const table = new Table()
-    const [first, lost] = cluster(table, [a, b, { ...c, name: b.id }]) as [Host, Host]
+    const testCluster = new TestCluster()
+    const [first, lost] = cluster(testCluster, [a, b, { ...c, name: b.id }]) as [TestHost, TestHost]
     lost.end()
-    table.pass(70_000)
-    assert.ok(asked(table, first, { type: 'evict', node: b.id }).ok)
+    testCluster.pass(70_000)
+    assert.ok(asked(testCluster, first, { type: 'evict', node: b.id }).ok)
   })
 
   it('follows the refusal of a shared name, which tells the nodes apart', () => {
-    const table = new Table()
-    const [first, lost] = cluster(table, [a, b, { ...d, name: b.name }]) as [Host, Host]
+    const testCluster = new TestCluster()
+    const [first, lost] = cluster(testCluster, [a, b, { ...d, name: b.name }]) as [
+      TestHost,
+      TestHost,
+    ]
     lost.end()
-    table.pass(70_000)
-    const { message } = asked(table, first, { type: 'evict', node: b.name })
+    testCluster.pass(70_000)
+    const { message } = asked(testCluster, first, { type: 'evict', node: b.name })
     assert.match(message, new RegExp(`${b.id} \\(${b.name}, \\w+-down\\), ${d.id} \\(.*, alive\\)`))
   })
 })
 
 describe('the answer to leave', () => {
   it('says that the subnet is free if a peer confirmed it', () => {
-    const table = new Table()
-    const [, leaver] = cluster(table, [a, b]) as [Host, Host]
-    assert.deepEqual(asked(table, leaver, { type: 'leave' }), {
+    const testCluster = new TestCluster()
+    const [, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
+    assert.deepEqual(asked(testCluster, leaver, { type: 'leave' }), {
       ok: true,
       message: 'left the cluster: subnet freed, routes removed; the agent ends',
     })
@@ -89,46 +101,46 @@ describe('the answer to leave', () => {
 
   for (const peer of ['is cut off', 'does not answer']) {
     it(`says how to free the subnet if the peer ${peer}`, () => {
-      const table = new Table()
-      const [stayer, leaver] = cluster(table, [a, b]) as [Host, Host]
-      table.cut(stayer, leaver)
-      table.pass(20_000)
+      const testCluster = new TestCluster()
+      const [stayer, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
+      testCluster.cut(stayer, leaver)
+      testCluster.pass(20_000)
       if (peer === 'does not answer')
         leaver.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
-      const result = asked(table, leaver, { type: 'leave' })
+      const result = asked(testCluster, leaver, { type: 'leave' })
       assert.ok(result.ok && result.isUnconfirmed)
       assert.doesNotMatch(result.message, /freed/)
       assert.equal(leaver.exitCode, 0)
       const [node = ''] = evictedBy(result.message)
-      assert.ok(asked(table, stayer, { type: 'evict', node }).ok)
-      table.pass(70_000)
+      assert.ok(asked(testCluster, stayer, { type: 'evict', node }).ok)
+      testCluster.pass(70_000)
       assert.deepEqual(members(stayer), [a.id])
     })
   }
 
   it('misses no confirmation on the only node', () => {
-    const table = new Table()
-    const [only] = cluster(table, [a]) as [Host]
-    const result = asked(table, only, { type: 'leave' })
+    const testCluster = new TestCluster()
+    const [only] = cluster(testCluster, [a]) as [TestHost]
+    const result = asked(testCluster, only, { type: 'leave' })
     assert.ok(result.ok && !result.isUnconfirmed)
     assert.match(result.message, /knows no other/)
   })
 
   it('misses the confirmation on a member that has restarted alone', () => {
-    const table = new Table()
-    const [stayer, leaver] = cluster(table, [a, b]) as [Host, Host]
-    table.pass(60_000)
-    table.cut(stayer, leaver)
+    const testCluster = new TestCluster()
+    const [stayer, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
+    testCluster.pass(60_000)
+    testCluster.cut(stayer, leaver)
     leaver.restart()
-    table.pass(1_000)
-    const result = asked(table, leaver, { type: 'leave' })
+    testCluster.pass(1_000)
+    const result = asked(testCluster, leaver, { type: 'leave' })
     assert.ok(result.ok && result.isUnconfirmed)
   })
 
   it('does not say that routes are removed if the kernel has not answered', () => {
-    const table = new Table()
-    const [, leaver] = cluster(table, [a, b]) as [Host, Host]
+    const testCluster = new TestCluster()
+    const [, leaver] = cluster(testCluster, [a, b]) as [TestHost, TestHost]
     leaver.kernelIsSlow = true
-    assert.match(asked(table, leaver, { type: 'leave' }).message, /routes may remain/)
+    assert.match(asked(testCluster, leaver, { type: 'leave' }).message, /routes may remain/)
   })
 })

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { routeText } from '../../../src/core/kernel/route-text.ts'
+import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
 const subnets = [20, 24, 28].map((third) => `172.16.${third}.0/22`)
@@ -21,19 +21,19 @@ const change = fc.record({
   pauseMs: fc.constantFrom(0, 0, 300, 2_000),
 })
 
-function started(): { table: Table; host: Host } {
-  const table = new Table()
-  const host = table.running(nodeOf(1), { tunnel })
-  table.pass(1_000)
-  return { table, host }
+function started(): { table: TestCluster; host: TestHost } {
+  const cluster = new TestCluster()
+  const host = cluster.running(nodeOf(1), { tunnel })
+  cluster.pass(1_000)
+  return { table: cluster, host }
 }
 
-function factsOf({ kernel, agent }: Host): unknown {
+function factsOf({ kernel, agent }: TestHost): unknown {
   const { links } = kernel.dump()
   const nameOf = (index: number) => links.find(({ ifindex }) => ifindex === index)?.name ?? ''
   const { routes, nodes, problems } = agent.view()
   return {
-    kernel: kernel.routes.map((route) => routeText(route, nameOf)).sort(),
+    kernel: kernel.routes.map((route) => formatIpRoute(route, nameOf)).sort(),
     links: links.map(({ name }) => name).sort(),
     guard: kernel.firewall.guard?.senders
       .map((one) => `${one.address.text} ${one.prefix.text}`)

@@ -6,10 +6,10 @@ import type { Command, Event } from '../../../src/core/event.ts'
 import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { message } from '../../wire/arbitraries.ts'
-import { anyEntry, anyPrefix, crowdedSubnet, plainRecord } from '../arbitraries.ts'
+import { anySyncMessage } from '../../wire/arbitraries.ts'
+import { anyEntry, anyOverlappingSubnet, anyPrefix, plainRecord } from '../arbitraries.ts'
 import { addressOf, nodeOf, poolOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 /** One of the eight nodes of the generated entries, so that some entries are about this one. */
 const self = nodeOf(3)
@@ -23,7 +23,7 @@ const target: fc.Arbitrary<RouteTarget> = fc.oneof(
 )
 
 const route: fc.Arbitrary<KernelRoute> = plainRecord({
-  prefix: fc.oneof(crowdedSubnet, anyPrefix),
+  prefix: fc.oneof(anyOverlappingSubnet, anyPrefix),
   metric: fc.constantFrom(0, 0, 100),
   target,
   owned: fc.boolean(),
@@ -91,7 +91,7 @@ type Happening =
 const event = fc.oneof<fc.Arbitrary<Event>[]>(
   plainRecord({ type: fc.constant('peer-connected' as const), peer, address: fc.constant('x') }),
   plainRecord({ type: fc.constant('peer-disconnected' as const), peer }),
-  plainRecord({ type: fc.constant('sync-received' as const), peer, message }),
+  plainRecord({ type: fc.constant('sync-received' as const), peer, message: anySyncMessage }),
   plainRecord({
     type: fc.constant('kernel-changed' as const),
     changes: fc.array(change, { minLength: 1, maxLength: 4 }),
@@ -132,7 +132,7 @@ const happening: fc.Arbitrary<Happening> = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ type: 'restart' as const }) },
 )
 
-function happen(table: Table, host: Host, what: Happening): void {
+function happen(cluster: TestCluster, host: TestHost, what: Happening): void {
   switch (what.type) {
     case 'event':
       host.push(what.event)
@@ -150,11 +150,11 @@ function happen(table: Table, host: Host, what: Happening): void {
       host.restart()
       break
     case 'pass':
-      table.pass(what.ms)
+      cluster.pass(what.ms)
       return
   }
   // The harness fails on a broken contract, and on deadlines that do not move.
-  table.settle()
+  cluster.settle()
 }
 
 const config = { pools: [poolOf('172.16.0.0/18', 22)], timing: { joinTimeoutMs: 1_000 } }
@@ -163,9 +163,9 @@ describe('an agent under random events', () => {
   it('neither throws nor loops, and keeps its contract', () => {
     fc.assert(
       fc.property(fc.array(happening, { maxLength: 40 }), fc.boolean(), (happenings, seeded) => {
-        const table = new Table()
-        const host = table.running(self, { ...config, seeded })
-        for (const what of happenings) happen(table, host, what)
+        const cluster = new TestCluster()
+        const host = cluster.running(self, { ...config, seeded })
+        for (const what of happenings) happen(cluster, host, what)
       }),
       { numRuns: 300 },
     )
@@ -178,13 +178,13 @@ describe('an agent under random events', () => {
     )
     fc.assert(
       fc.property(fc.array(calm, { maxLength: 30 }), (happenings) => {
-        const table = new Table()
-        const host = table.running(self, config)
-        for (const what of happenings) happen(table, host, what)
+        const cluster = new TestCluster()
+        const host = cluster.running(self, config)
+        for (const what of happenings) happen(cluster, host, what)
         host.kernelIsSlow = false
         host.command({ type: 'resync' })
         // A contest between claims lasts the tenure time, which begins once the observations are published.
-        table.pass(80_000)
+        cluster.pass(80_000)
         if (host.exitCode !== undefined) return
         const { phase, routes, convergence } = host.agent.view()
         const wanted = routes
@@ -195,7 +195,7 @@ describe('an agent under random events', () => {
         assert.deepEqual(owned.sort(), wanted.sort())
         assert.ok(convergence.kernelEqual || routes.some(({ state }) => state !== 'installed'))
         const writes = host.writes.length
-        table.pass(600_000)
+        cluster.pass(600_000)
         assert.equal(host.writes.length, writes, 'not quiet')
       }),
       { numRuns: 100 },

@@ -4,35 +4,39 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   poolOf,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 /** Starts all hosts at the same moment, each connected to each other. */
-function together(table: Table, nodes: readonly Specimen[], options: HostOptions = {}): Host[] {
-  const hosts = nodes.map((node) => table.host(node, { seeded: true, ...options }).start())
-  table.connectAll()
+function together(
+  cluster: TestCluster,
+  nodes: readonly NodeFixture[],
+  options: TestHostOptions = {},
+): TestHost[] {
+  const hosts = nodes.map((node) => cluster.host(node, { seeded: true, ...options }).start())
+  cluster.connectAll()
   return hosts
 }
 
-const claimsOf = (hosts: readonly Host[]) => hosts.flatMap(({ claims }) => claims).sort()
+const claimsOf = (hosts: readonly TestHost[]) => hosts.flatMap(({ claims }) => claims).sort()
 
 describe('an agent alone', () => {
   it('claims the lowest subnet, and confirms it after the settle time', () => {
-    const table = new Table()
-    const host = table.running(a)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
-    table.pass(599)
+    cluster.pass(599)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
-    table.pass(1)
+    cluster.pass(1)
     assert.deepEqual(host.claims, ['172.16.0.0/22'])
     assert.deepEqual(
       host.notes('claim-confirmed').map(({ prefix, afterMs }) => [prefix, afterMs]),
@@ -41,9 +45,9 @@ describe('an agent alone', () => {
   })
 
   it('sets the gateway only after its confirmed claim was stored and published', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(1_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    cluster.pass(1_000)
     const types = host.effects.map(({ type }) => type)
     const confirmed = host.effects.findIndex(
       (effect) => effect.type === 'persist-own' && isConfirmed(effect.own.entry?.body),
@@ -61,33 +65,33 @@ describe('an agent alone', () => {
   })
 
   it('has not converged before its containers can get addresses', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(599)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    cluster.pass(599)
     host.disk = 'hung'
-    table.pass(1_000)
+    cluster.pass(1_000)
     const { claimed, converged } = host.agent.view().convergence
     assert.deepEqual([claimed, converged], [true, false])
     host.disk = 'well'
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.ok(host.agent.view().convergence.converged)
   })
 
   it('claims one subnet of each family', () => {
-    const table = new Table()
+    const cluster = new TestCluster()
     const pools = [poolOf('10.0.0.0/8', 20), poolOf('fd00:10::/40', 64)]
-    const host = table.running(a, { pools })
-    table.pass(1_000)
+    const host = cluster.running(a, { pools })
+    cluster.pass(1_000)
     // The host's own network is 10.0.0.0/16.
     assert.deepEqual(host.claims, ['10.1.0.0/20', 'fd00:10::/64'])
   })
 
   it('says that its next hop is missing, and keeps running', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const cluster = new TestCluster()
+    const host = cluster.host(a)
     host.kernel.setLink('eth0', 'down')
     host.start()
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.equal(host.notes('uplink-missing').length, 1)
     assert.deepEqual(host.agent.view().own.nextHops, [])
   })
@@ -98,11 +102,11 @@ const isConfirmed = (body: unknown): boolean =>
 
 describe('agents that start one after the other', () => {
   it('number themselves 0, 1, 2', () => {
-    const table = new Table()
+    const cluster = new TestCluster()
     const hosts = [c, a, b].map((node) => {
-      const host = table.running(node, { seeded: true })
-      table.connectAll()
-      table.pass(inVainMs)
+      const host = cluster.running(node, { seeded: true })
+      cluster.connectAll()
+      cluster.pass(inVainMs)
       return host
     })
     assert.deepEqual(
@@ -118,9 +122,9 @@ const inVainMs = 32_000
 describe('agents that start at the same moment', () => {
   for (const count of [2, 3, 16, 40]) {
     it(`get ${count} subnets, the lowest ones, and routes to all others`, () => {
-      const table = new Table(count)
-      const hosts = together(table, nodesInOrder(count))
-      table.pass(5_000)
+      const cluster = new TestCluster(count)
+      const hosts = together(cluster, nodesInOrder(count))
+      cluster.pass(5_000)
       assert.deepEqual(
         new Set(claimsOf(hosts)),
         new Set(Array.from({ length: count }, (_, index) => subnet(index))),
@@ -139,11 +143,11 @@ describe('agents that start at the same moment', () => {
   }
 
   it('write nothing more once they have settled', () => {
-    const table = new Table()
-    const hosts = together(table, nodesInOrder(8))
-    table.pass(5_000)
+    const cluster = new TestCluster()
+    const hosts = together(cluster, nodesInOrder(8))
+    cluster.pass(5_000)
     const before = hosts.map((host) => [host.writes.length, host.of('publish').length])
-    table.pass(60_000)
+    cluster.pass(60_000)
     const after = hosts.map((host) => [host.writes.length, host.of('publish').length])
     assert.deepEqual(after, before)
   })
@@ -152,28 +156,28 @@ describe('agents that start at the same moment', () => {
 const subnet = (index: number) => `172.${16 + (index >> 6)}.${(index & 63) * 4}.0/22`
 
 describe('a tentative claim', () => {
-  const rival = (host: Host, more: Parameters<typeof claimOf>[1] = {}) => {
+  const rival = (host: TestHost, more: Parameters<typeof claimOf>[1] = {}) => {
     const node = [nodeOf(500), nodeOf(501), nodeOf(502)].find(({ id }) => id !== host.node.id)
     assert.ok(node)
     return node.seal(recordOf(node, { claims: [claimOf('172.16.0.0/22', more)] }))
   }
 
   it('yields to a confirmed one and continues with the next subnet', () => {
-    const table = new Table()
-    const host = table.running(a)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
     host.receive(rival(host))
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
     assert.equal(host.notes('claim-lost').length, 0)
   })
 
   for (const lostAt of [1, 560, 575, 580, 590, 599]) {
     it(`that is lost ${600 - lostAt} ms before its confirmation is not confirmed`, () => {
-      const table = new Table()
-      const host = table.running(a)
-      table.pass(lostAt)
+      const cluster = new TestCluster()
+      const host = cluster.running(a)
+      cluster.pass(lostAt)
       host.receive(rival(host))
-      table.pass(2_000)
+      cluster.pass(2_000)
       assert.deepEqual(host.claims, ['172.16.4.0/22'])
       assert.deepEqual(
         host.notes('claim-confirmed').map(({ prefix }) => prefix),
@@ -183,57 +187,57 @@ describe('a tentative claim', () => {
   }
 
   it('that wins again after its rival left waits for the settle time from then on', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(590)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    cluster.pass(590)
     const rivals = rival(host)
     host.receive(rivals)
-    table.pass(5)
+    cluster.pass(5)
     const node = nodeOf(500)
     host.receive(node.seal(tombstoneOf(recordOf(node, { claims: [] }))))
-    table.pass(400)
+    cluster.pass(400)
     assert.ok(!host.claims.includes('172.16.0.0/22'), 'confirmed by the time before it was lost')
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.equal(host.claims.length, 1)
     assert.match(host.claims[0] ?? '', /^172/)
   })
 
   it('yields to a new local network', () => {
-    const table = new Table()
-    const host = table.running(a)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
     host.kernel.putRoute({
       prefix: prefixOf('172.16.0.0/16'),
       metric: 0,
       target: { type: 'other', ifindex: 9, text: '' },
       owned: false,
     })
-    table.pass(3_000)
+    cluster.pass(3_000)
     assert.deepEqual(host.claims, ['172.17.0.0/22'])
   })
 })
 
 describe('a confirmed claim', () => {
   it('is not lost to a later one, or by the passing of time', () => {
-    const table = new Table()
-    const host = table.running(b)
-    table.pass(1_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(b)
+    cluster.pass(1_000)
     const late = { confirmedAtMs: 1_700_000_000_000 + 90_000 }
     host.receive(a.seal(recordOf(a, { claims: [claimOf('172.16.0.0/22', late)] })))
-    table.pass(3_600_000)
+    cluster.pass(3_600_000)
     assert.deepEqual(host.claims, ['172.16.0.0/22'])
     assert.equal(host.notes('claim-lost').length, 0)
   })
 
   it('that loses to an earlier one after a partition says so, and another subnet is claimed', () => {
-    const table = new Table()
-    const left = table.running(a)
-    const right = table.running(b)
-    table.pass(50)
-    const third = table.running(c)
-    table.pass(2_000)
+    const cluster = new TestCluster()
+    const left = cluster.running(a)
+    const right = cluster.running(b)
+    cluster.pass(50)
+    const third = cluster.running(c)
+    cluster.pass(2_000)
     assert.deepEqual(claimsOf([left, right, third]), [subnet(0), subnet(0), subnet(0)])
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.deepEqual(claimsOf([left, right, third]), [subnet(0), subnet(1), subnet(2)])
     assert.deepEqual(left.claims, [subnet(0)])
     for (const loser of [right, third]) {
@@ -251,43 +255,43 @@ describe('a full pool', () => {
   const pools = [poolOf('172.16.0.0/23', 24)]
 
   it('leaves the third of three without a subnet, which says so and takes the first free one', () => {
-    const table = new Table()
-    const hosts = together(table, [a, b, c], { pools })
-    table.pass(5_000)
+    const cluster = new TestCluster()
+    const hosts = together(cluster, [a, b, c], { pools })
+    cluster.pass(5_000)
     const waiting = hosts.filter(({ claims }) => claims.length === 0)
     assert.equal(waiting.length, 1)
-    const [last] = waiting as [Host]
+    const [last] = waiting as [TestHost]
     assert.equal(last.notes('pool-full').length, 1)
     assert.ok(last.agent.view().problems.some(({ code }) => code === 'pool-full'))
-    const leaver = hosts.find((host) => host !== last) as Host
+    const leaver = hosts.find((host) => host !== last) as TestHost
     const freed = leaver.claims
     leaver.command({ type: 'leave' })
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.deepEqual(last.claims, freed)
     assert.ok(last.agent.view().problems.every(({ code }) => code !== 'pool-full'))
     assert.equal(last.agent.view().own.claims[0]?.fence, 1)
   })
 
   it('causes no extra work', () => {
-    const table = new Table()
-    const hosts = together(table, [a, b, c, d], { pools })
-    table.pass(5_000)
+    const cluster = new TestCluster()
+    const hosts = together(cluster, [a, b, c, d], { pools })
+    cluster.pass(5_000)
     const steps = hosts.map(({ effects }) => effects.length)
-    table.pass(1_000)
+    cluster.pass(1_000)
     for (const [index, { effects }] of hosts.entries()) {
       assert.ok(effects.length - (steps[index] ?? 0) < 5)
     }
   })
 
   it('with one subnet left stays open to newcomers after a losing node died', () => {
-    const table = new Table()
-    const host = table.host(c, { pools, seeded: true })
+    const cluster = new TestCluster()
+    const host = cluster.host(c, { pools, seeded: true })
     const winner = a.seal(recordOf(a, { pools, claims: [claimOf('172.16.0.0/24')] }))
     const dead = b.seal(
       recordOf(b, { pools, claims: [claimOf('172.16.0.0/24', { state: 'tentative' })] }),
     )
     host.start().receive(winner, dead).push({ type: 'seeds-are-self' })
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual(host.claims, ['172.16.1.0/24'])
   })
 })
@@ -301,16 +305,16 @@ describe('local networks inside the pool', () => {
   })
 
   it('are claimed by nobody: docker0 excludes 172.17.0.0/16', () => {
-    const table = new Table()
+    const cluster = new TestCluster()
     const pools = [poolOf('172.16.0.0/12', 16)]
-    const host = table.host(a, { pools })
+    const host = cluster.host(a, { pools })
     host.kernel.putRoute(alien('172.17.0.0/16'))
     host.start()
-    table.pass(1_000)
-    const other = table.running(b, { pools, seeded: true })
-    const third = table.running(c, { pools, seeded: true })
-    table.connectAll()
-    table.pass(5_000)
+    cluster.pass(1_000)
+    const other = cluster.running(b, { pools, seeded: true })
+    const third = cluster.running(c, { pools, seeded: true })
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.deepEqual(
       host.agent.view().own.exclusions.map(({ text }) => text),
       ['172.17.0.0/16'],
@@ -323,22 +327,22 @@ describe('local networks inside the pool', () => {
   })
 
   it('that are a default route or the whole pool exclude nothing', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const cluster = new TestCluster()
+    const host = cluster.host(a)
     for (const text of ['0.0.0.0/0', '172.16.0.0/12', '172.0.0.0/8'])
       host.kernel.putRoute(alien(text))
     host.start()
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual(host.claims, [subnet(0)])
     assert.deepEqual(host.agent.view().own.exclusions, [])
   })
 
   it('that cover most of it leave the rest, also if a member excludes that', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const cluster = new TestCluster()
+    const host = cluster.host(a)
     for (const text of ['172.16.0.0/13', '172.24.0.0/14']) host.kernel.putRoute(alien(text))
     host.start()
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.deepEqual(host.claims, ['172.28.0.0/22'])
     assert.deepEqual(host.agent.view().problems, [])
     // Leaves only the first subnet, which lies in a network of the host.
@@ -346,25 +350,25 @@ describe('local networks inside the pool', () => {
       prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
     )
     host.receive(nodeOf(60).seal(recordOf(nodeOf(60), { exclusions })))
-    const other = table.running(b, { seeded: true })
-    table.connectAll()
-    table.pass(2_000)
+    const other = cluster.running(b, { seeded: true })
+    cluster.connectAll()
+    cluster.pass(2_000)
     assert.deepEqual(other.claims, ['172.28.4.0/22'])
   })
 
   it('that cover all of it are reported, and leave this node without a subnet', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const cluster = new TestCluster()
+    const host = cluster.host(a)
     host.kernel.putRoute(alien('172.16.0.0/13'))
     host.kernel.putRoute(alien('172.24.0.0/13'))
     host.start()
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(host.claims, [])
     assert.equal(host.notes('exclusions-too-broad').length, 1)
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'exclusions-too-broad'))
-    const other = table.running(b, { seeded: true })
-    table.connectAll()
-    table.pass(2_000)
+    const other = cluster.running(b, { seeded: true })
+    cluster.connectAll()
+    cluster.pass(2_000)
     assert.deepEqual(other.claims, [subnet(0)], 'others heed nothing of it')
     const ignored = () =>
       other.agent
@@ -375,25 +379,25 @@ describe('local networks inside the pool', () => {
       [[a.id, a.nextHop.text]],
     )
     host.kernel.removeRoute(alien('172.16.0.0/13'))
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(host.claims, [subnet(1)])
     assert.deepEqual(host.agent.view().problems, [])
     assert.deepEqual(ignored(), [])
   })
 
   it('that leave nobody a choice are overridden, and their hosts are named', () => {
-    const table = new Table()
-    const host = table.running(a)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
     host.receive(
       ...['172.16.0.0/13', '172.24.0.0/13'].map((half, index) => {
         const node = nodeOf(60 + index)
         return node.seal(recordOf(node, { exclusions: [prefixOf(half)] }))
       }),
     )
-    table.pass(1_000)
-    const other = table.running(b, { seeded: true })
-    table.connectAll()
-    table.pass(2_000)
+    cluster.pass(1_000)
+    const other = cluster.running(b, { seeded: true })
+    cluster.connectAll()
+    cluster.pass(2_000)
     assert.equal(other.claims.length, 1)
     const [note] = other.notes('exclusions-overridden')
     assert.deepEqual([note?.prefix, note?.names], [other.claims[0], nodeOf(60).name])
@@ -403,12 +407,12 @@ describe('local networks inside the pool', () => {
 
 describe('nodes with different pools', () => {
   it('say so, and work if their claims do not overlap', () => {
-    const table = new Table()
-    const wide = table.running(a)
-    table.pass(1_000)
-    const other = table.host(b, { seeded: true, pools: [poolOf('172.16.0.0/12', 20)] }).start()
-    table.connectAll()
-    table.pass(3_000)
+    const cluster = new TestCluster()
+    const wide = cluster.running(a)
+    cluster.pass(1_000)
+    const other = cluster.host(b, { seeded: true, pools: [poolOf('172.16.0.0/12', 20)] }).start()
+    cluster.connectAll()
+    cluster.pass(3_000)
     assert.deepEqual(wide.claims, ['172.16.0.0/22'])
     assert.deepEqual(other.claims, ['172.16.16.0/20'])
     for (const host of [wide, other]) {
@@ -420,46 +424,46 @@ describe('nodes with different pools', () => {
 
 describe('the networks that other nodes exclude', () => {
   const small = poolOf('172.16.0.0/20', 22)
-  const excluding = (node: Specimen, ...exclusions: string[]) =>
+  const excluding = (node: NodeFixture, ...exclusions: string[]) =>
     node.seal(recordOf(node, { claims: [], exclusions: exclusions.map(prefixOf) }))
 
   it('are avoided if there is a choice, but keep nobody out of the last subnets', () => {
-    const table = new Table()
-    const host = table.host(a, { pools: [small] }).start()
+    const cluster = new TestCluster()
+    const host = cluster.host(a, { pools: [small] }).start()
     host.receive(excluding(b, '172.16.0.0/21'), excluding(c, '172.16.8.0/22'))
-    table.pass(3_000)
+    cluster.pass(3_000)
     assert.deepEqual(host.claims, ['172.16.12.0/22'])
-    const next = table.host(nodeOf(7), { pools: [small], seeded: true }).start()
-    table.connectAll()
-    table.pass(5_000)
+    const next = cluster.host(nodeOf(7), { pools: [small], seeded: true }).start()
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.deepEqual(next.claims, ['172.16.0.0/22'], 'nothing else is left')
   })
 
   it('cannot take a subnet away by the pool that a record names', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(3_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    cluster.pass(3_000)
     const held = host.claims
     const half = poolOf('128.0.0.0/1', 2)
     const claims = [claimOf('128.0.0.0/2', { used: true, confirmedAtMs: 1 })]
     host.receive(b.seal(recordOf(b, { pools: [half], claims })))
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(host.claims, held)
-    const late = table.host(nodeOf(7), { seeded: true }).start()
-    table.connectAll()
-    table.pass(5_000)
+    const late = cluster.host(nodeOf(7), { seeded: true }).start()
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.deepEqual(late.claims, ['172.16.4.0/22'])
   })
 })
 
 it('a host whose clock was never set takes no confirmed subnet from another, and says so', () => {
-  const table = new Table()
-  const stray = table.running(a, { wallOffsetMs: 0 })
-  const other = table.running(b)
-  table.pass(5_000)
+  const cluster = new TestCluster()
+  const stray = cluster.running(a, { wallOffsetMs: 0 })
+  const other = cluster.running(b)
+  cluster.pass(5_000)
   assert.deepEqual([stray.claims, other.claims], [[subnet(0)], [subnet(0)]])
-  table.connectAll()
-  table.pass(5_000)
+  cluster.connectAll()
+  cluster.pass(5_000)
   assert.deepEqual([stray.claims, other.claims], [[subnet(1)], [subnet(0)]])
   for (const host of [stray, other]) {
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'clock-unset'))
@@ -467,19 +471,19 @@ it('a host whose clock was never set takes no confirmed subnet from another, and
 })
 
 it('a host whose clock is ten years behind is told so, as are its peers, and uses their time for its claim', () => {
-  const table = new Table()
+  const cluster = new TestCluster()
   const tenYears = 10 * 31_536_000_000
-  const hosts = [a, b, c].map((node) => table.running(node))
-  table.connectAll()
-  table.pass(5_000)
-  const stray = table.host(nodeOf(40), {
+  const hosts = [a, b, c].map((node) => cluster.running(node))
+  cluster.connectAll()
+  cluster.pass(5_000)
+  const stray = cluster.host(nodeOf(40), {
     seeded: true,
     wallOffsetMs: 1_700_000_000_000 - tenYears,
   })
   stray.start()
-  table.connectAll()
-  table.pass(5_000)
-  const skews = (host: Host) =>
+  cluster.connectAll()
+  cluster.pass(5_000)
+  const skews = (host: TestHost) =>
     host.agent
       .view()
       .problems.flatMap((note) => (note.code === 'clock-skew' ? [[note.node, note.aheadMs]] : []))

@@ -5,32 +5,32 @@ import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 
-const sent = (hosts: readonly Host[]) =>
+const sent = (hosts: readonly TestHost[]) =>
   hosts.reduce((sum, host) => sum + host.of('send').length, 0)
 
 /** Connects two hosts, and a third one that only the second sees. */
-function chain(): { table: Table; hosts: [Host, Host, Host] } {
-  const table = new Table()
-  const first = table.running(a)
-  table.pass(1_000)
-  const second = table.running(b, { seeded: true })
-  table.connect(first, second)
-  table.pass(3_000)
-  const third = table.running(c, { seeded: true })
-  table.connect(second, third)
-  table.pass(10_000)
-  return { table, hosts: [first, second, third] }
+function chain(): { table: TestCluster; hosts: [TestHost, TestHost, TestHost] } {
+  const cluster = new TestCluster()
+  const first = cluster.running(a)
+  cluster.pass(1_000)
+  const second = cluster.running(b, { seeded: true })
+  cluster.connect(first, second)
+  cluster.pass(3_000)
+  const third = cluster.running(c, { seeded: true })
+  cluster.connect(second, third)
+  cluster.pass(10_000)
+  return { table: cluster, hosts: [first, second, third] }
 }
 
 describe('agents that compare', () => {
@@ -50,67 +50,67 @@ describe('agents that compare', () => {
   })
 
   it('put that off while they are starved', () => {
-    const table = new Table()
+    const cluster = new TestCluster()
     const timing = { antiEntropyMs: 600_000 }
     const hosts = [
-      table.running(a, { timing }),
-      table.running(b, { timing, seeded: true }),
+      cluster.running(a, { timing }),
+      cluster.running(b, { timing, seeded: true }),
     ] as const
-    table.connect(...hosts)
-    table.pass(10_000)
+    cluster.connect(...hosts)
+    cluster.pass(10_000)
     hosts[0].command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
     const before = sent(hosts)
     for (let second = 0; second < 10; second += 1) {
       for (const host of hosts) host.push({ type: 'starved' })
-      table.pass(1_000)
+      cluster.pass(1_000)
     }
     assert.equal(sent(hosts), before)
     // The rest is as long as the overload.
-    table.pass(7_000)
+    cluster.pass(7_000)
     assert.equal(sent(hosts), before)
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.ok(sent(hosts) > before)
     for (const { agent } of hosts) assert.ok(agent.view().convergence.converged)
   })
 
   it('know within three seconds that all peers agree, even if each is connected to few', () => {
-    const table = new Table()
-    const hosts = nodesInOrder(40).map((node) => table.host(node, { seeded: true }))
+    const cluster = new TestCluster()
+    const hosts = nodesInOrder(40).map((node) => cluster.host(node, { seeded: true }))
     for (const host of hosts) host.start()
-    table.pass(100)
+    cluster.pass(100)
     for (const [index, host] of hosts.entries()) {
       for (const step of [1, 2, 7]) {
         const peer = hosts[(index + step) % hosts.length]
-        if (peer) table.connect(host, peer)
+        if (peer) cluster.connect(host, peer)
       }
     }
-    table.pass(20_000)
+    cluster.pass(20_000)
     // One change reaches everybody, and makes outdated what all peers sent before.
     hosts[0]?.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-    table.pass(3_000)
+    cluster.pass(3_000)
     assert.equal(new Set(hosts.map(({ agent }) => agent.view().root)).size, 1)
     for (const { agent, node } of hosts) {
       assert.ok(agent.view().convergence.digestsEqual, `${node.id} knows that its peers agree`)
     }
     const before = sent(hosts)
-    table.pass(60_000)
+    cluster.pass(60_000)
     for (const { agent } of hosts) assert.ok(agent.view().convergence.digestsEqual)
     assert.ok(sent(hosts) - before <= 2 * 40 * 17, 'and nobody asks more for it')
   })
 
   it("compare when a peer's digest differs, even without any news", () => {
-    const table = new Table()
-    const host = table.running(a)
-    const peer = table.running(b, { seeded: true })
-    table.connect(host, peer)
-    table.pass(10_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    const peer = cluster.running(b, { seeded: true })
+    cluster.connect(host, peer)
+    cluster.pass(10_000)
     const probes = () => host.of('send').filter(({ message }) => message.type === 'probe').length
     const before = probes()
     host.push({ type: 'digest-received', peer: b.id, root: '0123456789abcdef' })
     host.turn()
     assert.equal(host.agent.view().convergence.digestsEqual, false)
     assert.equal(probes(), before, 'not while word may be under way')
-    table.pass(3_000)
+    cluster.pass(3_000)
     assert.ok(probes() > before)
     assert.equal(host.agent.view().convergence.digestsEqual, true)
   })
@@ -210,16 +210,16 @@ describe('the verdict on gossip', () => {
 })
 
 it('a new peer is asked again each second, however long an earlier one has not answered', () => {
-  const [self, mute, late] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
-  const table = new Table()
-  const host = table.running(self, { timing: { antiEntropyMs: 600_000 } })
-  table.pass(3_000)
+  const [self, mute, late] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
+  const cluster = new TestCluster()
+  const host = cluster.running(self, { timing: { antiEntropyMs: 600_000 } })
+  cluster.pass(3_000)
   host.push({ type: 'peer-connected', peer: mute.id, address: mute.nextHop.text })
-  table.pass(30_000)
+  cluster.pass(30_000)
   host.push({ type: 'peer-disconnected', peer: mute.id })
-  table.pass(10_000)
+  cluster.pass(10_000)
   host.push({ type: 'peer-connected', peer: late.id, address: late.nextHop.text })
-  table.pass(2_100)
+  cluster.pass(2_100)
   const probes = host
     .of('send')
     .filter(({ peer, message }) => peer === late.id && message.type === 'probe')

@@ -1,23 +1,23 @@
 /** Checks the invariants that every agent must keep, after each step of every test. */
 
 import assert from 'node:assert/strict'
-import type { Effect, OwnState } from '../../../src/core/effect.ts'
+import type { Effect, OwnNodeState } from '../../../src/core/effect.ts'
 import type { Event } from '../../../src/core/event.ts'
-import { type Address, bitsOf } from '../../../src/core/ip/address.ts'
+import { type Address, addressBits } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
-export class Contract {
+export class AgentInvariants {
   readonly #self: NodeId
   #isInSync = false
   /** True once a purge or leave was requested. Those may remove routes even before the agent is in sync. */
   #mayRemove = false
   /** The state on disk, and the state that is being written. */
-  #stored: OwnState
-  #writing: OwnState | undefined
+  #stored: OwnNodeState
+  #writing: OwnNodeState | undefined
   readonly #unanswered = new Set<number>()
 
-  constructor(self: NodeId, stored: OwnState) {
+  constructor(self: NodeId, stored: OwnNodeState) {
     this.#self = self
     this.#stored = stored
   }
@@ -79,7 +79,7 @@ export class Contract {
     const body = this.#stored.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
     // A host address is the leftover gateway of a lost subnet, and was stored together with the original claim.
-    if (length === bitsOf(gateway.family)) return true
+    if (length === addressBits(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>
         state === 'confirmed' &&

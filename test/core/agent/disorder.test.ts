@@ -5,21 +5,21 @@ import { describe, it } from 'node:test'
 import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Disorder, type Host, Table } from './harness.ts'
+import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 interface Scene {
   readonly name: string
   /** Returns the hosts to compare at the end. */
-  play(table: Table, arrange: (host: Host) => Host): Host[]
+  play(cluster: TestCluster, arrange: (host: TestHost) => TestHost): TestHost[]
 }
 
 const at = (seqno: number) => ({ version: { incarnation: 1, seqno } })
@@ -27,10 +27,10 @@ const at = (seqno: number) => ({ version: { incarnation: 1, seqno } })
 /** Entries from some time in the life of a cluster: moves, conflicts, a leave and an eviction. */
 function history(): Entry[] {
   const [first, second, third, fourth] = [601, 602, 603, 604].map(nodeOf) as [
-    Specimen,
-    Specimen,
-    Specimen,
-    Specimen,
+    NodeFixture,
+    NodeFixture,
+    NodeFixture,
+    NodeFixture,
   ]
   const claimed = (text: string, confirmedAtMs: number) => [claimOf(text, { confirmedAtMs })]
   const gone = recordOf(third, { claims: claimed('172.16.12.0/22', 3), ...at(4) })
@@ -56,40 +56,40 @@ function history(): Entry[] {
 const scenes: readonly Scene[] = [
   {
     name: 'a host that hears the history of its cluster at once',
-    play(table, arrange) {
-      const host = arrange(table.running(a))
-      table.pass(1_000)
+    play(cluster, arrange) {
+      const host = arrange(cluster.running(a))
+      cluster.pass(1_000)
       host.receive(...history())
       // An eviction counts once nobody objects, and missing nodes are found this way one after another.
-      table.pass(180_000)
+      cluster.pass(180_000)
       return [host]
     },
   },
   {
     name: 'a cluster that grows, parts, conflicts and heals',
-    play(table, arrange) {
-      const left = arrange(table.running(a))
-      const right = arrange(table.running(b))
-      table.pass(1_000)
-      const third = arrange(table.running(c, { seeded: true }))
-      table.connect(left, third)
-      table.pass(2_000)
-      table.connect(left, right)
-      table.connect(right, third)
-      table.pass(3_000)
+    play(cluster, arrange) {
+      const left = arrange(cluster.running(a))
+      const right = arrange(cluster.running(b))
+      cluster.pass(1_000)
+      const third = arrange(cluster.running(c, { seeded: true }))
+      cluster.connect(left, third)
+      cluster.pass(2_000)
+      cluster.connect(left, right)
+      cluster.connect(right, third)
+      cluster.pass(3_000)
       right.command({ type: 'announce', prefix: prefixOf('192.168.9.0/24') })
-      table.pass(3_000)
+      cluster.pass(3_000)
       third.command({ type: 'leave' })
-      table.pass(3_000)
-      const fourth = arrange(table.running(d, { seeded: true }))
-      table.connectAll()
-      table.pass(10_000)
+      cluster.pass(3_000)
+      const fourth = arrange(cluster.running(d, { seeded: true }))
+      cluster.connectAll()
+      cluster.pass(10_000)
       return [left, right, fourth]
     },
   },
 ]
 
-const endOf = (hosts: readonly Host[]) =>
+const endOf = (hosts: readonly TestHost[]) =>
   hosts.map((host) => {
     const { root, claims, convergence, problems, tombstones, fences, nodes } = host.agent.view()
     return {
@@ -110,7 +110,7 @@ const endOf = (hosts: readonly Host[]) =>
     }
   })
 
-const disorders: readonly [string, Disorder][] = [
+const disorders: readonly [string, DeliveryFaults][] = [
   ['split, one event at a time', {}],
   ['squashed into one batch', { squash: true }],
   ['with every word repeated', { duplicate: true }],
@@ -120,10 +120,10 @@ const disorders: readonly [string, Disorder][] = [
 
 for (const { name, play } of scenes) {
   describe(name, () => {
-    const played = (seed: number, disorder: Disorder) => {
-      const table = new Table(seed)
+    const played = (seed: number, disorder: DeliveryFaults) => {
+      const cluster = new TestCluster(seed)
       return endOf(
-        play(table, (host) => {
+        play(cluster, (host) => {
           host.disorder = disorder
           return host
         }),

@@ -8,39 +8,43 @@ import { tombstoneOf as endOf, isRecord, versionLimits } from '../../../src/core
 import { decodeEntry } from '../../../src/wire/codec.ts'
 import {
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 
 /** Creates hosts that know each other. The first has subnet 0, the second subnet 1, and so on. */
 function cluster(
-  nodes: readonly Specimen[],
-  options: HostOptions = {},
-): { table: Table; hosts: Host[] } {
-  const table = new Table()
-  const hosts: Host[] = []
+  nodes: readonly NodeFixture[],
+  options: TestHostOptions = {},
+): { table: TestCluster; hosts: TestHost[] } {
+  const testCluster = new TestCluster()
+  const hosts: TestHost[] = []
   for (const node of nodes) {
-    hosts.push(table.running(node, { seeded: hosts.length > 0, ...options }))
-    table.connectAll()
-    table.pass(3_000)
+    hosts.push(testCluster.running(node, { seeded: hosts.length > 0, ...options }))
+    testCluster.connectAll()
+    testCluster.pass(3_000)
   }
   assert.deepEqual(
     hosts.map(({ claims }) => claims),
     hosts.map((_, index) => [`172.16.${index * 4}.0/22`]),
   )
-  return { table, hosts }
+  return { table: testCluster, hosts }
 }
 
-function asked(table: Table, host: Host, command: Command): CommandResult | undefined {
+function asked(
+  testCluster: TestCluster,
+  host: TestHost,
+  command: Command,
+): CommandResult | undefined {
   const id = host.command(command)
-  table.settle()
+  testCluster.settle()
   return host.replies.get(id)
 }
 
@@ -50,7 +54,7 @@ const codeOf = (result: CommandResult | undefined) =>
 describe('a node that leaves', () => {
   it('frees its subnet at once, removes its routes everywhere, and ends with 0', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     assert.equal(codeOf(asked(table, second, { type: 'leave' })), true)
     assert.equal(second.exitCode, 0)
     assert.deepEqual(second.routes, [])
@@ -73,7 +77,7 @@ describe('a node that leaves', () => {
 
   it('may return like a new node', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     table.pass(1_000)
     second.restart()
@@ -87,7 +91,7 @@ describe('a node that leaves', () => {
 
   it('and returned agrees with the others after any number of restarts', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     for (let times = 0; times < 3; times += 1) {
       table.pass(1_000)
@@ -101,7 +105,7 @@ describe('a node that leaves', () => {
 
   it('answers commands that still arrive', () => {
     const { table, hosts } = cluster([a, b])
-    const [, second] = hosts as [Host, Host]
+    const [, second] = hosts as [TestHost, TestHost]
     const announced = second.command({ type: 'announce', prefix: prefixOf('192.168.1.0/24') })
     second.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
     const left = second.command({ type: 'leave' })
@@ -116,7 +120,7 @@ describe('a node that leaves', () => {
 
   it('does not wait for ever for a kernel that does not answer', () => {
     const { table, hosts } = cluster([a, b])
-    const [, second] = hosts as [Host, Host]
+    const [, second] = hosts as [TestHost, TestHost]
     second.kernelIsSlow = true
     const id = second.command({ type: 'leave' })
     table.pass(4_999)
@@ -128,7 +132,7 @@ describe('a node that leaves', () => {
 
   it('repeats its farewell until a peer has it', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     // Only the other end notices, so what the leaver sends is lost.
     const push = mock.method(second, 'push', () => second)
     table.close(first, second)
@@ -144,7 +148,7 @@ describe('a node that leaves', () => {
 
   it('waits 2 s at the most for peers that do not answer', () => {
     const { table, hosts } = cluster([a])
-    const [host] = hosts as [Host]
+    const [host] = hosts as [TestHost]
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
     host.command({ type: 'leave' })
     table.pass(1_999)
@@ -155,15 +159,15 @@ describe('a node that leaves', () => {
   })
 
   it('before it has joined leaves nothing behind and confuses nobody', () => {
-    const table = new Table()
-    const host = table.running(a, { seeded: true })
-    assert.equal(codeOf(asked(table, host, { type: 'leave' })), true)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a, { seeded: true })
+    assert.equal(codeOf(asked(testCluster, host, { type: 'leave' })), true)
     assert.equal(host.exitCode, 0)
   })
 
   it('is remembered for the retention time, and its fence for ever', () => {
     const { table, hosts } = cluster([a, b, c], { timing: { tombstoneMs: 60_000 } })
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     asked(table, second, { type: 'leave' })
     table.pass(59_000)
     assert.deepEqual([first.agent.view().tombstones, third.agent.view().tombstones], [1, 1])
@@ -182,7 +186,7 @@ const minute = 60_000
 describe('an eviction', () => {
   it('of a connected node is refused', () => {
     const { table, hosts } = cluster([a, b])
-    const [first] = hosts as [Host]
+    const [first] = hosts as [TestHost]
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.name })), 'node-alive')
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.id })), 'node-alive')
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: a.name })), 'is-self')
@@ -191,7 +195,7 @@ describe('an eviction', () => {
 
   it('frees the subnet of a missing node for the next one', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     table.cut(first, second)
     table.cut(third, second)
     table.pass(minute)
@@ -221,7 +225,7 @@ describe('an eviction', () => {
 
   it('of a node that was just lost waits for a minute, in which it keeps its subnet and may return', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     table.cut(first, second)
     table.cut(third, second)
     table.pass(20_000)
@@ -231,7 +235,7 @@ describe('an eviction', () => {
       first.replies.get(id)?.message,
       `${b.name} is evicted in 40 s, unless it answers first`,
     )
-    const pending = (host: Host) =>
+    const pending = (host: TestHost) =>
       host.agent.view().problems.flatMap((note) => (note.code === 'eviction-pending' ? [note] : []))
     for (const host of [first, third]) {
       assert.deepEqual(
@@ -255,7 +259,7 @@ describe('an eviction', () => {
 
   it('takes effect after that minute, on all nodes', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     table.cut(first, second)
     table.cut(third, second)
     asked(table, first, { type: 'evict', node: b.name })
@@ -271,7 +275,7 @@ describe('an eviction', () => {
 
   it('is forwarded by nodes that never met the victim, and takes as long there', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     const far = nodeOf(300)
     const record = recordOf(far, { claims: [claimOf('172.16.40.0/22')] })
     for (const host of hosts) host.receive(far.seal(record))
@@ -297,7 +301,7 @@ describe('an eviction', () => {
 
   it('after another costs its victim at most one record a second', () => {
     const { table, hosts } = cluster([a, b])
-    const [, second] = hosts as [Host, Host]
+    const [, second] = hosts as [TestHost, TestHost]
     table.pass(minute)
     const before = second.of('publish').length
     for (let round = 0; round < 500; round += 1) {
@@ -313,15 +317,15 @@ describe('an eviction', () => {
   })
 
   it('with the highest fence leaves a claim that everybody can read', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(5_000)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a)
+    testCluster.pass(5_000)
     const [subnet = ''] = host.claims
     const top = recordOf(c, { claims: [claimOf(subnet, { fence: versionLimits.fence })] })
     const known = [{ entry: c.seal(tombstoneOf(top)), remainMs: 1_000_000 }]
     host.stored = { ...host.stored, known }
     host.restart()
-    table.pass(5_000)
+    testCluster.pass(5_000)
     const { entry } = host.stored.own
     assert.ok(entry && decodeEntry(entry.envelope).ok)
     assert.deepEqual(host.claims, [subnet])
@@ -329,7 +333,7 @@ describe('an eviction', () => {
 
   it('that is refuted in time leaves the subnet with its holder, at the raised fence', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     table.cut(first, second)
     table.pass(minute)
     assert.equal(codeOf(asked(table, first, { type: 'evict', node: b.name })), true)
@@ -355,7 +359,7 @@ describe('an eviction', () => {
 
   it('that was refuted is remembered for its fence', () => {
     const { table, hosts } = cluster([a, b, c])
-    const [first, second, third] = hosts as [Host, Host, Host]
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
     table.cut(first, second)
     table.pass(minute)
     asked(table, first, { type: 'evict', node: b.name })
@@ -370,7 +374,7 @@ describe('an eviction', () => {
 
   it('that was refuted leaves all in agreement, after any number of restarts', () => {
     const { table, hosts } = cluster([a, b])
-    const [first, second] = hosts as [Host, Host]
+    const [first, second] = hosts as [TestHost, TestHost]
     table.cut(first, second)
     table.pass(minute)
     asked(table, first, { type: 'evict', node: b.name })
@@ -389,21 +393,21 @@ describe('an eviction', () => {
 describe('two agents with one identity', () => {
   for (const older of ['first', 'second'] as const) {
     it(`do not outbid each other: the one that started later gives way (the older is the ${older})`, () => {
-      const table = new Table()
-      const witness = table.running(c)
-      const other = table.running(d)
-      table.connect(witness, other)
-      table.pass(3_000)
-      const one = table.running(a, { seeded: true, name: 'one' })
-      table.connect(one, witness)
-      table.pass(3_000)
+      const testCluster = new TestCluster()
+      const witness = testCluster.running(c)
+      const other = testCluster.running(d)
+      testCluster.connect(witness, other)
+      testCluster.pass(3_000)
+      const one = testCluster.running(a, { seeded: true, name: 'one' })
+      testCluster.connect(one, witness)
+      testCluster.pass(3_000)
       const claims = one.claims
       // A copied disk: the second host has the same store, and starts later or, by its clock, earlier.
       const wallOffsetMs = 1_700_000_000_000 + (older === 'first' ? 0 : -60_000)
       const snapshot = one.stored
-      const twin = table.running(a, { seeded: true, snapshot, name: 'two', wallOffsetMs })
-      table.connect(twin, other)
-      table.pass(60_000)
+      const twin = testCluster.running(a, { seeded: true, snapshot, name: 'two', wallOffsetMs })
+      testCluster.connect(twin, other)
+      testCluster.pass(60_000)
       const [stayed, gave] = older === 'first' ? [one, twin] : [twin, one]
       assert.equal(gave.of('go-online').at(-1)?.isOnline, false, 'the younger goes on')
       assert.equal(stayed.of('go-online').at(-1)?.isOnline, true, 'the older gave way')
@@ -411,7 +415,7 @@ describe('two agents with one identity', () => {
       const published = one.of('publish').length + twin.of('publish').length
       assert.ok(published < 20, `${published} publications`)
       assert.deepEqual(stayed.claims, claims)
-      table.pass(20_000)
+      testCluster.pass(20_000)
       const seen = witness.agent.view().nodes.find(({ record }) => record.origin === a.id)
       assert.equal(seen?.record.name, stayed.agent.view().name)
     })
@@ -420,21 +424,21 @@ describe('two agents with one identity', () => {
 
 describe('two different entries with one version', () => {
   it('are a problem until a minute has passed without them', () => {
-    const table = new Table()
-    const host = table.running(a)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a)
     const send = (name: string, seqno: number) =>
       host.receive(b.seal(recordOf(b, { name, version: { incarnation: 2, seqno } })))
     const isTwice = () => host.agent.view().problems.some(({ code }) => code === 'node-twice')
     send('one', 1)
-    table.pass(1_000)
+    testCluster.pass(1_000)
     assert.ok(!isTwice())
     send('two', 1)
-    table.pass(50_000)
+    testCluster.pass(50_000)
     assert.ok(isTwice())
     for (const name of ['one', 'two']) send(name, 2)
-    table.pass(50_000)
+    testCluster.pass(50_000)
     assert.ok(isTwice(), 'again')
-    table.pass(11_000)
+    testCluster.pass(11_000)
     assert.ok(!isTwice())
   })
 })
@@ -442,7 +446,7 @@ describe('two different entries with one version', () => {
 describe("a node's own record, received from others,", () => {
   it('is not news to it', () => {
     const { table, hosts } = cluster([a, b])
-    const [first] = hosts as [Host, Host]
+    const [first] = hosts as [TestHost, TestHost]
     const { incarnation, own } = first.agent.view()
     const entry = first.stored.own.entry
     assert.ok(entry)
@@ -459,19 +463,19 @@ for (const [what, name, endedMs] of [
   ['lost its address to another one', 'other', 100_000],
 ] as const) {
   it(`a node whose host ${what} is reported with both names, and ended`, () => {
-    const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
-    const table = new Table()
-    const hosts = [a, b, c].map((node) => table.running(node))
-    const [first, second, third] = hosts as [Host, Host, Host]
-    table.connectAll()
-    table.pass(20_000)
+    const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
+    const testCluster = new TestCluster()
+    const hosts = [a, b, c].map((node) => testCluster.running(node))
+    const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
+    testCluster.connectAll()
+    testCluster.pass(20_000)
     const [lost] = second.claims
-    for (const host of [first, third]) table.close(second, host)
+    for (const host of [first, third]) testCluster.close(second, host)
     second.exitCode = 0
     const successor = { ...d, nextHop: b.nextHop, name: name ?? b.name }
-    const anew = table.running(successor, { seeded: true })
-    for (const host of [first, third]) table.connect(anew, host)
-    table.pass(12_000)
+    const anew = testCluster.running(successor, { seeded: true })
+    for (const host of [first, third]) testCluster.connect(anew, host)
+    testCluster.pass(12_000)
     const reported = first.agent.view().problems.find(({ code }) => code === 'node-down')
     assert.ok(reported?.code === 'node-down' && reported.state === 'displaced')
     assert.deepEqual(
@@ -484,9 +488,9 @@ for (const [what, name, endedMs] of [
       'whoever has its address as a seed dials it',
     )
     const isEnded = () => first.agent.view().nodes.every(({ record }) => record.origin !== b.id)
-    table.pass(endedMs / 2 - 12_000)
+    testCluster.pass(endedMs / 2 - 12_000)
     assert.equal(isEnded(), false)
-    table.pass(endedMs / 2)
+    testCluster.pass(endedMs / 2)
     assert.ok(isEnded())
     assert.ok(!first.routes.some((route) => route.startsWith(lost ?? '')))
   })
@@ -494,25 +498,28 @@ for (const [what, name, endedMs] of [
 
 it('nodes with the same name are distinguished by address, which commands accept', () => {
   const [first, second] = [a, b, c].map((node) => ({ ...node, name: 'localhost' })) as [
-    Specimen,
-    Specimen,
+    NodeFixture,
+    NodeFixture,
   ]
-  const table = new Table()
-  const host = table.running(first)
-  const lost = table.running(second, { seeded: true })
-  table.connectAll()
-  table.pass(5_000)
-  table.cut(host, lost)
-  table.pass(20_000)
+  const testCluster = new TestCluster()
+  const host = testCluster.running(first)
+  const lost = testCluster.running(second, { seeded: true })
+  testCluster.connectAll()
+  testCluster.pass(5_000)
+  testCluster.cut(host, lost)
+  testCluster.pass(20_000)
   const [down] = host.agent.view().problems.filter(({ code }) => code === 'node-down')
   assert.equal(down?.code === 'node-down' && down.name, b.nextHop.text)
-  assert.equal(codeOf(asked(table, host, { type: 'evict', node: 'localhost' })), 'ambiguous-node')
-  assert.equal(codeOf(asked(table, host, { type: 'evict', node: b.nextHop.text })), true)
+  assert.equal(
+    codeOf(asked(testCluster, host, { type: 'evict', node: 'localhost' })),
+    'ambiguous-node',
+  )
+  assert.equal(codeOf(asked(testCluster, host, { type: 'evict', node: b.nextHop.text })), true)
 })
 
 it('an eviction after a reinstall under the same name ends when its node answers from elsewhere', () => {
   const { table, hosts } = cluster([a, b, c])
-  const [first, second, third] = hosts as [Host, Host, Host]
+  const [first, second, third] = hosts as [TestHost, TestHost, TestHost]
   const { own } = second.agent.view()
   second.end()
   const anew = table.running({ ...d, nextHop: b.nextHop, name: b.name }, { seeded: true })
@@ -536,7 +543,7 @@ it('an eviction after a reinstall under the same name ends when its node answers
 
 it('half of a cluster reclaims nothing and says so, until an eviction makes it the majority', () => {
   const { table, hosts } = cluster([a, b, c, d], { timing: { reclaimMs: 100_000 } })
-  const [first] = hosts as [Host]
+  const [first] = hosts as [TestHost]
   for (const near of hosts.slice(0, 2)) for (const far of hosts.slice(2)) table.cut(near, far)
   table.pass(90_000)
   assert.deepEqual(first.problems('reclaim-held'), [])

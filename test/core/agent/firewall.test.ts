@@ -3,21 +3,21 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { FirewallConfig } from '../../../src/core/config.ts'
-import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a, b] = nodesInOrder(2) as [Specimen, Specimen]
+const [a, b] = nodesInOrder(2) as [NodeFixture, NodeFixture]
 
 const masquerading: FirewallConfig = {
   masquerades: true,
@@ -28,22 +28,22 @@ const masquerading: FirewallConfig = {
 const opening: FirewallConfig = { ...masquerading, masquerades: false, opens: true }
 
 /** Creates two hosts that know each other and have subnets. */
-function pair(options: HostOptions): { table: Table; first: Host; second: Host } {
-  const table = new Table()
-  const first = table.running(a, options)
-  table.pass(3_000)
-  const second = table.running(b, { seeded: true })
-  table.connectAll()
-  table.pass(3_000)
-  return { table, first, second }
+function pair(options: TestHostOptions): { table: TestCluster; first: TestHost; second: TestHost } {
+  const cluster = new TestCluster()
+  const first = cluster.running(a, options)
+  cluster.pass(3_000)
+  const second = cluster.running(b, { seeded: true })
+  cluster.connectAll()
+  cluster.pass(3_000)
+  return { table: cluster, first, second }
 }
 
-const wantedBy = (host: Host) => ({
+const wantedBy = (host: TestHost) => ({
   masquerade: host.desired(masqueradeTable).at(-1),
   opening: host.desired('opening').at(-1),
 })
 
-function masqueradeOf(host: Host): string {
+function masqueradeOf(host: TestHost): string {
   const { masquerade } = wantedBy(host)
   if (!masquerade) return 'nothing'
   const [sources, inside] = [masquerade.sources, masquerade.inside].map((all) =>
@@ -59,7 +59,7 @@ describe('a firewall that is not configured', () => {
     first.push({ type: 'firewall-changed' })
     first.command({ type: 'purge' })
     table.pass(100_000)
-    for (const table of [masqueradeTable, guardTable])
+    for (const table of [masqueradeTable, tunnelGuardTable])
       assert.deepEqual(first.desired<unknown>(table), [undefined])
     assert.deepEqual(first.desired('opening'), [undefined])
   })
@@ -180,9 +180,9 @@ describe('masquerading', () => {
   })
 
   it('is not touched by a joining agent without a subnet', () => {
-    const table = new Table()
-    const host = table.running(a, { firewall: masquerading, seeded: true })
-    table.pass(10_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a, { firewall: masquerading, seeded: true })
+    cluster.pass(10_000)
     assert.deepEqual(host.desired(masqueradeTable), [])
   })
 
@@ -226,19 +226,19 @@ describe('masquerading', () => {
   })
 
   it('that fails is a problem, and is tried less and less often until it succeeds', () => {
-    const table = new Table()
-    const first = table.host(a, { firewall: masquerading })
+    const cluster = new TestCluster()
+    const first = cluster.host(a, { firewall: masquerading })
     const error = 'the program nft is not there'
     first.firewallAnswers = { masquerade: { error } }
     first.start()
-    table.pass(100_000)
+    cluster.pass(100_000)
     const codes = () => first.agent.view().problems.map(({ code }) => code)
     assert.deepEqual(codes(), ['firewall-failed'])
     assert.equal(first.notes('firewall-failed').length, 1, 'told once')
     const tries = first.desired(masqueradeTable).length
     assert.ok(tries > 5 && tries < 12, `${tries}`)
     first.firewallAnswers = {}
-    table.pass(61_000)
+    cluster.pass(61_000)
     assert.deepEqual(codes(), [])
   })
 
@@ -284,7 +284,7 @@ describe('opening the firewall', () => {
 })
 
 describe("the exemptions from Docker's policy", () => {
-  const clusterOf = (host: Host) =>
+  const clusterOf = (host: TestHost) =>
     host
       .desired('transit')
       .at(-1)

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import {
-  earlierSealer,
-  earlierState,
-  earlierStep,
+  legacyEntrySigner,
+  stepAsLegacyAgent,
+  toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
 import type { PortCall, PortName } from '../../../simulations/sim/host-ports.ts'
 import { hostPorts } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
-import { Later } from '../../../simulations/sim/later.ts'
+import { VirtualPromise } from '../../../simulations/sim/later.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbes } from '../../../simulations/sim/probes.ts'
 import { Random } from '../../../simulations/sim/random.ts'
@@ -22,31 +22,31 @@ import type {
   CommandResult,
   Effect,
   FeatureEffect,
+  GossipVerdict,
   StoredState,
-  Verdict,
 } from '../../../src/core/effect.ts'
 import type { Command, Event } from '../../../src/core/event.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import type {
+  DesiredResources,
   ResourceName,
   ResourceOutcome,
-  Resources,
 } from '../../../src/core/kernel/resources.ts'
 import type { KernelChange, RouteChange } from '../../../src/core/kernel/route.ts'
-import type { Table as NftTable } from '../../../src/core/kernel/tables/table.ts'
-import type { ProbeAnswer } from '../../../src/core/liveness/watch.ts'
+import type { TableDefinition as NftTable } from '../../../src/core/kernel/tables/table.ts'
+import type { PeerProbeResult } from '../../../src/core/liveness/watch.ts'
 import type { Note, Problem } from '../../../src/core/note.ts'
 import type { AgentConfig } from '../../../src/core/parts.ts'
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
-import type { Answer } from '../../../src/ports/answer.ts'
+import type { AsyncResult } from '../../../src/ports/answer.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import type { RunnerOptions } from '../../../src/runtime/effect-runner.ts'
+import type { EffectRunnerDeps } from '../../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../../src/runtime/event-loop.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
-import { configOf, defaultPool, nodeOf, nodeWith, type Specimen } from '../specimens.ts'
-import { Contract } from './contract.ts'
+import { configOf, defaultPool, findNodeFixture, type NodeFixture, nodeOf } from '../specimens.ts'
+import { AgentInvariants } from './contract.ts'
 
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
 const stepsMax = 20_000
@@ -57,7 +57,7 @@ const nothing: StoredState = {
   leases: { leases: [], resting: [] },
 }
 
-export interface HostOptions
+export interface TestHostOptions
   extends Partial<Omit<AgentConfig, 'self' | 'seal' | 'timing' | 'limits'>> {
   readonly timing?: Partial<CoreTiming>
   readonly limits?: Partial<CoreLimits>
@@ -70,7 +70,7 @@ export interface HostOptions
 }
 
 /** Perturbs how simultaneous events reach an agent. By default they arrive one by one, in order. */
-export interface Disorder {
+export interface DeliveryFaults {
   /** Delivers simultaneous events as one batch. */
   readonly squash?: boolean
   /** Delivers messages from other nodes twice. */
@@ -79,22 +79,22 @@ export interface Disorder {
   readonly shuffle?: boolean
 }
 
-export interface Step {
+export interface RecordedStep {
   readonly at: Millis
   readonly event: Event
   readonly effects: readonly Effect[]
 }
 
-export class Host {
+export class TestHost {
   /** Distinguishes two hosts with one identity. */
   readonly number: number
-  readonly node: Specimen
+  readonly node: NodeFixture
   readonly kernel: FakeKernel
-  readonly #table: Table
-  readonly #options: HostOptions
-  readonly #unjudged = new Map<number, { entry: Entry; from: NodeId }>()
+  readonly #cluster: TestCluster
+  readonly #options: TestHostOptions
+  readonly #awaitingValidation = new Map<number, { entry: Entry; from: NodeId }>()
   #agent: Agent
-  #contract: Contract
+  #contract: AgentInvariants
   #inbox: Event[] = []
   #loop: EventLoop
   /** Callbacks that the event loop has deferred with `soon`. */
@@ -109,7 +109,7 @@ export class Host {
   readonly leaseTable = new LeaseTable()
   /** All effects, in order. */
   readonly effects: Effect[] = []
-  readonly steps: Step[] = []
+  readonly steps: RecordedStep[] = []
   readonly replies = new Map<number, CommandResult>()
   exitCode: number | undefined
   /** While true, kernel calls stay pending. */
@@ -119,19 +119,19 @@ export class Host {
   /** Overrides the firewall's results, by resource name. */
   firewallAnswers: Record<string, ResourceOutcome> = {}
   readonly failing = new Set<PortName>()
-  disorder: Disorder = {}
+  disorder: DeliveryFaults = {}
   probes: FakeProbes | undefined
   /** A filter that drops every event for which it returns true. */
   loses: (event: Event) => boolean = () => false
   #isEarlier = false
 
-  constructor(table: Table, node: Specimen, options: HostOptions) {
-    this.number = table.nextNumber()
-    this.#table = table
+  constructor(cluster: TestCluster, node: NodeFixture, options: TestHostOptions) {
+    this.number = cluster.nextNumber()
+    this.#cluster = cluster
     this.#options = options
     this.node = node
     this.stored = options.snapshot ?? nothing
-    this.#contract = new Contract(this.node.id, this.stored.own)
+    this.#contract = new AgentInvariants(this.node.id, this.stored.own)
     this.kernel = options.kernel ?? this.#makeKernel()
     this.#agent = this.#makeAgent()
     this.#loop = this.#makeLoop()
@@ -148,7 +148,7 @@ export class Host {
 
   /** Kills the agent without a graceful shutdown. It stays down until `restart`. */
   end(): void {
-    for (const peer of [...this.#table.peersOf(this)]) this.#table.close(this, peer)
+    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.close(this, peer)
     this.exitCode = 1
   }
 
@@ -169,8 +169,8 @@ export class Host {
   }
 
   /** Kills the agent, like `kill -9`, and starts it again from its stored state. The kernel keeps its routes. */
-  restart(changed: Partial<HostOptions> = {}): this {
-    for (const peer of [...this.#table.peersOf(this)]) this.#table.close(this, peer)
+  restart(changed: Partial<TestHostOptions> = {}): this {
+    for (const peer of [...this.#cluster.peersOf(this)]) this.#cluster.close(this, peer)
     this.#inbox = []
     this.#news = []
     this.#kernelWork = []
@@ -178,7 +178,7 @@ export class Host {
     this.#soon = []
     this.#alarm = undefined
     this.exitCode = undefined
-    this.#contract = new Contract(this.node.id, this.stored.own)
+    this.#contract = new AgentInvariants(this.node.id, this.stored.own)
     this.#agent = this.#makeAgent(changed)
     this.#loop.close()
     this.#loop = this.#makeLoop()
@@ -198,7 +198,7 @@ export class Host {
 
   gossip(entry: Entry, from: NodeId): void {
     this.#ids += 1
-    this.#unjudged.set(this.#ids, { entry, from })
+    this.#awaitingValidation.set(this.#ids, { entry, from })
     this.push({ type: 'gossip-received', id: this.#ids, from, entry })
   }
 
@@ -226,7 +226,7 @@ export class Host {
       for (const event of batch) this.#loop.push(event)
       this.#drain()
     }
-    if (this.#alarm && this.#alarm.at <= this.#table.now) {
+    if (this.#alarm && this.#alarm.at <= this.#cluster.now) {
       const { callback } = this.#alarm
       this.#alarm = undefined
       callback()
@@ -258,10 +258,10 @@ export class Host {
   }
 
   /** The states that the agent has requested for a resource, in order. */
-  desired<Name extends ResourceName>(name: Name): Resources[Name][]
+  desired<Name extends ResourceName>(name: Name): DesiredResources[Name][]
   desired<State>(table: NftTable<State>): (State | undefined)[]
-  desired(asked: string | NftTable): unknown[] {
-    const name = typeof asked === 'string' ? asked : asked.name
+  desired(requested: string | NftTable): unknown[] {
+    const name = typeof requested === 'string' ? requested : requested.name
     return this.of('reconcile').flatMap(({ resource, desired }) =>
       resource === name ? [desired] : [],
     )
@@ -291,7 +291,7 @@ export class Host {
 
   #step(event: Event, now: Millis): Effect[] {
     const step = (each: Event) => this.#agent.step(each, now)
-    const effects = this.#isEarlier ? earlierStep(event, step) : step(event)
+    const effects = this.#isEarlier ? stepAsLegacyAgent(event, step) : step(event)
     this.#contract.observe(event, effects)
     this.steps.push({ at: now, event, effects })
     this.effects.push(...effects)
@@ -301,7 +301,7 @@ export class Host {
   /** Builds the daemon's real event loop and effect runner, on ports whose calls complete in `turn`. */
   #makeLoop(): EventLoop {
     const clock: Clock = {
-      now: () => this.#table.now,
+      now: () => this.#cluster.now,
       schedule: (at, callback) => {
         const alarm = { at, callback }
         this.#alarm = alarm
@@ -312,11 +312,11 @@ export class Host {
     }
     this.probes = new FakeProbes({
       kernel: this.kernel,
-      random: this.#table.random,
+      random: this.#cluster.random,
       now: clock.now,
       later: (callback) => this.#news.push(callback),
       behindWireguard: () => undefined,
-      at: (address) => this.#table.reachedAt(this, address)?.probes,
+      at: (address) => this.#cluster.reachedAt(this, address)?.probes,
       deliver: (event) => this.push(event),
     })
     const runner = new EffectRunner({
@@ -374,26 +374,29 @@ export class Host {
     })
   }
 
-  #transportPort(): RunnerOptions['transport'] {
+  #transportPort(): EffectRunnerDeps['transport'] {
     return {
       goOnline: (isOnline) => {
-        if (!isOnline) for (const peer of this.#table.peersOf(this)) this.#table.close(this, peer)
+        if (!isOnline)
+          for (const peer of this.#cluster.peersOf(this)) this.#cluster.close(this, peer)
       },
       publish: (entry) => {
-        for (const peer of this.#table.peersOf(this)) peer.gossip(entry, this.node.id)
+        for (const peer of this.#cluster.peersOf(this)) peer.gossip(entry, this.node.id)
       },
-      judge: (id, verdict) => this.#judge({ id, verdict }),
+      reportVerdict: (id, verdict) => this.#applyValidation({ id, verdict }),
       send: (to, message) => {
         const decoded = decodeMessage(encodeMessage(message))
         assert.ok(decoded.ok, decoded.ok ? '' : decoded.reason)
-        const peer = this.#table.peersOf(this).find(({ node }) => node.id === to)
+        const peer = this.#cluster.peersOf(this).find(({ node }) => node.id === to)
         peer?.push({ type: 'sync-received', peer: this.node.id, message: decoded.value })
       },
       // No dial-backs are needed, because these hosts share one LAN. NAT is tested in the simulator.
       dialBack: () => undefined,
       probe: (peer, addresses) => {
         const isSelf = peer === this.node.id
-        const type = isSelf ? this.#table.twinAt(this, addresses) : this.#table.answers(this, peer)
+        const type = isSelf
+          ? this.#cluster.twinAt(this, addresses)
+          : this.#cluster.answers(this, peer)
         this.push({ type: 'peer-probed', peer, answer: { type } })
       },
       digest: () => undefined,
@@ -404,7 +407,7 @@ export class Host {
   }
 
   readonly #call: PortCall = (port, act) =>
-    new Later(
+    new VirtualPromise(
       (answer) => this.#kernelWork.push(answer),
       () => {
         if (this.failing.has(port)) throw new Error('EIO')
@@ -412,8 +415,8 @@ export class Host {
       },
     )
 
-  #written(change: () => StoredState): Answer<void> {
-    return new Later(
+  #written(change: () => StoredState): AsyncResult<void> {
+    return new VirtualPromise(
       (answer) => this.#diskWork.push(answer),
       () => {
         if (this.disk === 'full') throw new Error('ENOSPC')
@@ -427,13 +430,13 @@ export class Host {
     return { ...this.stored, leases: this.leaseTable.stored() }
   }
 
-  #judge({ id, verdict }: { id: number; verdict: Verdict }): void {
-    const judged = this.#unjudged.get(id)
-    assert.ok(judged, 'a verdict on gossip that was judged before, or never came')
-    this.#unjudged.delete(id)
+  #applyValidation({ id, verdict }: { id: number; verdict: GossipVerdict }): void {
+    const validated = this.#awaitingValidation.get(id)
+    assert.ok(validated, 'a verdict on gossip that was judged before, or never came')
+    this.#awaitingValidation.delete(id)
     if (verdict !== 'accept') return
-    for (const peer of this.#table.peersOf(this)) {
-      if (peer.node.id !== judged.from) peer.gossip(judged.entry, this.node.id)
+    for (const peer of this.#cluster.peersOf(this)) {
+      if (peer.node.id !== validated.from) peer.gossip(validated.entry, this.node.id)
     }
   }
 
@@ -445,18 +448,18 @@ export class Host {
     const rest = events.filter((event) => !isWord(event))
     const again = duplicate ? word.map((event) => this.#again(event)) : []
     const all = [...word, ...again]
-    return [...rest, ...(shuffle ? this.#table.random.shuffled(all) : all)]
+    return [...rest, ...(shuffle ? this.#cluster.random.shuffled(all) : all)]
   }
 
   /** Duplicates an event. Duplicated gossip gets a new id, because it is validated separately. */
   #again(event: Event): Event {
     if (event.type !== 'gossip-received') return event
     this.#ids += 1
-    this.#unjudged.set(this.#ids, event)
+    this.#awaitingValidation.set(this.#ids, event)
     return { ...event, id: this.#ids }
   }
 
-  #makeAgent(changed: Partial<HostOptions> = {}): Agent {
+  #makeAgent(changed: Partial<TestHostOptions> = {}): Agent {
     const {
       timing,
       limits,
@@ -472,12 +475,12 @@ export class Host {
       timing: { ...defaultTiming, ...timing },
       limits: { ...defaultLimits, ...limits },
     }
-    const random = this.#table.random.fork()
+    const random = this.#cluster.random.fork()
     const rng = () => random.next()
     this.#isEarlier = isEarlier
-    if (!isEarlier) return new Agent(config, this.stored, rng, this.#table.now)
-    const earlier = { ...config, seal: earlierSealer(config.seal) }
-    return new Agent(earlier, earlierState(this.stored), rng, this.#table.now)
+    if (!isEarlier) return new Agent(config, this.stored, rng, this.#cluster.now)
+    const earlier = { ...config, seal: legacyEntrySigner(config.seal) }
+    return new Agent(earlier, toLegacyState(this.stored), rng, this.#cluster.now)
   }
 
   #makeKernel(): FakeKernel {
@@ -490,9 +493,9 @@ export class Host {
   }
 }
 
-export class Table {
+export class TestCluster {
   readonly random: Random
-  readonly #hosts: Host[] = []
+  readonly #hosts: TestHost[] = []
   readonly #connections = new Set<string>()
   readonly #cut = new Set<string>()
   #numbers = 0
@@ -507,20 +510,20 @@ export class Table {
     return this.#numbers
   }
 
-  host(node: Specimen, options: HostOptions = {}): Host {
-    const host = new Host(this, node, options)
+  host(node: NodeFixture, options: TestHostOptions = {}): TestHost {
+    const host = new TestHost(this, node, options)
     this.#hosts.push(host)
     return host
   }
 
   /** Starts a host and waits until it has settled. */
-  running(node: Specimen, options: HostOptions = {}): Host {
+  running(node: NodeFixture, options: TestHostOptions = {}): TestHost {
     const host = this.host(node, options).start()
     this.settle()
     return host
   }
 
-  connect(a: Host, b: Host): void {
+  connect(a: TestHost, b: TestHost): void {
     if (this.#connections.has(pairOf(a, b))) return
     this.#connections.add(pairOf(a, b))
     this.#cut.delete(pairOf(a, b))
@@ -528,13 +531,13 @@ export class Table {
     b.push({ type: 'peer-connected', peer: a.node.id, address: a.place.text })
   }
 
-  cut(a: Host, b: Host): void {
+  cut(a: TestHost, b: TestHost): void {
     this.close(a, b)
     this.#cut.add(pairOf(a, b))
   }
 
   /** Closes the connection between two hosts. They can still dial each other. */
-  close(a: Host, b: Host): void {
+  close(a: TestHost, b: TestHost): void {
     if (!this.#connections.delete(pairOf(a, b))) return
     a.push({ type: 'peer-disconnected', peer: b.node.id })
     b.push({ type: 'peer-disconnected', peer: a.node.id })
@@ -548,12 +551,12 @@ export class Table {
    * Returns the outcome of `host` dialling `peer`. A dial across a `cut` times out, and a dial to an address without a
    * running agent is refused.
    */
-  answers(host: Host, peer: NodeId): ProbeAnswer['type'] {
+  answers(host: TestHost, peer: NodeId): PeerProbeResult['type'] {
     if (this.peersOf(host).some(({ node }) => node.id === peer)) return 'connected'
     const there = this.#hosts.find(
       ({ node, exitCode }) => node.id === peer && exitCode === undefined,
     )
-    const { nextHop } = nodeWith(peer)
+    const { nextHop } = findNodeFixture(peer)
     const isTaken = this.#hosts.some(
       ({ node, exitCode }) => node.nextHop.text === nextHop.text && exitCode === undefined,
     )
@@ -565,8 +568,8 @@ export class Table {
    * Returns the outcome of a host probing `addresses` for a duplicate of its own identity. If there is one, it is
    * notified too.
    */
-  twinAt(host: Host, addresses: readonly string[]): ProbeAnswer['type'] {
-    const isThere = ({ place }: Host) => addresses.some((at) => at.includes(`/${place.text}/`))
+  twinAt(host: TestHost, addresses: readonly string[]): PeerProbeResult['type'] {
+    const isThere = ({ place }: TestHost) => addresses.some((at) => at.includes(`/${place.text}/`))
     const all = this.#hosts.filter((other) => other !== host && isThere(other))
     const there = all.find(({ exitCode }) => exitCode === undefined) ?? all[0]
     if (!there || this.#cut.has(pairOf(host, there))) return 'silent'
@@ -576,7 +579,7 @@ export class Table {
     return 'connected'
   }
 
-  reachedAt(from: Host, address: Address): Host | undefined {
+  reachedAt(from: TestHost, address: Address): TestHost | undefined {
     return this.#hosts.find(
       (host) =>
         host.exitCode === undefined &&
@@ -585,7 +588,7 @@ export class Table {
     )
   }
 
-  peersOf(host: Host): Host[] {
+  peersOf(host: TestHost): TestHost[] {
     return this.#hosts.filter(
       (other) => other.exitCode === undefined && this.#connections.has(pairOf(host, other)),
     )
@@ -614,4 +617,5 @@ export class Table {
   }
 }
 
-const pairOf = (a: Host, b: Host): string => [a.number, b.number].sort((x, y) => x - y).join('-')
+const pairOf = (a: TestHost, b: TestHost): string =>
+  [a.number, b.number].sort((x, y) => x - y).join('-')

@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import { uplinkIndex } from '../../../simulations/sim/kernel.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
-import { sameTarget } from '../../../src/core/kernel/kernel-routes.ts'
+import { sameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, claimOf, nodeOf, prefixOf, recordOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 /**
  * After a burst, a dump waits up to a second for more changes. The question which routes the kernel uses then waits
@@ -19,7 +19,7 @@ const quietMs = 1_600
 const other = nodeOf(300)
 const theirs = ['172.16.20.0/22', '192.168.7.0/24']
 
-type Change = (host: Host) => void
+type Change = (host: TestHost) => void
 
 const target: fc.Arbitrary<RouteTarget> = fc.constantFrom<RouteTarget>(
   { type: 'other', ifindex: undefined, text: 'blackhole' },
@@ -97,29 +97,29 @@ const change: fc.Arbitrary<Change> = fc.oneof(
   ),
 )
 
-const lan = (host: Host) => ({ ifindex: uplinkIndex, address: host.node.nextHop, length: 16 })
+const lan = (host: TestHost) => ({ ifindex: uplinkIndex, address: host.node.nextHop, length: 16 })
 
 test("after any changes and a quiet period, the agent's beliefs are true", () => {
   const steps = fc.array(fc.tuple(change, fc.constantFrom(0, 1, 30, 300, 900)), { maxLength: 12 })
   fc.assert(
     fc.property(steps, (happenings) => {
-      const table = new Table()
-      const host = table.running(nodeOf(3), {})
+      const cluster = new TestCluster()
+      const host = cluster.running(nodeOf(3), {})
       const extras = [prefixOf('192.168.7.0/24')]
       host.receive(other.seal(recordOf(other, { claims: [claimOf('172.16.20.0/22')], extras })))
-      table.pass(2_000)
+      cluster.pass(2_000)
       for (const [happening, ms] of happenings) {
         happening(host)
-        table.pass(ms)
+        cluster.pass(ms)
       }
-      table.pass(quietMs)
+      cluster.pass(quietMs)
       judge(host)
     }),
     { numRuns: 1_000 },
   )
 })
 
-function judge(host: Host): void {
+function judge(host: TestHost): void {
   const { kernel } = host
   const view = host.agent.view()
   const owned = kernel.routes.filter((route) => route.owned)
@@ -127,7 +127,7 @@ function judge(host: Host): void {
   for (const route of view.routes) {
     const inKernel = owned.find(({ prefix }) => prefix.text === route.prefix.text)
     const isThere =
-      inKernel !== undefined && !!route.wanted && sameTarget(inKernel.target, route.wanted)
+      inKernel !== undefined && !!route.wanted && sameRouteTarget(inKernel.target, route.wanted)
     const isUsed = usesOf(host, route.prefix).every((type) => type === 'ours')
     assert.equal(
       route.state === 'installed',
@@ -158,7 +158,7 @@ function judge(host: Host): void {
 }
 
 /** Returns what the kernel does with addresses of the prefix, including the parts for which aliens have routes. */
-function usesOf(host: Host, prefix: Prefix): string[] {
+function usesOf(host: TestHost, prefix: Prefix): string[] {
   const key = { prefix, metric: 0 }
   const parts = host.kernel.routes
     .filter((route) => !route.owned && route.prefix.length > prefix.length)

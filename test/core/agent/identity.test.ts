@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, nodeOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const a = nodeOf(1)
 const b = nodeOf(2)
@@ -12,34 +12,34 @@ const home = a.nextHop
 const away = addressOf('10.0.9.9')
 
 /** Two nodes that know each other. Each of two agents with one identity is connected to one of them. */
-function witnesses(table: Table): [Host, Host] {
-  const one = table.running(b)
-  const other = table.running(c)
-  table.connect(one, other)
-  table.pass(3_000)
+function witnesses(cluster: TestCluster): [TestHost, TestHost] {
+  const one = cluster.running(b)
+  const other = cluster.running(c)
+  cluster.connect(one, other)
+  cluster.pass(3_000)
   return [one, other]
 }
 
 /** Returns `a`, which other nodes route to, and a host at another address with a copy of its disk. */
 function cloned(more: { isStarted?: boolean } = {}) {
-  const table = new Table()
-  const [witness, other] = witnesses(table)
-  const original = table.running(a, { seeded: true })
-  table.connect(witness, original)
-  table.pass(5_000)
-  const copy = table.host(a, { seeded: true, snapshot: original.stored, place: away })
+  const cluster = new TestCluster()
+  const [witness, other] = witnesses(cluster)
+  const original = cluster.running(a, { seeded: true })
+  cluster.connect(witness, original)
+  cluster.pass(5_000)
+  const copy = cluster.host(a, { seeded: true, snapshot: original.stored, place: away })
   if (more.isStarted ?? true) copy.start()
-  return { table, witness, other, original, copy }
+  return { table: cluster, witness, other, original, copy }
 }
 
 /** Returns where the host routes the subnet of `a` to. */
-const gatewayOf = (host: Host): string | undefined => {
+const gatewayOf = (host: TestHost): string | undefined => {
   const { claims, routes } = host.agent.view()
   const claim = claims.find(({ origin }) => origin === a.id)?.claim
   const target = routes.find(({ prefix }) => prefix.text === claim?.prefix.text)?.kernel?.target
   return target?.type === 'via' ? target.nextHop.text : target?.type
 }
-const isOnline = (host: Host): boolean => host.of('go-online').at(-1)?.isOnline === true
+const isOnline = (host: TestHost): boolean => host.of('go-online').at(-1)?.isOnline === true
 
 describe('a cloned host', () => {
   it("stays out while the original runs, and both name the other's address", () => {
@@ -178,16 +178,16 @@ describe('a host with a new address', () => {
 describe('two agents with one identity that meet while they run', () => {
   for (const first of ['one', 'other'] as const) {
     it(`the one that started first keeps it: ${first}`, () => {
-      const table = new Table()
-      const [witness, farther] = witnesses(table)
+      const cluster = new TestCluster()
+      const [witness, farther] = witnesses(cluster)
       const start = (place: typeof home, clockMs: number) =>
-        table.running(a, { place, wallOffsetMs: 1_700_000_000_000 + clockMs })
+        cluster.running(a, { place, wallOffsetMs: 1_700_000_000_000 + clockMs })
       const one = start(home, 0)
       const other = start(away, first === 'one' ? 60_000 : -60_000)
-      table.connect(witness, one)
-      table.pass(5_000)
-      table.connect(farther, other)
-      table.pass(60_000)
+      cluster.connect(witness, one)
+      cluster.pass(5_000)
+      cluster.connect(farther, other)
+      cluster.pass(60_000)
       const [stayed, gave] = first === 'one' ? [one, other] : [other, one]
       assert.equal(isOnline(stayed), true)
       assert.equal(isOnline(gave), false)

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test'
 import type { ListedHost } from '../../../src/core/event.ts'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import { nodeOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const listed = (number: number, state: ListedHost['state'], subnet = ''): ListedHost => ({
   name: `n${number}`,
@@ -12,34 +12,34 @@ const listed = (number: number, state: ListedHost['state'], subnet = ''): Listed
   state,
 })
 const serving = (...numbers: number[]) => numbers.map((number) => listed(number, 'serving'))
-const start = (table: Table, number: number): Host =>
-  table.host(nodeOf(number), { name: `n${number}`, hasInventory: true }).start()
-const list = (host: Host, hosts: readonly ListedHost[]) =>
+const start = (testCluster: TestCluster, number: number): TestHost =>
+  testCluster.host(nodeOf(number), { name: `n${number}`, hasInventory: true }).start()
+const list = (host: TestHost, hosts: readonly ListedHost[]) =>
   host.push({ type: 'hosts-listed', hosts })
-const sought = (host: Host) =>
+const sought = (host: TestHost) =>
   host
     .of('seek')
     .at(-1)
     ?.neighbours.map(({ address }) => address) ?? []
 const addresses = (...numbers: number[]) => numbers.map((number) => nodeOf(number).nextHop.text)
-const members = (host: Host) =>
+const members = (host: TestHost) =>
   host.agent
     .view()
     .nodes.map(({ record }) => record.name)
     .sort()
 
-function cluster(table: Table, ...numbers: number[]): [Host, ...Host[]] {
-  const hosts = numbers.map((number) => list(start(table, number), serving(...numbers)))
-  table.connectAll()
-  table.pass(70_000)
-  return hosts as [Host, ...Host[]]
+function cluster(testCluster: TestCluster, ...numbers: number[]): [TestHost, ...TestHost[]] {
+  const hosts = numbers.map((number) => list(start(testCluster, number), serving(...numbers)))
+  testCluster.connectAll()
+  testCluster.pass(70_000)
+  return hosts as [TestHost, ...TestHost[]]
 }
 
 describe('a new node with an inventory', () => {
   it('claims at once if it is the only host, and takes the subnet assigned to it', () => {
-    const table = new Table()
-    const host = list(start(table, 1), [listed(1, 'unready', '172.16.40.0/22')])
-    table.pass(1_000)
+    const testCluster = new TestCluster()
+    const host = list(start(testCluster, 1), [listed(1, 'unready', '172.16.40.0/22')])
+    testCluster.pass(1_000)
     assert.deepEqual([host.claims, host.agent.view().problems], [['172.16.40.0/22'], []])
   })
 
@@ -49,11 +49,11 @@ describe('a new node with an inventory', () => {
     ['it is outside the pool', '10.244.0.0/22'],
   ]) {
     it(`leaves its assigned subnet if ${why}`, () => {
-      const table = new Table()
-      cluster(table, 1)
-      const host = list(start(table, 2), [...serving(1), listed(2, 'unready', subnet)])
-      table.connectAll()
-      table.pass(2_000)
+      const testCluster = new TestCluster()
+      cluster(testCluster, 1)
+      const host = list(start(testCluster, 2), [...serving(1), listed(2, 'unready', subnet)])
+      testCluster.connectAll()
+      testCluster.pass(2_000)
       assert.deepEqual(
         host.notes('claim-tentative').map(({ prefix }) => prefix),
         ['172.16.4.0/22'],
@@ -62,87 +62,93 @@ describe('a new node with an inventory', () => {
   }
 
   it('claims nothing before it has the list, even if it is its own seed', () => {
-    const table = new Table()
-    const host = table.host(nodeOf(1), { name: 'n1', hasInventory: true, seeded: true }).start()
+    const testCluster = new TestCluster()
+    const host = testCluster
+      .host(nodeOf(1), { name: 'n1', hasInventory: true, seeded: true })
+      .start()
     host.push({ type: 'seeds-are-self' })
-    table.pass(100_000)
+    testCluster.pass(100_000)
     assert.deepEqual(host.claims, [])
     list(host, [listed(1, 'unready')])
-    table.pass(1_000)
+    testCluster.pass(1_000)
     assert.equal(host.claims.length, 1)
   })
 
   it("waits for the list although a peer dials it, and leaves other hosts' subnets to them", () => {
-    const table = new Table()
-    const first = start(table, 1)
-    const second = start(table, 2)
-    table.connectAll()
-    table.pass(2_000)
+    const testCluster = new TestCluster()
+    const first = start(testCluster, 1)
+    const second = start(testCluster, 2)
+    testCluster.connectAll()
+    testCluster.pass(2_000)
     const hosts = [
       listed(1, 'unready', '172.16.40.0/22'),
       listed(2, 'unready'),
       listed(3, 'unready', '172.16.0.0/22'),
     ]
     for (const host of [first, second]) list(host, hosts)
-    table.pass(2_000)
+    testCluster.pass(2_000)
     assert.deepEqual([first.claims, second.claims], [['172.16.40.0/22'], ['172.16.4.0/22']])
   })
 
   it('dials only hosts that serve, and claims nothing while there are any', () => {
-    const table = new Table()
-    const host = list(start(table, 1), [listed(1, 'unready'), listed(2, 'unready'), ...serving(3)])
-    table.pass(100_000)
+    const testCluster = new TestCluster()
+    const host = list(start(testCluster, 1), [
+      listed(1, 'unready'),
+      listed(2, 'unready'),
+      ...serving(3),
+    ])
+    testCluster.pass(100_000)
     assert.deepEqual([sought(host), host.claims], [addresses(3), []])
     assert.deepEqual(host.problems('join-held'), [{ code: 'join-held', seeds: addresses(3) }])
     list(host, [listed(1, 'unready'), listed(2, 'unready'), listed(3, 'unready')])
-    table.pass(31_000)
+    testCluster.pass(31_000)
     assert.equal(host.claims.length, 1)
   })
 
   it('dials the same five as all others of a new cluster, ready ones first', () => {
-    const table = new Table()
+    const testCluster = new TestCluster()
     const hosts = [9, 8, 7, 6, 5, 4, 3, 2, 1].map((n) => listed(n, n === 7 ? 'ready' : 'unready'))
-    const starters = [8, 9].map((number) => list(start(table, number), hosts))
-    table.settle()
+    const starters = [8, 9].map((number) => list(start(testCluster, number), hosts))
+    testCluster.settle()
     for (const host of starters) assert.deepEqual(sought(host), addresses(7, 1, 2, 3, 4))
   })
 
   it('dials the five after itself in a running cluster, which spreads the load', () => {
-    const table = new Table()
-    const host = list(start(table, 7), serving(1, 2, 3, 4, 5, 6, 8, 9))
-    table.settle()
+    const testCluster = new TestCluster()
+    const host = list(start(testCluster, 7), serving(1, 2, 3, 4, 5, 6, 8, 9))
+    testCluster.settle()
     assert.deepEqual(sought(host), addresses(8, 9, 1, 2, 3))
   })
 })
 
 describe('a member with an inventory', () => {
   it('restarts without the list', () => {
-    const table = new Table()
-    const [host] = cluster(table, 1)
+    const testCluster = new TestCluster()
+    const [host] = cluster(testCluster, 1)
     host.restart()
-    table.pass(1_000)
+    testCluster.pass(1_000)
     assert.ok(host.agent.view().convergence.converged)
   })
 
   it('dials a host that serves outside the cluster, until it is a member', () => {
-    const table = new Table()
-    const [host] = cluster(table, 1, 2)
+    const testCluster = new TestCluster()
+    const [host] = cluster(testCluster, 1, 2)
     assert.deepEqual(sought(host), [])
     list(host, [...serving(1, 2, 3), listed(4, 'ready')])
-    table.pass(10_000)
+    testCluster.pass(10_000)
     assert.deepEqual(sought(host), addresses(3))
-    cluster(table, 3)
+    cluster(testCluster, 3)
     assert.deepEqual(sought(host), [])
   })
 
   it('evicts hosts that are deleted and silent, even most of the cluster', () => {
-    const table = new Table()
-    const [first, ...others] = cluster(table, 1, 2, 3, 4, 5)
+    const testCluster = new TestCluster()
+    const [first, ...others] = cluster(testCluster, 1, 2, 3, 4, 5)
     for (const host of [first, ...others]) list(host, serving(1, 2))
-    table.pass(200_000)
+    testCluster.pass(200_000)
     assert.equal(members(first).length, 5)
     for (const host of others.slice(1)) host.end()
-    table.pass(75_000)
+    testCluster.pass(75_000)
     assert.deepEqual(members(first), ['n1', 'n2'])
     assert.deepEqual(first.notes('eviction-pending'), [])
     const published = [first, ...others].flatMap((host) => host.of('publish'))
@@ -151,23 +157,23 @@ describe('a member with an inventory', () => {
 
   for (const witness of [0, 1, 2]) {
     it(`evicts a silent host if only node ${witness + 1} saw the deletion`, () => {
-      const table = new Table()
-      const hosts = cluster(table, 1, 2, 3, 4)
+      const testCluster = new TestCluster()
+      const hosts = cluster(testCluster, 1, 2, 3, 4)
       hosts[3]?.end()
-      table.pass(100_000)
-      list(hosts[witness] as Host, serving(1, 2, 3))
-      table.pass(60_000)
+      testCluster.pass(100_000)
+      list(hosts[witness] as TestHost, serving(1, 2, 3))
+      testCluster.pass(60_000)
       assert.deepEqual(members(hosts[0]), ['n1', 'n2', 'n3'])
     })
   }
 
   it('keeps silent hosts that are listed, listed again, or never were', () => {
-    const table = new Table()
-    const outsider = table.host(nodeOf(9), { name: 'n9' }).start()
-    const hosts = cluster(table, 1, 2, 3, 4)
+    const testCluster = new TestCluster()
+    const outsider = testCluster.host(nodeOf(9), { name: 'n9' }).start()
+    const hosts = cluster(testCluster, 1, 2, 3, 4)
     for (const host of hosts) list(list(host, serving(1, 2, 3)), serving(1, 2, 3, 4))
     for (const host of [outsider, ...hosts.slice(2)]) host.end()
-    table.pass(300_000)
+    testCluster.pass(300_000)
     assert.deepEqual(members(hosts[0]), ['n1', 'n2', 'n3', 'n4', 'n9'])
   })
 })

@@ -3,24 +3,24 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
-import { answerWant } from '../../../src/core/gossip/anti-entropy.ts'
+import { answerEntryRequest } from '../../../src/core/gossip/anti-entropy.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { bucketOf } from '../../../src/core/records/digest.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { type Stamp, syncLimits } from '../../../src/core/sync-message.ts'
+import { syncLimits, type VersionStamp } from '../../../src/core/sync-message.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
 } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const other = nodeOf(400)
 
 const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({
@@ -36,16 +36,16 @@ const knowing = (...entries: readonly Entry[]): StoredState => ({
   leases: { leases: [], resting: [] },
 })
 
-const subnetOf = (node: Specimen, index: number): Entry =>
+const subnetOf = (node: NodeFixture, index: number): Entry =>
   node.seal(recordOf(node, { claims: [claimOf(`172.16.${index * 4}.0/22`)] }))
 
 describe('an agent that has not joined', () => {
   it('neither claims nor publishes, and removes nothing that an earlier run left', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true })
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start()
-    table.pass(29_999)
+    testCluster.pass(29_999)
     assert.deepEqual(host.claims, [])
     assert.deepEqual(host.of('publish'), [])
     assert.deepEqual(host.routes, ['172.16.200.0/22 via 10.0.1.200'])
@@ -53,18 +53,20 @@ describe('an agent that has not joined', () => {
   })
 
   it('adds the routes that it knows', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) }).start()
-    table.settle()
+    const testCluster = new TestCluster()
+    const host = testCluster
+      .host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) })
+      .start()
+    testCluster.settle()
     assert.deepEqual(host.routes, [`172.16.20.0/22 via ${other.nextHop.text}`])
   })
 
   it('claims alone after the join timeout, warns about it, and prunes', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true })
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start()
-    table.pass(30_000)
+    testCluster.pass(30_000)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.deepEqual(
       host.notes('joined-alone').map(({ waitedMs }) => waitedMs),
@@ -76,41 +78,41 @@ describe('an agent that has not joined', () => {
     )
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'joined-alone'))
-    const late = table.running(b)
-    table.connect(host, late)
-    table.settle()
+    const late = testCluster.running(b)
+    testCluster.connect(host, late)
+    testCluster.settle()
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'joined-alone'))
   })
 
   it('lets a peer that connects at the last moment finish, and is not alone with it', () => {
-    const table = new Table()
-    const host = table.running(a, { seeded: true })
-    table.pass(29_990)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a, { seeded: true })
+    testCluster.pass(29_990)
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
-    table.pass(5_000)
+    testCluster.pass(5_000)
     assert.deepEqual(host.claims, [])
-    table.pass(30_000)
+    testCluster.pass(30_000)
     assert.deepEqual([host.claims, host.problems('joined-alone')], [['172.16.0.0/22'], []])
   })
 
   it('does not report the removal of routes that it hears of at that moment', () => {
-    const table = new Table()
-    const member = table.running(b)
-    table.pass(2_000)
-    const host = table.host(a, { seeded: true })
+    const testCluster = new TestCluster()
+    const member = testCluster.running(b)
+    testCluster.pass(2_000)
+    const host = testCluster.host(a, { seeded: true })
     host.kernel.putRoute(ownedRoute('172.16.0.0/22', b.nextHop.text))
-    table.connect(host.start(), member)
-    table.pass(2_000)
+    testCluster.connect(host.start(), member)
+    testCluster.pass(2_000)
     assert.deepEqual(host.notes('pruned'), [])
     assert.deepEqual(host.routes, [`172.16.0.0/22 via ${b.nextHop.text}`])
   })
 
   it('does not claim while a seed answers without finishing its handshake, and says so', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true }).start()
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true }).start()
     const report = { code: 'handshake-failed', subject: 'seed', reason: 'no answer' } as const
     host.push({ type: 'problem-reported', report: { ...report, active: true } })
-    table.pass(300_000)
+    testCluster.pass(300_000)
     assert.deepEqual(host.claims, [])
     assert.deepEqual(
       host.notes('join-held').map(({ seeds }) => seeds),
@@ -118,15 +120,15 @@ describe('an agent that has not joined', () => {
     )
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'join-held'))
     host.push({ type: 'problem-reported', report: { ...report, active: false } })
-    table.pass(30_000)
+    testCluster.pass(30_000)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.ok(host.agent.view().problems.every(({ code }) => code !== 'join-held'))
   })
 
   it('whose seeds are all itself waits for nobody', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true }).start().push({ type: 'seeds-are-self' })
-    table.settle()
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true }).start().push({ type: 'seeds-are-self' })
+    testCluster.settle()
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
     assert.deepEqual(
       host.notes('in-sync').map(({ by }) => by),
@@ -135,39 +137,39 @@ describe('an agent that has not joined', () => {
   })
 
   it('whose seeds are all itself waits for the nodes that it remembers', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) })
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true, snapshot: knowing(subnetOf(other, 5)) })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.start().push({ type: 'seeds-are-self' })
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining')
     assert.ok(host.routes.includes('172.16.200.0/22 via 10.0.1.200'))
   })
 
   it('waits for its kernel before it claims', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a)
     host.kernelIsSlow = true
     host.start()
-    table.pass(60_000)
+    testCluster.pass(60_000)
     assert.deepEqual([host.claims, host.of('publish')], [[], []])
     host.kernelIsSlow = false
-    table.settle()
+    testCluster.settle()
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
   })
 
   it('prunes with its first answer exactly the routes that nobody announces', () => {
-    const table = new Table()
-    const peer = table.running(b)
-    table.pass(1_000)
-    const host = table.host(a, { seeded: true })
+    const testCluster = new TestCluster()
+    const peer = testCluster.running(b)
+    testCluster.pass(1_000)
+    const host = testCluster.host(a, { seeded: true })
     host.kernel.putRoute(ownedRoute('172.16.200.0/22', '10.0.1.200'))
     host.kernel.putRoute(ownedRoute('172.16.0.0/22', b.nextHop.text))
     host.start()
-    table.settle()
+    testCluster.settle()
     assert.equal(host.writes.length, 0)
-    table.connect(host, peer)
-    table.settle()
+    testCluster.connect(host, peer)
+    testCluster.settle()
     assert.deepEqual(
       host.notes('in-sync').map(({ by }) => by),
       ['peer'],
@@ -184,40 +186,43 @@ describe('an agent that has not joined', () => {
       [a, b],
       [b, a],
     ] as const) {
-      const table = new Table()
-      const peer = table.running(member)
-      const host = table.host(joiner, { seeded: true }).start()
-      table.settle()
-      table.connect(host, peer)
-      table.settle()
+      const testCluster = new TestCluster()
+      const peer = testCluster.running(member)
+      const host = testCluster.host(joiner, { seeded: true }).start()
+      testCluster.settle()
+      testCluster.connect(host, peer)
+      testCluster.settle()
       assert.equal(host.agent.view().phase, 'in-sync')
       assert.equal(host.agent.view().nodes.length, 2)
     }
   })
 
   it('is in sync after an answer that all is equal, even if news arrived since its question', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true }).start()
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true }).start()
     host.push({ type: 'peer-connected', peer: b.id, address: 'x' })
-    table.settle()
+    testCluster.settle()
     const asked = host.of('send').find(({ message }) => message.type === 'probe')
     assert.ok(asked?.message.type === 'probe')
     host.receive(subnetOf(other, 5))
     const { root } = asked.message
     host.push({ type: 'sync-received', peer: b.id, message: { type: 'match', root } })
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'in-sync')
   })
 
   it('is not in sync after a part of an answer', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true }).start()
+    const testCluster = new TestCluster()
+    const host = testCluster.host(a, { seeded: true }).start()
     const member = new RecordMap(60_000)
     for (const index of [1, 2]) {
       member.merge({ entry: subnetOf(nodeOf(300 + index), index), remainMs: never }, 0)
     }
-    const [first, second] = everyBucket.flatMap((bucket) => member.stamps(bucket)) as [Stamp, Stamp]
-    const summaryOf = (stamp: Stamp, last: boolean) => ({
+    const [first, second] = everyBucket.flatMap((bucket) => member.stamps(bucket)) as [
+      VersionStamp,
+      VersionStamp,
+    ]
+    const summaryOf = (stamp: VersionStamp, last: boolean) => ({
       type: 'sync-received' as const,
       peer: b.id,
       message: { type: 'summary' as const, buckets: [bucketOf(stamp.id)], stamps: [stamp], last },
@@ -230,28 +235,30 @@ describe('an agent that has not joined', () => {
         .flatMap(({ message }) =>
           message.type === 'delta' && message.want.length > 0 ? [message] : [],
         )
-        .map(({ want, last }) => answerWant(member, { want, last }, 0))
+        .map(({ want, last }) => answerEntryRequest(member, { want, last }, 0))
     host.push(summaryOf(first, false))
-    table.settle()
+    testCluster.settle()
     const [early = []] = answers()
     for (const message of early) host.push({ type: 'sync-received', peer: b.id, message })
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining', 'one of two parts was answered')
     host.push(summaryOf(second, true))
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining', 'the second part was asked for')
     for (const message of answers()[1] ?? []) {
       host.push({ type: 'sync-received', peer: b.id, message })
     }
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'in-sync')
     assert.equal(host.agent.view().nodes.length, 3)
   })
 
   it('is not in sync after a part without news, while others are under way', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true, snapshot: knowing(subnetOf(other, 1)) }).start()
-    table.settle()
+    const testCluster = new TestCluster()
+    const host = testCluster
+      .host(a, { seeded: true, snapshot: knowing(subnetOf(other, 1)) })
+      .start()
+    testCluster.settle()
     const stamps = [{ id: nodeOf(301).id, version: [1, 1] as const, hash: '00' }]
     const peer = b.id
     host.push({
@@ -264,24 +271,24 @@ describe('an agent that has not joined', () => {
       peer,
       message: { type: 'summary', buckets: [], stamps: [], last: true },
     })
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining')
   })
 
   it('is not in sync after the farewell of a node that leaves', () => {
-    const table = new Table()
-    const leaving = table.running(b)
-    const witness = table.running(c)
-    table.connectAll()
-    table.pass(1_000)
+    const testCluster = new TestCluster()
+    const leaving = testCluster.running(b)
+    const witness = testCluster.running(c)
+    testCluster.connectAll()
+    testCluster.pass(1_000)
     leaving.command({ type: 'leave' })
-    table.settle()
+    testCluster.settle()
     const farewell = leaving.of('send').at(-1)?.message
     assert.equal(farewell?.type, 'delta')
     assert.ok(witness.agent.view().tombstones === 1)
-    const host = table.host(a, { seeded: true }).start()
+    const host = testCluster.host(a, { seeded: true }).start()
     host.push({ type: 'sync-received', peer: b.id, message: farewell })
-    table.settle()
+    testCluster.settle()
     assert.equal(host.agent.view().phase, 'joining')
   })
 })
@@ -290,15 +297,15 @@ const never = Number.POSITIVE_INFINITY
 const everyBucket = Array.from({ length: syncLimits.buckets }, (_, index) => index)
 
 describe('an agent that was killed and restarted', () => {
-  function cluster(): { table: Table; host: Host; peer: Host } {
-    const table = new Table()
-    const peer = table.running(b)
-    table.pass(1_000)
-    const host = table.host(a, { seeded: true }).start()
-    table.connectAll()
-    table.pass(5_000)
+  function cluster(): { table: TestCluster; host: TestHost; peer: TestHost } {
+    const testCluster = new TestCluster()
+    const peer = testCluster.running(b)
+    testCluster.pass(1_000)
+    const host = testCluster.host(a, { seeded: true }).start()
+    testCluster.connectAll()
+    testCluster.pass(5_000)
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
-    return { table, host, peer }
+    return { table: testCluster, host, peer }
   }
 
   it('keeps its subnet, its gateway and its routes without a single write', () => {
@@ -337,12 +344,12 @@ describe('an agent that was killed and restarted', () => {
   })
 
   it('keeps its subnet even if it is alone', () => {
-    const table = new Table()
-    const host = table.running(a)
-    table.pass(1_000)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a)
+    testCluster.pass(1_000)
     const [claim] = host.agent.view().own.claims
     host.restart()
-    table.pass(1_000)
+    testCluster.pass(1_000)
     assert.deepEqual(host.agent.view().own.claims, [claim])
   })
 
@@ -398,13 +405,13 @@ describe('an agent that was killed and restarted', () => {
   })
 
   it('announces what commands and the configuration named', () => {
-    const table = new Table()
-    const host = table.running(a, { announce: [prefixOf('192.168.1.0/24')] })
+    const testCluster = new TestCluster()
+    const host = testCluster.running(a, { announce: [prefixOf('192.168.1.0/24')] })
     const id = host.command({ type: 'announce', prefix: prefixOf('192.168.2.0/24') })
-    table.pass(100)
+    testCluster.pass(100)
     assert.equal(host.replies.get(id)?.ok, true)
     host.restart()
-    table.pass(100)
+    testCluster.pass(100)
     assert.deepEqual(
       host.agent.view().own.extras.map(({ text }) => text),
       ['192.168.1.0/24', '192.168.2.0/24'],
@@ -413,22 +420,22 @@ describe('an agent that was killed and restarted', () => {
 })
 
 describe('a seed that does not answer', () => {
-  const fails = (host: Host, subject = a.nextHop.text) =>
+  const fails = (host: TestHost, subject = a.nextHop.text) =>
     host.push({
       type: 'problem-reported',
       report: { code: 'seed-unreachable', subject, reason: 'refused', active: true },
     })
-  const codesOf = (host: Host) => host.agent.view().problems.map(({ code }) => code)
+  const codesOf = (host: TestHost) => host.agent.view().problems.map(({ code }) => code)
   const timing = { tombstoneMs: 100_000 }
 
-  function pair(): { table: Table; first: Host; second: Host } {
-    const table = new Table()
-    const first = table.running(a, { timing })
-    table.pass(3_000)
-    const second = table.running(b, { seeded: true, timing })
-    table.connectAll()
-    table.pass(3_000)
-    return { table, first, second }
+  function pair(): { table: TestCluster; first: TestHost; second: TestHost } {
+    const testCluster = new TestCluster()
+    const first = testCluster.running(a, { timing })
+    testCluster.pass(3_000)
+    const second = testCluster.running(b, { seeded: true, timing })
+    testCluster.connectAll()
+    testCluster.pass(3_000)
+    return { table: testCluster, first, second }
   }
 
   it('is no problem once it has left, also after restarts and without its tombstone', () => {
@@ -466,11 +473,11 @@ describe('a seed that does not answer', () => {
   })
 
   it('stays a problem of a node that has never met another, also after a restart', () => {
-    const table = new Table()
-    const host = table.running(b, { seeded: true })
-    table.pass(40_000)
+    const testCluster = new TestCluster()
+    const host = testCluster.running(b, { seeded: true })
+    testCluster.pass(40_000)
     fails(host.restart(), '10.0.1.99')
-    table.pass(40_000)
+    testCluster.pass(40_000)
     assert.deepEqual(codesOf(host), ['joined-alone', 'seed-unreachable'])
   })
 })

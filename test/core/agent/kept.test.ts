@@ -7,44 +7,44 @@ import { requestOf } from '../addresses/desk.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const subnet = prefixOf('172.16.0.0/22')
-const [low, ...nodes] = nodesInOrder(5) as [Specimen, ...Specimen[]]
+const [low, ...nodes] = nodesInOrder(5) as [NodeFixture, ...NodeFixture[]]
 
 let containers = 0
-function grant(table: Table, host: Host, addresses: readonly string[] = []): string {
+function grant(cluster: TestCluster, host: TestHost, addresses: readonly string[] = []): string {
   containers += 1
   const request = requestOf(`c${containers}`, { addresses })
   const id = host.command({ type: 'allocate', request })
-  table.settle()
+  cluster.settle()
   const result = host.replies.get(id)
   if (!result) return 'no answer'
   if (!result.ok) return result.code
   return result.leases?.map(({ address }) => address.text).join(' ') ?? ''
 }
 
-const keptBy = (host: Host): string[] =>
+const keptBy = (host: TestHost): string[] =>
   host.agent
     .view()
     .routes.filter(({ kind }) => kind === 'kept')
     .map(({ prefix, name, wanted }) => `${prefix.text} ${name} ${wanted?.type}`)
 
 /** Returns two nodes with one subnet and a container each, and a third node, before they meet. */
-function apart(): { table: Table; hosts: readonly Host[]; granted: readonly string[] } {
-  const table = new Table()
-  const hosts = nodes.slice(0, 3).map((node) => table.running(node))
-  const [first, second] = hosts as [Host, Host]
-  table.pass(6_000)
-  const granted = [grant(table, first, ['172.16.0.20']), grant(table, second, ['172.16.0.30'])]
-  table.pass(1_000)
-  return { table, hosts, granted }
+function apart(): { table: TestCluster; hosts: readonly TestHost[]; granted: readonly string[] } {
+  const cluster = new TestCluster()
+  const hosts = nodes.slice(0, 3).map((node) => cluster.running(node))
+  const [first, second] = hosts as [TestHost, TestHost]
+  cluster.pass(6_000)
+  const granted = [grant(cluster, first, ['172.16.0.20']), grant(cluster, second, ['172.16.0.30'])]
+  cluster.pass(1_000)
+  return { table: cluster, hosts, granted }
 }
 
 /** Returns the same nodes after they have met. */
@@ -52,8 +52,8 @@ function joined() {
   const { table, hosts, granted } = apart()
   table.connectAll()
   table.pass(10_000)
-  const holder = hosts.find(({ claims }) => claims[0]?.startsWith(subnet.text)) as Host
-  const [loser, third] = hosts.filter((host) => host !== holder) as [Host, Host]
+  const holder = hosts.find(({ claims }) => claims[0]?.startsWith(subnet.text)) as TestHost
+  const [loser, third] = hosts.filter((host) => host !== holder) as [TestHost, TestHost]
   const isFirst = loser === hosts[0]
   const lost = loser === hosts[2] ? '' : (granted[isFirst ? 0 : 1] ?? '')
   return { table, holder, loser, third, address: lost }
@@ -94,9 +94,9 @@ describe('an address of a lost subnet', () => {
   })
 
   it("is routed as after a restart, once nobody remembers the last holder's word", () => {
-    const [first, second, holder] = nodes as [Specimen, Specimen, Specimen]
-    const table = new Table()
-    const host = table.running(low, { timing: { tombstoneMs: 60_000 } })
+    const [first, second, holder] = nodes as [NodeFixture, NodeFixture, NodeFixture]
+    const cluster = new TestCluster()
+    const host = cluster.running(low, { timing: { tombstoneMs: 60_000 } })
     const address = addressOf('172.16.8.20')
     const lost = prefixOf('172.16.8.0/22')
     const kept = [packAddresses(lost, [address])]
@@ -107,12 +107,12 @@ describe('an address of a lost subnet', () => {
       holder.seal(held),
       holder.seal(tombstoneOf(held)),
     )
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(keptBy(host), [`${address.text}/32 ${second.name} via`])
-    table.pass(60_000)
+    cluster.pass(60_000)
     const before = keptBy(host)
     host.restart()
-    table.pass(40_000)
+    cluster.pass(40_000)
     assert.deepEqual(keptBy(host), before)
   })
 

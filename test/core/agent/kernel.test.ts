@@ -10,15 +10,15 @@ import {
   addressOf,
   claimOf,
   defaultPool,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a] = nodesInOrder(1) as [Specimen]
+const [a] = nodesInOrder(1) as [NodeFixture]
 const other = nodeOf(300)
 const theirs = prefixOf('172.16.20.0/22')
 const key = { prefix: theirs, metric: 0 }
@@ -27,7 +27,7 @@ const doubtMs = 500
 const installed = [`172.16.20.0/22 via ${other.nextHop.text}`]
 
 const subnetOf = (
-  node: Specimen,
+  node: NodeFixture,
   text: string,
   more: Partial<Parameters<typeof recordOf>[1]> = {},
 ) => node.seal(recordOf(node, { claims: [claimOf(text)], ...more }))
@@ -44,27 +44,27 @@ const alien = (text: string, target: RouteTarget = elsewhere): KernelRoute => ({
 
 /** Returns a host with its own subnet, which knows one other node. */
 function settled(
-  options: HostOptions = {},
+  options: TestHostOptions = {},
   more: readonly string[] = [],
-): { table: Table; host: Host } {
-  const table = new Table()
-  const host = table.running(a, options)
+): { table: TestCluster; host: TestHost } {
+  const cluster = new TestCluster()
+  const host = cluster.running(a, options)
   host.receive(subnetOf(other, theirs.text))
-  table.pass(2_000)
+  cluster.pass(2_000)
   assert.deepEqual(host.routes, [...installed, ...more].sort())
-  return { table, host }
+  return { table: cluster, host }
 }
 
-const stateOf = (host: Host, prefix = theirs.text) =>
+const stateOf = (host: TestHost, prefix = theirs.text) =>
   host.agent.view().routes.find((route) => route.prefix.text === prefix)?.state
 
 it('a host without a subnet forwards once it announces a prefix', () => {
-  const table = new Table()
-  const host = table.running(a, { timing: { settleMs: 60_000 } })
-  table.pass(5_000)
+  const cluster = new TestCluster()
+  const host = cluster.running(a, { timing: { settleMs: 60_000 } })
+  cluster.pass(5_000)
   assert.equal(host.desired('forwarding').length, 0)
   host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
-  table.pass(1_000)
+  cluster.pass(1_000)
   assert.equal(host.desired('forwarding').length, 1)
 })
 
@@ -210,18 +210,18 @@ describe('an owned route', () => {
   })
 
   it('left by an earlier run with another target is replaced after in-sync, not before', () => {
-    const table = new Table()
-    const host = table.host(a, { seeded: true })
+    const cluster = new TestCluster()
+    const host = cluster.host(a, { seeded: true })
     host.kernel.putRoute({
       ...key,
       target: { ...ours, nextHop: addressOf('10.0.9.9') },
       owned: true,
     })
     host.start().receive(subnetOf(other, theirs.text))
-    table.settle()
+    cluster.settle()
     assert.deepEqual(host.routes, ['172.16.20.0/22 via 10.0.9.9'])
     host.push({ type: 'seeds-are-self' })
-    table.settle()
+    cluster.settle()
     assert.deepEqual(host.routes, installed)
   })
 })
@@ -241,19 +241,19 @@ describe('a route from an earlier run whose announcement comes after the start',
 
 describe('an alien route', () => {
   it('in the way is kept and reported once, and ours follows when it disappears', () => {
-    const table = new Table()
-    const host = table.host(a)
+    const cluster = new TestCluster()
+    const host = cluster.host(a)
     host.kernel.putRoute(alien(theirs.text))
     host.start().receive(subnetOf(other, theirs.text))
-    table.pass(5_000)
+    cluster.pass(5_000)
     host.command({ type: 'resync' })
-    table.pass(600_000)
+    cluster.pass(600_000)
     assert.equal(stateOf(host), 'alien')
     assert.equal(host.notes('route-alien').length, 1)
     assert.ok(!host.agent.view().convergence.kernelEqual)
     assert.ok(host.kernel.routes.some(({ owned, prefix }) => !owned && prefix.text === theirs.text))
     host.kernel.removeRoute(key)
-    table.settle()
+    cluster.settle()
     assert.deepEqual(host.routes, installed)
     assert.equal(stateOf(host), 'installed')
   })
@@ -477,7 +477,7 @@ describe('an announced prefix', () => {
 })
 
 describe('the bridge', () => {
-  const gateways = (host: Host) => {
+  const gateways = (host: TestHost) => {
     const { links, addresses } = host.kernel.dump()
     const bridge = links.find(({ name }) => name === 'starling0')
     return addresses.filter(({ ifindex }) => ifindex === bridge?.ifindex).map((x) => x.address.text)
@@ -608,7 +608,7 @@ describe('a dump', () => {
 })
 
 describe('changes by other programs:', () => {
-  const asked = (host: Host) => ({
+  const asked = (host: TestHost) => ({
     lookUps: host.of('look-up-next-hops').length,
     usage: host.of('look-up-usage').length,
     dumps: host.of('dump-kernel').length,

@@ -2,28 +2,28 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { requestOf, textOf } from '../addresses/desk.ts'
+import { formatAllocationResult, requestOf } from '../addresses/desk.ts'
 import { nodeOf } from '../specimens.ts'
-import { Table } from './harness.ts'
+import { TestCluster } from './harness.ts'
 
 it('grants only from a confirmed subnet, marks the claim as used, and knows its leases after a crash', () => {
-  const table = new Table()
-  const host = table.host(nodeOf(1)).start()
+  const cluster = new TestCluster()
+  const host = cluster.host(nodeOf(1)).start()
   const ask = () => {
     const asked = host.command({ type: 'allocate', request: requestOf('a', {}) })
-    table.settle()
-    return textOf(host.replies.get(asked))
+    cluster.settle()
+    return formatAllocationResult(host.replies.get(asked))
   }
   assert.equal(ask(), 'no-subnet')
-  table.pass(5_000)
+  cluster.pass(5_000)
   assert.equal(host.agent.view().own.claims[0]?.used, false)
   const granted = ask()
   assert.match(granted, /^172[.]16[.]/)
-  table.pass(100)
+  cluster.pass(100)
   assert.equal(host.of('publish').at(-1)?.entry.body.kind, 'record')
   assert.equal(host.agent.view().own.claims[0]?.used, true)
   host.restart()
-  table.pass(5_000)
+  cluster.pass(5_000)
   assert.equal(ask(), granted)
   assert.equal(host.of('persist-leases').length, 1, 'nothing is written twice')
 })

@@ -3,46 +3,50 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { defaultTiming } from '../../../src/core/config.ts'
-import { claimOf, nodesInOrder, recordOf, type Specimen } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { claimOf, type NodeFixture, nodesInOrder, recordOf } from '../specimens.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const address = b.nextHop.text
 const route = `172.16.8.0/22 via ${address}`
 
 /** Creates a host that was connected to b, which two others report as missing. */
-function reported({ since }: { since: 'heard' | 'overdue' | 'closed' | 'silent' }): [Table, Host] {
-  const table = new Table()
-  const host = table.running(a)
-  table.pass(3_000)
+function reported({
+  since,
+}: {
+  since: 'heard' | 'overdue' | 'closed' | 'silent'
+}): [TestCluster, TestHost] {
+  const cluster = new TestCluster()
+  const host = cluster.running(a)
+  cluster.pass(3_000)
   host.push({ type: 'peer-connected', peer: b.id, address })
   host.receive(b.seal(recordOf(b, { claims: [claimOf('172.16.8.0/22')] })))
-  table.pass(defaultTiming.watchMs * 2)
+  cluster.pass(defaultTiming.watchMs * 2)
   assert.deepEqual(host.routes, [route])
   if (since === 'heard') host.push({ type: 'digest-received', peer: b.id, root: '0'.repeat(16) })
   if (since === 'overdue') host.push({ type: 'peer-overdue', peer: b.id })
   if (since === 'closed') host.push({ type: 'peer-disconnected', peer: b.id })
   const observed = [{ node: b.id, incarnation: 1, observer: 1, state: 'host-down' }] as const
   for (const watcher of [c, d]) host.receive(watcher.seal(recordOf(watcher, { observed })))
-  table.settle()
-  return [table, host]
+  cluster.settle()
+  return [cluster, host]
 }
 
 describe('a node that others miss', () => {
   it('keeps its routes if it was just heard, and loses them if it stays silent', () => {
-    const [table, host] = reported({ since: 'heard' })
+    const [cluster, host] = reported({ since: 'heard' })
     assert.deepEqual(host.routes, [route])
-    table.pass(defaultTiming.watchMs)
+    cluster.pass(defaultTiming.watchMs)
     assert.deepEqual(host.routes, [route])
-    table.pass(defaultTiming.watchMs)
+    cluster.pass(defaultTiming.watchMs)
     assert.deepEqual(host.routes, ['172.16.8.0/22'])
   })
 
   it('keeps them if it refutes that meanwhile', () => {
-    const [table, host] = reported({ since: 'heard' })
+    const [cluster, host] = reported({ since: 'heard' })
     const version = { incarnation: 2, seqno: 1 }
     host.receive(b.seal(recordOf(b, { version, claims: [claimOf('172.16.8.0/22')] })))
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual(host.routes, [route])
     assert.deepEqual(host.notes('node-down'), [])
   })

@@ -2,54 +2,54 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { exchange } from '../../../simulations/sim/traffic.ts'
-import type { Conditions } from '../../../simulations/sim/underlay.ts'
+import { canExchangePackets } from '../../../simulations/sim/traffic.ts'
+import type { UnderlayConditions } from '../../../simulations/sim/underlay.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import { address } from '../../../src/core/ip/address.ts'
-import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordIn } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { requestOf } from '../addresses/desk.ts'
 import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
 const behindRouter = { place: addressOf('10.9.0.1') }
 
 /** The conditions and options are those of the second host. */
-function pair(conditions: Conditions = {}, options: HostOptions = {}) {
-  const table = new Table()
-  const a = table.running(nodeOf(1), { tunnel })
-  table.pass(1_000)
-  const b = table.running(nodeOf(2), { tunnel, seeded: true, ...options })
+function pair(conditions: UnderlayConditions = {}, options: TestHostOptions = {}) {
+  const cluster = new TestCluster()
+  const a = cluster.running(nodeOf(1), { tunnel })
+  cluster.pass(1_000)
+  const b = cluster.running(nodeOf(2), { tunnel, seeded: true, ...options })
   b.kernel.conditions = conditions
-  table.connect(a, b)
-  table.pass(10_000)
-  const container = ({ kernel, claims }: Host) => ({
+  cluster.connect(a, b)
+  cluster.pass(10_000)
+  const container = ({ kernel, claims }: TestHost) => ({
     kernel,
     address: address(4, prefixOf(claims[0] ?? '').first + 9n),
   })
-  const passes = () => exchange(container(a), container(b))
+  const passes = () => canExchangePackets(container(a), container(b))
   /** Lets time pass, in which containers must reach each other throughout. */
   const keepsPassing = (forMs: number): void => {
     for (let at = 0; at < forMs; at += 50) {
-      table.pass(50)
+      cluster.pass(50)
       assert.ok(passes(), `after ${at} ms`)
     }
   }
   const assertBoth = (expected: string) =>
     assert.deepEqual([a, b].map(pathText), [expected, expected])
-  return { table, a, b, passes, keepsPassing, assertBoth }
+  return { table: cluster, a, b, passes, keepsPassing, assertBoth }
 }
 
-const pathOf = (host: Host) => host.agent.view().routes[0]?.path
+const pathOf = (host: TestHost) => host.agent.view().routes[0]?.path
 
-function pathText(host: Host): string {
+function pathText(host: TestHost): string {
   const { kind, mtu, state } = pathOf(host) ?? {}
   return [kind, mtu, state, ...host.agent.view().problems.map(({ code }) => code)].join(' ')
 }
 
-const fixOf = (host: Host): string =>
+const fixOf = (host: TestHost): string =>
   host.agent
     .view()
     .problems.map((problem) => describeNote(problem).fix)
@@ -99,7 +99,7 @@ describe('a path that works', () => {
     const before = a.effects.length
     table.pass(60_000)
     assertBoth('direct 1500 works')
-    assert.deepEqual(a.desired(guardTable).filter(Boolean), [])
+    assert.deepEqual(a.desired(tunnelGuardTable).filter(Boolean), [])
     const isOfPaths = (effect: Effect) =>
       effect.type === 'send' ? effect.message.type === 'path' : /probes|apply/.test(effect.type)
     assert.deepEqual(
@@ -112,21 +112,21 @@ describe('a path that works', () => {
   })
 
   it('gets its share of the routine tests while others cannot start', () => {
-    const table = new Table()
+    const cluster = new TestCluster()
     const pools = [defaultPool, { prefix: prefixOf('fd00:10::/63'), subnetLength: 64 }]
     const hosts = [1, 2, 3, 4, 5].map((n) => {
-      const host = table.host(nodeOf(n), { tunnel, pools, seeded: n > 1 })
+      const host = cluster.host(nodeOf(n), { tunnel, pools, seeded: n > 1 })
       host.kernel.addAddress({ ifindex: 2, address: addressOf(`fd00:a::${n}`), length: 64 })
       host.start()
-      table.connectAll()
-      table.pass(3_000)
+      cluster.connectAll()
+      cluster.pass(3_000)
       return host
     })
-    const last = hosts[4] as Host
+    const last = hosts[4] as TestHost
     assert.equal(last.claims.length, 1)
-    table.pass(30_000)
+    cluster.pass(30_000)
     const before = last.effects.length
-    table.pass(160_000)
+    cluster.pass(160_000)
     const probes = last.effects.slice(before).filter((effect) => effect.type === 'send-probes')
     assert.deepEqual(
       hosts.slice(0, 4).map(({ node }) => probes.filter((one) => one.node === node.id).length),
@@ -254,17 +254,17 @@ describe('a path that works', () => {
   })
 
   it('is not tested from a gateway that the kernel does not have yet', () => {
-    const table = new Table()
-    const a = table.running(nodeOf(1), { tunnel })
-    table.pass(1_000)
-    const b = table.running(nodeOf(2), { tunnel, seeded: true })
+    const cluster = new TestCluster()
+    const a = cluster.running(nodeOf(1), { tunnel })
+    cluster.pass(1_000)
+    const b = cluster.running(nodeOf(2), { tunnel, seeded: true })
     b.failing.add('bridge')
-    table.connect(a, b)
-    table.pass(5_000)
+    cluster.connect(a, b)
+    cluster.pass(5_000)
     assert.deepEqual(b.of('send-probes'), [])
     assert.equal(pathText(a), 'direct 1500 untested')
     b.failing.clear()
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual([a, b].map(pathText), ['direct 1500 works', 'direct 1500 works'])
   })
 
@@ -305,12 +305,15 @@ describe('a network that drops pool addresses', () => {
   })
 
   it('is not called converged before packets pass', () => {
-    const table = new Table()
-    const [a, b] = [1, 2].map((number) => table.running(nodeOf(number), { tunnel })) as [Host, Host]
+    const cluster = new TestCluster()
+    const [a, b] = [1, 2].map((number) => cluster.running(nodeOf(number), { tunnel })) as [
+      TestHost,
+      TestHost,
+    ]
     b.kernel.conditions = { checksSources: true }
-    table.connect(a, b)
+    cluster.connect(a, b)
     for (let step = 0; step < 200; step += 1) {
-      table.pass(50)
+      cluster.pass(50)
       if (pathOf(a)?.kind === 'direct') assert.ok(!a.agent.view().convergence.converged)
     }
     assert.ok(a.agent.view().convergence.converged)
@@ -424,19 +427,19 @@ describe('the MTU', () => {
 
 describe('a path between a host that keeps the gateway of a lost subnet and its holder', () => {
   function merged() {
-    const table = new Table()
-    const [a, b] = [1, 2].map((n) => table.running(nodeOf(n), { tunnel })) as [Host, Host]
-    table.pass(6_000)
+    const cluster = new TestCluster()
+    const [a, b] = [1, 2].map((n) => cluster.running(nodeOf(n), { tunnel })) as [TestHost, TestHost]
+    cluster.pass(6_000)
     for (const [at, host] of [a, b].entries())
       host.command({
         type: 'allocate',
         request: requestOf('old', { addresses: [`172.16.0.2${at}`] }),
       })
-    table.pass(1_000)
-    table.connect(a, b)
-    table.pass(20_000)
+    cluster.pass(1_000)
+    cluster.connect(a, b)
+    cluster.pass(20_000)
     assert.ok([a, b].every(({ kernel }) => kernel.has(addressOf('172.16.0.1'))))
-    return { table, a, b, texts: () => [a, b].map(pathText) }
+    return { table: cluster, a, b, texts: () => [a, b].map(pathText) }
   }
 
   it('is checked, measured and moved like any other', () => {
@@ -517,17 +520,17 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
 })
 
 it('a newcomer that is slow to write its gateway causes no silence, and is tested once it has it', () => {
-  const table = new Table()
-  const a = table.running(nodeOf(1), { tunnel })
-  table.pass(1_000)
-  const b = table.running(nodeOf(2), { tunnel, seeded: true })
-  table.connect(a, b)
+  const cluster = new TestCluster()
+  const a = cluster.running(nodeOf(1), { tunnel })
+  cluster.pass(1_000)
+  const b = cluster.running(nodeOf(2), { tunnel, seeded: true })
+  cluster.connect(a, b)
   while (b.routes.length === 0) for (const host of [a, b]) host.turn()
   b.kernelIsSlow = true
-  table.pass(30_000)
+  cluster.pass(30_000)
   assert.deepEqual([pathText(a), a.notes('path-silent')], ['direct 1500 untested', []])
   b.kernelIsSlow = false
-  table.pass(2_000)
+  cluster.pass(2_000)
   assert.deepEqual([a, b].map(pathText), ['direct 1500 works', 'direct 1500 works'])
 })
 

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
 import { nodeOf, poolOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
-function allocate(host: Host, id: string): number {
+function allocate(host: TestHost, id: string): number {
   const attachment = { door: 'manual', network: '', id, ifname: '' } as const
   const witness = { bootId: '', path: '', inode: '' }
   return host.command({
@@ -16,22 +16,22 @@ function allocate(host: Host, id: string): number {
 }
 
 /** Returns a host whose containers have all five addresses, and a copy of its state from before they started. */
-function filled(): { table: Table; host: Host; copy: StoredState } {
-  const table = new Table()
-  const host = table.running(nodeOf(1), { pools: [poolOf('172.16.0.0/24', 29)] })
-  table.pass(3_000)
+function filled(): { table: TestCluster; host: TestHost; copy: StoredState } {
+  const cluster = new TestCluster()
+  const host = cluster.running(nodeOf(1), { pools: [poolOf('172.16.0.0/24', 29)] })
+  cluster.pass(3_000)
   const copy = host.stored
   for (const id of 'abcde') allocate(host, id)
-  table.pass(100)
+  cluster.pass(100)
   const leases = host.agent.view().ipam.leases()
   host.kernel.attach(
     'starling0',
     leases.map(({ address }) => address),
   )
-  return { table, host, copy }
+  return { table: cluster, host, copy }
 }
 
-function answerTo(host: Host, id: number): string | undefined {
+function answerTo(host: TestHost, id: number): string | undefined {
   const reply = host.replies.get(id)
   return reply?.ok ? 'granted' : reply?.code
 }

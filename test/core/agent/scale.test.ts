@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
-import { stepsOf } from '../../steps.ts'
+import { countSteps } from '../../steps.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 const count = 4_095
 const pools = [poolOf('172.16.0.0/12', 24)]
@@ -27,22 +27,22 @@ function entryOf(index: number, seqno: number): Entry {
 }
 
 describe(`an agent among ${count} others`, () => {
-  const table = new Table()
-  const host: Host = table.running(nodeOf(9_000), { pools, seeded: true })
+  const cluster = new TestCluster()
+  const host: TestHost = cluster.running(nodeOf(9_000), { pools, seeded: true })
   // The invented nodes have no hosts that could be dialled.
-  table.answers = () => 'unknown'
+  cluster.answers = () => 'unknown'
   let id = 0
   const receive = (entry: Entry): void => {
     id += 1
-    host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, table.now)
+    host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, cluster.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
-  const filling = stepsOf(() => {
+  const filling = countSteps(() => {
     for (let index = 0; index < count; index += 1) receive(entryOf(index, 1))
     host.push({ type: 'seeds-are-self' })
-    table.settle()
+    cluster.settle()
   })
-  table.pass(5_000)
+  cluster.pass(5_000)
 
   it('has a route to each of them and a subnet of its own', () => {
     assert.equal(host.routes.length, count)
@@ -54,7 +54,7 @@ describe(`an agent among ${count} others`, () => {
     const entry = entryOf(7, 3)
     const extras = [prefixOf('172.16.7.9/32')]
     host.receive({ ...entry, body: { ...entry.body, extras } as NodeRecord })
-    table.pass(2_000)
+    cluster.pass(2_000)
     const questions = host
       .of('look-up-usage')
       .slice(before)
@@ -68,9 +68,9 @@ describe(`an agent among ${count} others`, () => {
   it('answers a resync in one step, and checks every route and next hop in small batches', () => {
     const before = host.effects.length
     const asked = host.command({ type: 'resync' })
-    table.settle()
+    cluster.settle()
     assert.ok(host.replies.get(asked)?.ok)
-    table.pass(2_000)
+    cluster.pass(2_000)
     const sizesOf = (type: 'look-up-usage' | 'look-up-next-hops') =>
       host.effects
         .slice(before)
@@ -84,32 +84,32 @@ describe(`an agent among ${count} others`, () => {
   it('judges its routes in batches after a change of the host, and has not converged before the last', () => {
     const held = { ifindex: 2, address: addressOf('10.0.16.254'), length: 16 }
     host.kernel.addAddress(held)
-    table.settle()
+    cluster.settle()
     assert.equal(host.problems('route-refused').length, 0)
     assert.equal(host.agent.view().convergence.kernelEqual, false)
-    table.pass(40)
+    cluster.pass(40)
     assert.equal(host.problems('route-refused').length, 1)
     host.kernel.removeAddress(held)
-    table.pass(3_000)
+    cluster.pass(3_000)
     assert.equal(host.problems('route-refused').length, 0)
     assert.equal(host.agent.view().convergence.kernelEqual, true)
   })
 
   it('processes a changed record in less than a five-hundredth of the steps for all', (t) => {
     const changes = Array.from({ length: 200 }, (_, index) => entryOf(index * 20, 2))
-    const each = stepsOf(() => changes.forEach(receive)) / changes.length
+    const each = countSteps(() => changes.forEach(receive)) / changes.length
     t.diagnostic(`${filling} steps for ${count} records, ${each.toFixed(0)} steps for one more`)
     assert.ok(each < filling / 500, `${each} steps for one, ${filling} steps for all`)
   })
 
   it('that has no subnet searches the full pool once for a burst of news', () => {
-    const table = new Table()
-    const waiting = table.running(nodeOf(9_001), { pools, seeded: true })
+    const cluster = new TestCluster()
+    const waiting = cluster.running(nodeOf(9_001), { pools, seeded: true })
     waiting.receive(...Array.from({ length: count + 1 }, (_, index) => entryOf(index, 1)))
     waiting.push({ type: 'seeds-are-self' })
-    table.settle()
+    cluster.settle()
     assert.equal(waiting.notes('pool-full').length, 1)
-    const each = stepsOf(() => {
+    const each = countSteps(() => {
       for (let index = 0; index < 200; index += 1) {
         const entry = entryOf(index * 20, 2)
         const gossip = {
@@ -118,7 +118,7 @@ describe(`an agent among ${count} others`, () => {
           from: entry.body.origin,
           entry,
         }
-        waiting.agent.step(gossip, table.now)
+        waiting.agent.step(gossip, cluster.now)
       }
     })
     assert.ok(each < filling / 2, `${each} steps for 200, ${filling} steps for all`)
@@ -129,21 +129,21 @@ describe(`an agent among ${count} others`, () => {
     assert.ok(route)
     const writes = host.writes.length
     host.kernel.removeRoute(route)
-    table.settle()
+    cluster.settle()
     assert.equal(host.writes.length, writes + 1)
   })
 })
 
 it('leaves a seed to its watchers only among more than 32 nodes', () => {
-  const table = new Table()
-  const host = table.running(nodeOf(9_000), { pools })
+  const cluster = new TestCluster()
+  const host = cluster.running(nodeOf(9_000), { pools })
   const address = '/ip4/10.0.1.0/tcp/7871'
   const seed = entryOf(0, 1)
   host.receive({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })
   for (let index = 1; index < 31; index += 1) host.receive(entryOf(index, 1))
-  table.settle()
+  cluster.settle()
   assert.equal(host.agent.forTransport.memberAt(address), undefined)
   host.receive(entryOf(31, 1))
-  table.settle()
+  cluster.settle()
   assert.equal(host.agent.forTransport.memberAt(address), seed.body.origin)
 })

@@ -4,29 +4,29 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { fullMeshMax } from '../../../src/core/records/peers.ts'
 import { nodeOf, prefixOf } from '../specimens.ts'
-import { type Host, Table } from './harness.ts'
+import { TestCluster, type TestHost } from './harness.ts'
 
 /** A full mesh whose sponsorships have ended. */
 function cluster(size: number) {
-  const table = new Table()
-  const seed = table.running(nodeOf(1))
+  const testCluster = new TestCluster()
+  const seed = testCluster.running(nodeOf(1))
   const members = [seed]
-  const join = (): Host => {
-    const host = table.running(nodeOf(members.length + 1), { seeded: true })
+  const join = (): TestHost => {
+    const host = testCluster.running(nodeOf(members.length + 1), { seeded: true })
     members.push(host)
     return host
   }
-  table.pass(1_000)
+  testCluster.pass(1_000)
   while (members.length < size) {
-    table.connect(join(), seed)
-    table.pass(100)
+    testCluster.connect(join(), seed)
+    testCluster.pass(100)
   }
-  table.connectAll()
-  table.pass(31_000)
-  return { table, seed, members, join }
+  testCluster.connectAll()
+  testCluster.pass(31_000)
+  return { table: testCluster, seed, members, join }
 }
 
-const wanted = (host: Host) =>
+const wanted = (host: TestHost) =>
   host
     .of('connect')
     .at(-1)
@@ -44,7 +44,7 @@ describe('a newcomer', () => {
 
   it('waits out the settling time if a living node cannot be asked', () => {
     const { table, seed, members, join } = cluster(4)
-    table.close(seed, members[3] as Host)
+    table.close(seed, members[3] as TestHost)
     const newcomer = join()
     table.connect(newcomer, seed)
     table.pass(550)
@@ -58,7 +58,7 @@ describe('a newcomer', () => {
     const first = join()
     const second = join()
     table.connect(first, seed)
-    table.connect(second, members[1] as Host)
+    table.connect(second, members[1] as TestHost)
     table.pass(3_000)
     assert.deepEqual([first, second].flatMap(({ claims }) => claims).sort(), [
       '172.16.12.0/22',
@@ -72,11 +72,11 @@ describe('a newcomer', () => {
   })
 
   it('ignores an agreement about other records', () => {
-    const table = new Table()
-    const host = table.running(nodeOf(1))
+    const testCluster = new TestCluster()
+    const host = testCluster.running(nodeOf(1))
     const message = { type: 'agreed', root: '0123456789abcdef' } as const
     host.push({ type: 'sync-received', peer: nodeOf(2).id, message })
-    table.pass(100)
+    testCluster.pass(100)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
   })
 
@@ -96,7 +96,7 @@ describe('a newcomer', () => {
     const { table, seed, members, join } = cluster(5)
     const early = join()
     const late = join()
-    const member = members[1] as Host
+    const member = members[1] as TestHost
     for (const host of [early, late]) table.connect(host, seed)
     table.pass(500)
     assert.deepEqual([early, late].map(wanted), [[seed.node.id], [seed.node.id]])

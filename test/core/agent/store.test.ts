@@ -3,26 +3,26 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { requestOf } from '../addresses/desk.ts'
-import { nodesInOrder, prefixOf, type Specimen } from '../specimens.ts'
-import { Table } from './harness.ts'
+import { type NodeFixture, nodesInOrder, prefixOf } from '../specimens.ts'
+import { TestCluster } from './harness.ts'
 
-const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const report = { code: 'store-unwritable', subject: 'known nodes', reason: 'EMFILE' } as const
 
 it('writes the known nodes again until that works, even without a change', () => {
-  const table = new Table()
-  const host = table.running(a)
-  table.pass(10_000)
+  const cluster = new TestCluster()
+  const host = cluster.running(a)
+  cluster.pass(10_000)
   const writes = () => host.of('persist-known').length
   const before = writes()
   host.push({ type: 'problem-reported', report: { ...report, active: true } })
-  table.pass(6_000)
+  cluster.pass(6_000)
   assert.equal(writes(), before + 1)
   host.push({ type: 'problem-reported', report: { ...report, active: true } })
-  table.pass(6_000)
+  cluster.pass(6_000)
   assert.equal(writes(), before + 2)
   host.push({ type: 'problem-reported', report: { ...report, reason: '', active: false } })
-  table.pass(60_000)
+  cluster.pass(60_000)
   assert.equal(writes(), before + 2)
   assert.deepEqual(
     host.agent.view().problems.filter(({ code }) => code === 'store-unwritable'),
@@ -32,15 +32,15 @@ it('writes the known nodes again until that works, even without a change', () =>
 
 for (const state of ['hung', 'full'] as const) {
   it(`routes, announces and refutes with a disk that is ${state}, and grants nothing`, () => {
-    const table = new Table()
-    const host = table.running(a)
-    const other = table.running(b)
-    table.connectAll()
-    table.pass(10_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    const other = cluster.running(b)
+    cluster.connectAll()
+    cluster.pass(10_000)
     host.disk = state
-    const late = table.running(c, { seeded: true })
-    table.connectAll()
-    table.pass(10_000)
+    const late = cluster.running(c, { seeded: true })
+    cluster.connectAll()
+    cluster.pass(10_000)
     assert.equal(host.routes.length, 2)
     const announce = host.command({
       type: 'announce',
@@ -48,7 +48,7 @@ for (const state of ['hung', 'full'] as const) {
     })
     const allocate = host.command({ type: 'allocate', request: requestOf('c1', {}) })
     other.command({ type: 'evict', node: a.name })
-    table.pass(90_000)
+    cluster.pass(90_000)
     assert.ok(host.replies.has(announce))
     assert.equal(host.replies.get(allocate)?.ok, false)
     for (const each of [other, late]) {
@@ -59,7 +59,7 @@ for (const state of ['hung', 'full'] as const) {
       host.agent.view().problems.some(({ code }) => code === 'store-unwritable')
     assert.ok(isReported())
     host.disk = 'well'
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.ok(!isReported())
     assert.ok(host.stored.own.announced.some(({ text }) => text === '10.1.0.0/16'))
   })
@@ -67,24 +67,24 @@ for (const state of ['hung', 'full'] as const) {
 
 for (const state of ['hung', 'full'] as const) {
   it(`answers commands after a start on a disk that is ${state}, and publishes nothing until that is over`, () => {
-    const table = new Table()
-    const host = table.running(a)
-    const other = table.running(b)
-    table.connectAll()
-    table.pass(10_000)
+    const cluster = new TestCluster()
+    const host = cluster.running(a)
+    const other = cluster.running(b)
+    cluster.connectAll()
+    cluster.pass(10_000)
     host.disk = state
     host.restart({ seeded: true })
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.equal(host.routes.length, 1)
     const published = host.of('publish').length
     const id = host.command({ type: 'announce', prefix: prefixOf('10.1.0.0/16') })
-    table.pass(3_000)
+    cluster.pass(3_000)
     const reply = host.replies.get(id)
     assert.equal(reply?.ok === false && reply.code, 'unwritable')
     assert.equal(host.of('publish').length, published)
     host.disk = 'well'
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.ok(other.routes.includes(`10.1.0.0/16 via ${a.nextHop.text}`))
   })
 }

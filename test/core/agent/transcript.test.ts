@@ -5,17 +5,17 @@ import { describe, it } from 'node:test'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
 } from '../specimens.ts'
-import { Table } from './harness.ts'
+import { TestCluster } from './harness.ts'
 import { transcriptOf } from './transcript.ts'
 
 const transcripts = join(import.meta.dirname, '../../transcripts')
-const [a, b, c] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 const names = new Map([
   [a.id, 'node-a'],
   [b.id, 'node-b'],
@@ -27,11 +27,11 @@ const asText = { serializers: [(value: unknown) => String(value)] }
 describe('the transcript', () => {
   // After an intended change, run: npm test -- --test-update-snapshots test/core/agent/transcript.test.ts
   it('of a cold start into a cluster of one', (t) => {
-    const table = new Table()
-    const member = table.running(b, { name: 'node-b' })
-    table.pass(10_000)
-    const startedAt = table.now
-    const host = table.host(a, { seeded: true })
+    const cluster = new TestCluster()
+    const member = cluster.running(b, { name: 'node-b' })
+    cluster.pass(10_000)
+    const startedAt = cluster.now
+    const host = cluster.host(a, { seeded: true })
     host.kernel.putRoute({
       prefix: prefixOf('172.16.200.0/22'),
       metric: 0,
@@ -39,11 +39,11 @@ describe('the transcript', () => {
       owned: true,
     })
     host.start()
-    table.pass(50)
-    table.connect(host, member)
-    table.pass(150)
+    cluster.pass(50)
+    cluster.connect(host, member)
+    cluster.pass(150)
     host.receive(c.seal(recordOf(c, { name: 'node-c', claims: [claimOf('172.16.8.0/22')] })))
-    table.pass(1_300)
+    cluster.pass(1_300)
     t.assert.fileSnapshot(
       transcriptOf(host.steps, names, startedAt),
       join(transcripts, 'cold-start.txt'),

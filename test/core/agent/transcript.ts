@@ -3,13 +3,13 @@
 import type { Effect } from '../../../src/core/effect.ts'
 import type { Event } from '../../../src/core/event.ts'
 import type { RouteChange, RouteTarget } from '../../../src/core/kernel/route.ts'
-import type { Body, NodeId } from '../../../src/core/records/record.ts'
+import type { EntryBody, NodeId } from '../../../src/core/records/record.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
-import type { Step } from './harness.ts'
+import type { RecordedStep } from './harness.ts'
 
 /** Formats the steps, with node ids replaced by names for readability. */
 export function transcriptOf(
-  steps: readonly Step[],
+  steps: readonly RecordedStep[],
   names: ReadonlyMap<NodeId, string>,
   startedAt: number,
 ): string {
@@ -84,7 +84,7 @@ function effectText(effect: Effect): string {
   }
 }
 
-function bodyText(body: Body): string {
+function bodyText(body: EntryBody): string {
   const { origin, version } = body
   const at = `${origin} ${version.incarnation}.${version.seqno}`
   if (body.kind === 'tombstone') return `${at} ${body.reason}`

@@ -4,24 +4,24 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { portNames } from '../../../simulations/sim/host-ports.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
-import { outermost } from '../../../src/core/ip/prefix.ts'
-import { routeText } from '../../../src/core/kernel/route-text.ts'
-import { guardTable } from '../../../src/core/kernel/tables/guard.ts'
+import { outermostPrefixes } from '../../../src/core/ip/prefix.ts'
+import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
+import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
   claimOf,
   defaultPool,
+  type NodeFixture,
   nodeOf,
   nodesInOrder,
   poolOf,
   prefixOf,
   recordOf,
-  type Specimen,
 } from '../specimens.ts'
-import { type Host, type HostOptions, Table } from './harness.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
-const [a] = nodesInOrder(1) as [Specimen]
+const [a] = nodesInOrder(1) as [NodeFixture]
 const far = nodeOf(300)
 const outer = addressOf('10.9.0.1')
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -38,20 +38,23 @@ const wordOf = (more: Partial<NodeRecord> = {}): Entry =>
     }),
   )
 
-function apart(entry: Entry = wordOf(), options: HostOptions = {}): { table: Table; host: Host } {
-  const table = new Table()
-  const host = table.running(a, { tunnel, ...options })
+function apart(
+  entry: Entry = wordOf(),
+  options: TestHostOptions = {},
+): { table: TestCluster; host: TestHost } {
+  const cluster = new TestCluster()
+  const host = cluster.running(a, { tunnel, ...options })
   host.receive(entry)
-  table.pass(2_000)
-  return { table, host }
+  cluster.pass(2_000)
+  return { table: cluster, host }
 }
 
-const routes = ({ kernel }: Host): string[] =>
+const routes = ({ kernel }: TestHost): string[] =>
   kernel.routes
     .filter(({ owned }) => owned)
-    .map((route) => routeText(route, (index) => (index === 2 ? 'eth0' : 'starling-x')))
+    .map((route) => formatIpRoute(route, (index) => (index === 2 ? 'eth0' : 'starling-x')))
 
-const guardOf = (host: Host) => host.kernel.firewall.guard
+const guardOf = (host: TestHost) => host.kernel.firewall.guard
 
 describe('a host behind a router', () => {
   it('has its route at once, and an older agent is not tested', () => {
@@ -74,7 +77,7 @@ describe('a host behind a router', () => {
       senders: [{ address: outer, prefix: prefixOf('172.16.20.0/22') }],
       hosts: [outer],
       sources,
-      inside: outermost([...sources, prefixOf('172.16.20.0/22')]),
+      inside: outermostPrefixes([...sources, prefixOf('172.16.20.0/22')]),
       gateways: sources.map(gatewayOf),
       device: 'starling-x',
       bridge: 'starling0',
@@ -88,13 +91,13 @@ describe('a host behind a router', () => {
   })
 
   it('is not reached if nothing can keep strangers out', () => {
-    const table = new Table()
-    const host = table.host(a, { tunnel })
+    const cluster = new TestCluster()
+    const host = cluster.host(a, { tunnel })
     host.firewallAnswers = { guard: { error: 'nft is not there' } }
     host.start()
-    table.pass(2_000)
+    cluster.pass(2_000)
     host.receive(wordOf())
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.equal(host.kernel.linkIndex('starling-x'), undefined)
     assert.equal(host.problems('firewall-failed').length, 1)
   })
@@ -111,22 +114,22 @@ describe('a host behind a router', () => {
   })
 
   it('is reached even if the kernel refused the first route', () => {
-    const table = new Table()
-    const host = table.running(a, { tunnel })
+    const cluster = new TestCluster()
+    const host = cluster.running(a, { tunnel })
     host.kernel.failWrites(1)
     host.receive(wordOf())
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
   })
 
   it('is reached by a host that gets no subnet', () => {
     const pools = [poolOf('172.16.20.0/23', 24)]
-    const table = new Table()
-    const host = table.running(a, { tunnel, pools })
+    const cluster = new TestCluster()
+    const host = cluster.running(a, { tunnel, pools })
     const rival = nodeOf(301)
     const record = recordOf(rival, { claims: [claimOf('172.16.21.0/24')], pools })
     host.receive(wordOf({ claims: [claimOf('172.16.20.0/24')], pools }), rival.seal(record))
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual(host.claims, [])
     assert.ok(routes(host).includes(`172.16.20.0/24 ${encap.replace(/ src [^ ]+$/, '')}`))
   })
@@ -135,13 +138,13 @@ describe('a host behind a router', () => {
     const { table, host } = apart()
     table.pass(5_000)
     const { writes } = host.kernel
-    const before = host.desired(guardTable).length
+    const before = host.desired(tunnelGuardTable).length
     host.restart()
     host.receive(wordOf())
     table.pass(20_000)
     assert.equal(host.kernel.writes, writes)
     // Nobody is locked out meanwhile either.
-    for (const guard of host.desired(guardTable).slice(before))
+    for (const guard of host.desired(tunnelGuardTable).slice(before))
       assert.equal(guard?.senders.length, 1)
   })
 
@@ -183,14 +186,14 @@ describe('a host behind a router', () => {
 
   for (const disk of ['hung', 'full'] as const) {
     it(`is reached, and the bridge repaired, while the disk is ${disk}`, () => {
-      const table = new Table()
-      const host = table.running(a, { tunnel })
-      table.pass(2_000)
+      const cluster = new TestCluster()
+      const host = cluster.running(a, { tunnel })
+      cluster.pass(2_000)
       host.disk = disk
       host.command({ type: 'announce', prefix: prefixOf('192.168.7.0/24') })
       host.kernel.removeLink('starling0')
       host.receive(wordOf())
-      table.pass(5_000)
+      cluster.pass(5_000)
       assert.deepEqual(routes(host), [`172.16.20.0/22 ${encap}`])
     })
   }
@@ -245,7 +248,7 @@ describe('a host behind a router', () => {
     { why: 'off', said: {}, options: { tunnel: undefined } },
   ] as const) {
     it(`is refused and reported if a tunnel is ${why}`, () => {
-      const { host } = apart(wordOf(said as Partial<NodeRecord>), options as HostOptions)
+      const { host } = apart(wordOf(said as Partial<NodeRecord>), options as TestHostOptions)
       const [problem] = host.problems('route-off-link')
       assert.equal(problem && 'lack' in problem && problem.lack, why)
       assert.deepEqual(routes(host), [])

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { Trust } from '../../../src/core/admission/trust.ts'
-import { Cluster } from '../../../src/core/claims/cluster.ts'
+import { TrustStore } from '../../../src/core/admission/trust.ts'
+import { ClusterState } from '../../../src/core/claims/cluster.ts'
 import type { CoreConfig } from '../../../src/core/config.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import { hostPrefix, type Prefix } from '../../../src/core/ip/prefix.ts'
@@ -18,10 +18,10 @@ import {
   addressOf,
   claimOf,
   configOf,
+  type NodeFixture,
   nodeOf,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
 
@@ -41,17 +41,23 @@ const config: CoreConfig = {
 /** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
 class Derived {
   readonly context = new Context(config, () => 0, 0, new Map())
-  readonly trust: Trust
+  readonly trust: TrustStore
   readonly records: RecordMap
-  readonly cluster: Cluster
+  readonly cluster: ClusterState
 
   constructor(credentials: readonly Uint8Array[] = [], records?: RecordMap) {
     const own = { entry: undefined, incarnation: 0, announced: [], gateways: [], credentials }
     const limits = { nodes: 4, remembered: 2, isOurs: (prefix: Prefix) => prefix.length === 22 }
-    this.trust = new Trust(config, own)
+    this.trust = new TrustStore(config, own)
     this.records =
       records ?? new RecordMap(tombstoneMs, limits, (change) => this.cluster.changed(change))
-    this.cluster = new Cluster(this.context, this.records, this.trust, new Peers(), () => false)
+    this.cluster = new ClusterState(
+      this.context,
+      this.records,
+      this.trust,
+      new Peers(),
+      () => false,
+    )
   }
 
   receive(entry: Entry): void {
@@ -67,9 +73,9 @@ class Derived {
     this.records.collect(this.context.now)
   }
 
-  revoke(node: Specimen, serial: number): void {
+  revoke(node: NodeFixture, serial: number): void {
     this.trust.learn(revocationOf(node, serial))
-    this.cluster.judge(this.trust.pins)
+    this.cluster.reevaluate(this.trust.pins)
     const { body } = this.records.get(node.id) ?? {}
     if (body && this.trust.refuses(body, 1, this.context.wallMs)) this.records.forget(node.id)
   }

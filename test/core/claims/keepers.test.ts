@@ -2,20 +2,25 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { Keepers } from '../../../src/core/claims/keepers.ts'
+import { KeptAddressIndex } from '../../../src/core/claims/keepers.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../specimens.ts'
 
-const [self, low, high, holder] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [self, low, high, holder] = nodesInOrder(4) as [
+  NodeFixture,
+  NodeFixture,
+  NodeFixture,
+  NodeFixture,
+]
 const subnet = prefixOf('172.16.0.0/22')
 const kept = prefixOf('172.16.0.5/32')
 const list = (...texts: string[]) => packAddresses(subnet, texts.map(addressOf))
@@ -23,7 +28,7 @@ const list = (...texts: string[]) => packAddresses(subnet, texts.map(addressOf))
 const isOurs = (prefix: Prefix) => prefix.length === 22
 
 const keeps = (...texts: string[]) => recordOf(self, { claims: [], kept: [list(...texts)] })
-const awards = (node: Specimen, ...texts: string[]) =>
+const awards = (node: NodeFixture, ...texts: string[]) =>
   recordOf(holder, {
     claims: [claimOf(subnet.text, { state: 'confirmed' })],
     awarded: [{ node: node.id, ...list(...texts) }],
@@ -31,14 +36,14 @@ const awards = (node: Specimen, ...texts: string[]) =>
 
 describe('the node that keeps an address', () => {
   it("is unknown without the holder's word, except to itself", () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     assert.equal(keepers.keeper(kept, holder.id, self.id), undefined)
     assert.equal(keepers.keeper(kept, holder.id, low.id), low.id)
   })
 
   it('is the one that the holder names, if that node keeps it', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, keeps('172.16.0.5', '172.16.0.6'))
     keepers.update(holder.id, awards(high, '172.16.0.5'))
@@ -50,7 +55,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is nobody if the holder has the address itself', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(holder, '172.16.0.5'))
     assert.equal(keepers.keeper(kept, holder.id, low.id), undefined)
@@ -58,13 +63,13 @@ describe('the node that keeps an address', () => {
   })
 
   it('is named by nobody but the holder', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, { ...keeps('172.16.0.5'), awarded: awards(low, '172.16.0.5').awarded })
     assert.equal(keepers.keeper(kept, holder.id, self.id), undefined)
   })
 
   it('is the lowest of those that keep it while nobody holds the subnet', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(high.id, keeps('172.16.0.5'))
     assert.equal(keepers.keeper(kept, undefined, self.id), high.id)
     keepers.update(low.id, keeps('172.16.0.5'))
@@ -72,7 +77,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is the lowest of them if the holder named none before its host was gone', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     for (const node of [low, high]) keepers.update(node.id, keeps('172.16.0.5'))
     assert.equal(keepers.keeper(kept, holder.id, self.id, true), low.id)
     keepers.update(holder.id, awards(high, '172.16.0.5'))
@@ -80,7 +85,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('changes with each entry, and silent nodes are forgotten', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     const texts = (touched: readonly { text: string }[]) => touched.map(({ text }) => text).sort()
     assert.deepEqual(texts(keepers.update(low.id, keeps('172.16.0.5'))), ['172.16.0.5'])
     assert.deepEqual(texts(keepers.update(low.id, keeps('172.16.0.6'))), [
@@ -95,7 +100,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is the one that the last holder named, after that has ended and while nobody holds the subnet', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(high.id, keeps('172.16.0.5'))
     const published = awards(high, '172.16.0.5')
@@ -106,7 +111,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('is nobody if the address is in no subnet of ours, or its node does not claim it', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     const wide = packAddresses(prefixOf('172.16.0.0/12'), [addressOf('172.16.0.5')])
     keepers.update(low.id, recordOf(low, { claims: [], kept: [wide] }))
     assert.equal(keepers.keeper(kept, undefined, self.id), undefined)
@@ -117,9 +122,12 @@ describe('the node that keeps an address', () => {
 
   it('depends on the entries alone, in any order', () => {
     const nodes = nodesInOrder(300)
-    const words = nodes.map((node, at): [Specimen, string] => [node, `172.16.0.${2 + (at % 200)}`])
+    const words = nodes.map((node, at): [NodeFixture, string] => [
+      node,
+      `172.16.0.${2 + (at % 200)}`,
+    ])
     const results = [words, words.toReversed()].map((order) => {
-      const keepers = new Keepers(isOurs)
+      const keepers = new KeptAddressIndex(isOurs)
       for (const [node, text] of order) keepers.update(node.id, keeps(text))
       return [...keepers.keptIn(subnet)]
         .map(({ node, address }) => `${node} ${address.text}`)
@@ -130,7 +138,7 @@ describe('the node that keeps an address', () => {
   })
 
   it('changes nothing when a node repeats itself', () => {
-    const keepers = new Keepers(isOurs)
+    const keepers = new KeptAddressIndex(isOurs)
     keepers.update(low.id, keeps('172.16.0.5'))
     keepers.update(holder.id, awards(low, '172.16.0.5'))
     assert.deepEqual(keepers.update(low.id, keeps('172.16.0.5')), [])

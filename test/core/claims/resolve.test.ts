@@ -5,18 +5,18 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
+  type ClaimRankingRules,
+  type ClaimStanding,
+  compareClaims,
   type OwnedClaim,
-  Ownership,
-  precedence,
-  type Rules,
-  resolve,
-  type Standing,
-  type Step,
+  type PrecedenceRule,
+  PrefixOwnership,
+  resolveClaims,
 } from '../../../src/core/claims/ownership.ts'
 import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { Claim, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { anyClaim, crowdedSubnet } from '../arbitraries.ts'
+import { anyClaim, anyOverlappingSubnet } from '../arbitraries.ts'
 import { claimOf, defaultPool, nodesInOrder, prefixOf } from '../specimens.ts'
 
 const nodes = nodesInOrder(8).map(({ id }) => id)
@@ -29,7 +29,7 @@ const claims: fc.Arbitrary<OwnedClaim[]> = fc.uniqueArray(
 )
 
 const fences = fc.uniqueArray(
-  fc.record({ prefix: crowdedSubnet, fence: fc.integer({ min: 1, max: 3 }) }),
+  fc.record({ prefix: anyOverlappingSubnet, fence: fc.integer({ min: 1, max: 3 }) }),
   { maxLength: 5, selector: ({ prefix }) => prefix.text },
 )
 
@@ -39,7 +39,7 @@ const fenceOf =
     Math.max(0, ...raised.filter((item) => overlaps(item.prefix, prefix)).map((x) => x.fence))
 
 /** All claims belong to one pool, and nobody has observed anything. */
-const plain: Rules = {
+const plain: ClaimRankingRules = {
   fenceOf: () => 0,
   isOurs: () => true,
   isPinned: () => false,
@@ -47,7 +47,7 @@ const plain: Rules = {
   support: () => 0,
 }
 
-const rulesOf = (raised: readonly { prefix: Prefix; fence: number }[]): Rules => ({
+const rulesOf = (raised: readonly { prefix: Prefix; fence: number }[]): ClaimRankingRules => ({
   ...plain,
   fenceOf: fenceOf(raised),
 })
@@ -55,7 +55,7 @@ const rulesOf = (raised: readonly { prefix: Prefix; fence: number }[]): Rules =>
 /** A time from a clock that is set. */
 const at = (ms: number): number => 1_700_000_000_000 + ms
 
-const textOf = ({ origin, claim, standing }: Standing) =>
+const textOf = ({ origin, claim, standing }: ClaimStanding) =>
   `${origin} ${claim.prefix.text} ${claim.fence} ${claim.state} ${standing}`
 
 describe('the winners among overlapping claims', () => {
@@ -68,7 +68,10 @@ describe('the winners among overlapping claims', () => {
     )
     fc.assert(
       fc.property(shuffled, fences, ([all, disordered], raised) => {
-        assert.deepEqual(resolve(disordered, rulesOf(raised)), resolve(all, rulesOf(raised)))
+        assert.deepEqual(
+          resolveClaims(disordered, rulesOf(raised)),
+          resolveClaims(all, rulesOf(raised)),
+        )
       }),
     )
   })
@@ -76,7 +79,7 @@ describe('the winners among overlapping claims', () => {
   it('never overlap, and every claim that does not win yields to a winner or is fenced', () => {
     fc.assert(
       fc.property(claims, fences, (all, raised) => {
-        const standings = resolve(all, rulesOf(raised))
+        const standings = resolveClaims(all, rulesOf(raised))
         assert.equal(standings.length, all.length)
         const winners = standings.filter(({ standing }) => standing === 'winner')
         for (const { claim, origin, standing } of standings) {
@@ -94,17 +97,17 @@ describe('the winners among overlapping claims', () => {
 
   it('do not depend on claims that they do not overlap', () => {
     fc.assert(
-      fc.property(claims, crowdedSubnet, (all, within) => {
+      fc.property(claims, anyOverlappingSubnet, (all, within) => {
         const near = all.filter(({ claim }) => overlaps(claim.prefix, within))
         const isolated = near.filter(({ claim }) =>
           all.every((other) => near.includes(other) || !overlaps(other.claim.prefix, claim.prefix)),
         )
         const closed = isolated.length === near.length
         if (!closed) return
-        const inAll = resolve(all, rulesOf([])).filter(({ claim }) =>
+        const inAll = resolveClaims(all, rulesOf([])).filter(({ claim }) =>
           overlaps(claim.prefix, within),
         )
-        assert.deepEqual(inAll, resolve(near, rulesOf([])))
+        assert.deepEqual(inAll, resolveClaims(near, rulesOf([])))
       }),
     )
   })
@@ -117,7 +120,7 @@ describe('the order of precedence', () => {
         fc.record({ origin: node, claim: anyClaim }),
         fc.record({ origin: node, claim: anyClaim }),
         (a, b) => {
-          assert.equal(Math.sign(precedence(a, b)) + Math.sign(precedence(b, a)), 0)
+          assert.equal(Math.sign(compareClaims(a, b)) + Math.sign(compareClaims(b, a)), 0)
         },
       ),
     )
@@ -125,7 +128,7 @@ describe('the order of precedence', () => {
 
   const low = nodes[0] as NodeId
   const high = nodes[7] as NodeId
-  const pairs: readonly [string, Partial<Claim>, Partial<Claim>, Step][] = [
+  const pairs: readonly [string, Partial<Claim>, Partial<Claim>, PrecedenceRule][] = [
     [
       'confirmed before tentative',
       { confirmedAtMs: at(9) },
@@ -154,7 +157,7 @@ describe('the order of precedence', () => {
   ]
   for (const [rule, winner, loser, step] of pairs) {
     it(`has ${rule}`, () => {
-      const standings = resolve(
+      const standings = resolveClaims(
         [
           { origin: low, claim: claimOf('172.16.0.0/22', loser) },
           { origin: high, claim: claimOf('172.16.0.0/22', winner) },
@@ -173,7 +176,10 @@ describe('the order of precedence', () => {
 
   it('accepts a claim below the fence if there is no other: a fence alone removes nobody', () => {
     const lone = [{ origin: low, claim: claimOf('172.16.0.0/22') }]
-    const [standing] = resolve(lone, rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 9 }]))
+    const [standing] = resolveClaims(
+      lone,
+      rulesOf([{ prefix: prefixOf('172.16.0.0/22'), fence: 9 }]),
+    )
     assert.equal(standing?.standing, 'winner')
   })
 
@@ -189,9 +195,12 @@ describe('the order of precedence', () => {
       isHeld: ({ origin }: { origin: NodeId }) => origin === held,
       support: ({ origin }: { origin: NodeId }) => (origin === witnessed ? 1 : 0),
     }
-    const standings = resolve(claims, { ...rules, isPinned: ({ origin }) => origin === pinned })
+    const standings = resolveClaims(claims, {
+      ...rules,
+      isPinned: ({ origin }) => origin === pinned,
+    })
     const lostBy = (...among: (NodeId | undefined)[]) =>
-      resolve(
+      resolveClaims(
         claims.filter(({ origin }) => among.includes(origin)),
         rules,
       )[1]?.lostBy
@@ -208,7 +217,7 @@ describe('the order of precedence', () => {
   })
 
   it('puts claims from another pool after all from ours', () => {
-    const standings = resolve(
+    const standings = resolveClaims(
       [
         { origin: low, claim: claimOf('128.0.0.0/1', { used: true, confirmedAtMs: 1 }) },
         { origin: high, claim: claimOf('172.16.0.0/22', { state: 'tentative' }) },
@@ -226,7 +235,7 @@ describe('the order of precedence', () => {
 
   it('puts the lower id last', () => {
     const claim = claimOf('172.16.0.0/22')
-    const [winner, loser] = resolve(
+    const [winner, loser] = resolveClaims(
       [
         { origin: high, claim },
         { origin: low, claim },
@@ -238,7 +247,7 @@ describe('the order of precedence', () => {
   })
 
   it('puts a claim below the fence after all others', () => {
-    const standings = resolve(
+    const standings = resolveClaims(
       [
         { origin: low, claim: claimOf('172.16.0.0/22', { used: true, confirmedAtMs: 1 }) },
         { origin: high, claim: claimOf('172.16.0.0/22', { state: 'tentative', fence: 1 }) },
@@ -269,7 +278,7 @@ describe('ownership', () => {
       weight: 1,
       arbitrary: fc.record({
         type: fc.constant('fence' as const),
-        prefix: crowdedSubnet,
+        prefix: anyOverlappingSubnet,
         fence: fc.integer({ min: 1, max: 4 }),
       }),
     },
@@ -279,18 +288,18 @@ describe('ownership', () => {
     fc.assert(
       fc.property(
         fc.array(change, { maxLength: 40 }),
-        fc.array(crowdedSubnet),
+        fc.array(anyOverlappingSubnet),
         (changes, asked) => {
           const raised = new Map<string, { prefix: Prefix; fence: number }>()
           const held = new Map<NodeId, readonly Claim[]>()
           // All other lengths belong to another pool.
-          const rules: Rules = {
+          const rules: ClaimRankingRules = {
             ...plain,
             // A fence affects only the prefix that it names.
             fenceOf: ({ text }) => raised.get(text)?.fence ?? 0,
             isOurs: ({ length }) => length === 22,
           }
-          const ownership = new Ownership(rules)
+          const ownership = new PrefixOwnership(rules)
           const known = new Map<string, string[]>()
           for (const made of changes) {
             let touched: Map<string, Prefix>
@@ -300,12 +309,12 @@ describe('ownership', () => {
               touched = ownership.update(made.origin, { before, after: made.claims })
             } else {
               raised.set(made.prefix.text, made)
-              touched = ownership.judge([made.prefix])
+              touched = ownership.reevaluate([made.prefix])
             }
             const all = [...held].flatMap(([origin, own]) =>
               own.map((claim) => ({ origin, claim })),
             )
-            const standings = resolve(all, rules)
+            const standings = resolveClaims(all, rules)
             // Everything that was not reported as changed must be as before.
             const current = byPrefix(standings)
             for (const text of new Set([...known.keys(), ...current.keys()])) {
@@ -323,7 +332,7 @@ describe('ownership', () => {
     )
   })
 
-  function byPrefix(standings: readonly Standing[]): Map<string, string[]> {
+  function byPrefix(standings: readonly ClaimStanding[]): Map<string, string[]> {
     const lines = new Map<string, string[]>()
     for (const standing of standings) {
       const { text } = standing.claim.prefix
@@ -333,8 +342,8 @@ describe('ownership', () => {
   }
 
   function assertAnswers(
-    ownership: Ownership,
-    standings: readonly Standing[],
+    ownership: PrefixOwnership,
+    standings: readonly ClaimStanding[],
     asked: readonly Prefix[],
   ): void {
     const winners = standings.filter(({ standing }) => standing === 'winner')

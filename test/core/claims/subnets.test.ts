@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
+  computeExclusions,
   excludedShare,
-  exclusionsOf,
   exclusionTrie,
-  freeSubnet,
+  findFreeSubnet,
   poolUsage,
-  rankAmong,
+  rankAmongLosers,
   respectedExclusions,
 } from '../../../src/core/claims/subnets.ts'
 import { type Pool, subnetAt, subnetCount } from '../../../src/core/ip/pool.ts'
@@ -31,36 +31,36 @@ function occupiedBy(taken: readonly Prefix[]) {
 
 describe('the free subnet', () => {
   it('is the lowest one', () => {
-    assert.equal(freeSubnet(defaultPool, 0, occupied())?.text, '172.16.0.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 0, occupied())?.text, '172.16.0.0/22')
     const taken = occupied('172.16.0.0/22', '172.16.4.0/22', '172.16.12.0/22')
-    assert.equal(freeSubnet(defaultPool, 0, taken)?.text, '172.16.8.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 0, taken)?.text, '172.16.8.0/22')
   })
 
   it('of the k-th loser is the k-th', () => {
     const taken = occupied('172.16.0.0/22', '172.16.8.0/22')
-    assert.equal(freeSubnet(defaultPool, 1, taken)?.text, '172.16.12.0/22')
-    assert.equal(freeSubnet(defaultPool, 2, taken)?.text, '172.16.16.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 1, taken)?.text, '172.16.12.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 2, taken)?.text, '172.16.16.0/22')
   })
 
   it('comes after a holder that is broader than a subnet', () => {
-    assert.equal(freeSubnet(defaultPool, 0, occupied('172.16.0.0/16'))?.text, '172.17.0.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 0, occupied('172.16.0.0/16'))?.text, '172.17.0.0/22')
   })
 
   it('does not share an address with a holder that is narrower than a subnet', () => {
-    assert.equal(freeSubnet(defaultPool, 0, occupied('172.16.3.5/32'))?.text, '172.16.4.0/22')
+    assert.equal(findFreeSubnet(defaultPool, 0, occupied('172.16.3.5/32'))?.text, '172.16.4.0/22')
   })
 
   it('does not exist in a full pool', () => {
     const pool = poolOf('10.0.0.0/23', 24)
-    assert.equal(freeSubnet(pool, 0, occupied('10.0.0.0/24', '10.0.1.0/24')), undefined)
-    assert.equal(freeSubnet(pool, 0, occupied('10.0.0.0/8')), undefined)
-    assert.equal(freeSubnet(pool, 1, occupied('10.0.0.0/24')), undefined)
+    assert.equal(findFreeSubnet(pool, 0, occupied('10.0.0.0/24', '10.0.1.0/24')), undefined)
+    assert.equal(findFreeSubnet(pool, 0, occupied('10.0.0.0/8')), undefined)
+    assert.equal(findFreeSubnet(pool, 1, occupied('10.0.0.0/24')), undefined)
   })
 
   it('of a vast IPv6 pool is found without walking through it', () => {
     const pool = poolOf('fd00::/8', 64)
-    assert.equal(freeSubnet(pool, 0, occupied('fd00::/9'))?.text, 'fd80::/64')
-    assert.equal(freeSubnet(pool, 0, occupied('fd00::/8')), undefined)
+    assert.equal(findFreeSubnet(pool, 0, occupied('fd00::/9'))?.text, 'fd80::/64')
+    assert.equal(findFreeSubnet(pool, 0, occupied('fd00::/8')), undefined)
   })
 
   it('equals the result of a search through every subnet', () => {
@@ -75,7 +75,7 @@ describe('the free subnet', () => {
           const subnet = subnetAt(pool, index)
           if (!taken.some((other) => overlaps(other, subnet))) free.push(subnet)
         }
-        assert.deepEqual(freeSubnet(pool, rank, occupiedBy(taken)), free[rank])
+        assert.deepEqual(findFreeSubnet(pool, rank, occupiedBy(taken)), free[rank])
       }),
       { numRuns: 300 },
     )
@@ -84,7 +84,9 @@ describe('the free subnet', () => {
   it('differs for each of many losers', () => {
     const losers = nodesInOrder(40).map(({ id }) => id)
     const taken = occupied('172.16.0.0/22', '172.16.12.0/22')
-    const chosen = losers.map((self) => freeSubnet(defaultPool, rankAmong(losers, self), taken))
+    const chosen = losers.map((self) =>
+      findFreeSubnet(defaultPool, rankAmongLosers(losers, self), taken),
+    )
     assert.equal(new Set(chosen.map((subnet) => subnet?.text)).size, losers.length)
   })
 })
@@ -93,16 +95,16 @@ describe('the rank of a node', () => {
   const [first, second, newcomer] = nodesInOrder(3).map(({ id }) => id) as [never, never, never]
 
   it('is its place among the losers, and after them all for a newcomer', () => {
-    assert.equal(rankAmong([], newcomer), 0)
-    assert.equal(rankAmong([first, second], first), 0)
-    assert.equal(rankAmong([first, second], second), 1)
-    assert.equal(rankAmong([first, second], newcomer), 2)
+    assert.equal(rankAmongLosers([], newcomer), 0)
+    assert.equal(rankAmongLosers([first, second], first), 0)
+    assert.equal(rankAmongLosers([first, second], second), 1)
+    assert.equal(rankAmongLosers([first, second], newcomer), 2)
   })
 })
 
 describe('the list of networks that a host excludes', () => {
   const textsOf = (locals: readonly string[], pool: Pool = defaultPool, held: string[] = []) =>
-    exclusionsOf(pool, locals.map(prefixOf), held.map(prefixOf)).map(({ text }) => text)
+    computeExclusions(pool, locals.map(prefixOf), held.map(prefixOf)).map(({ text }) => text)
 
   it('is exactly 172.17.0.0/16 on a host with docker0', () => {
     assert.deepEqual(textsOf(['172.17.0.0/16', '172.17.0.1/32']), ['172.17.0.0/16'])
@@ -133,7 +135,7 @@ describe('the list of networks that a host excludes', () => {
       .map(([index, length]) => prefix(4, pool.prefix.first + BigInt(index) * 64n, length))
     fc.assert(
       fc.property(fc.array(local, { maxLength: 12 }), (locals) => {
-        const exclusions = exclusionsOf(pool, locals, [])
+        const exclusions = computeExclusions(pool, locals, [])
         for (const [index, exclusion] of exclusions.entries()) {
           assert.ok(contains(pool.prefix, exclusion))
           assert.ok(exclusion.length <= pool.subnetLength)
@@ -157,7 +159,7 @@ describe('the list of networks that a host excludes', () => {
             inside.some((at) => overlaps(at, subnet)),
           )
         }
-        assert.deepEqual(exclusionsOf(pool, [...locals].reverse(), []), exclusions)
+        assert.deepEqual(computeExclusions(pool, [...locals].reverse(), []), exclusions)
       }),
       { numRuns: 300 },
     )

@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { causesOf, follows } from '../../../src/core/codes/causes.ts'
+import { findProblemCauses, problemCauseRules } from '../../../src/core/codes/causes.ts'
 import type { Problem, ProblemCode } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 
 const [h1, h2] = ['h1', 'h2'] as unknown as [NodeId, NodeId]
 const addressesOf = (node: NodeId) => (node === h1 ? ['/ip4/10.0.1.71/tcp/7871'] : [])
-const causes = (...problems: Problem[]) => causesOf(problems, addressesOf)
+const causes = (...problems: Problem[]) => findProblemCauses(problems, addressesOf)
 
 const uplink: Problem = { code: 'uplink-missing', lack: { type: 'none' } }
 const down = (node: NodeId, name: string): Problem => ({
@@ -68,10 +68,10 @@ describe('the causes of problems', () => {
   it('never form a circle', () => {
     const reached = (code: ProblemCode, seen: readonly ProblemCode[]): void => {
       assert.ok(!seen.includes(code), [...seen, code].join(' -> '))
-      for (const { from, to } of follows) {
+      for (const { from, to } of problemCauseRules) {
         if (from === code) for (const next of to) reached(next, [...seen, code])
       }
     }
-    for (const { from } of follows) reached(from, [])
+    for (const { from } of problemCauseRules) reached(from, [])
   })
 })

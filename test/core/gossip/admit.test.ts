@@ -2,23 +2,34 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { admit } from '../../../src/core/gossip/receiver.ts'
+import { admitEntry } from '../../../src/core/gossip/receiver.ts'
 import {
-  type Body,
   type Entry,
+  type EntryBody,
   type NodeRecord,
   versionLimits,
 } from '../../../src/core/records/record.ts'
-import { claimOf, cluster, nodeOf, poolOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import {
+  claimOf,
+  nodeOf,
+  poolOf,
+  prefixOf,
+  recordOf,
+  testClusterName,
+  tombstoneOf,
+} from '../specimens.ts'
 
 const node = nodeOf(1)
 const author = nodeOf(2)
 const record = recordOf(node, { claims: [claimOf('172.16.4.0/22', { fence: 2 })] })
 
-function judge(body: Body, more: { known?: Body; alive?: boolean; isFull?: boolean } = {}) {
+function judge(
+  body: EntryBody,
+  more: { known?: EntryBody; alive?: boolean; isFull?: boolean } = {},
+) {
   const known: Entry | undefined = more.known && node.seal(more.known)
-  const admission = admit(author.seal(body), {
-    cluster,
+  const admission = admitEntry(author.seal(body), {
+    cluster: testClusterName,
     known,
     hasRoom: () => more.isFull !== true,
     isAlive: () => more.alive === true,

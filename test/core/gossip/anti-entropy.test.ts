@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   answerBuckets,
-  answerProbe,
+  answerDigestProbe,
+  answerEntryRequest,
   answerSummary,
-  answerWant,
-  probe,
+  digestProbeMessage,
 } from '../../../src/core/gossip/anti-entropy.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
-import { type Carried, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
+import { type EntryWithTtl, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
@@ -20,7 +20,7 @@ import { claimOf, nodeOf, recordOf, tombstoneOf } from '../specimens.ts'
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
 
-const carried = (entry: Entry): Carried => ({
+const carried = (entry: Entry): EntryWithTtl => ({
   entry,
   remainMs: entry.body.kind === 'record' ? never : tombstoneMs,
 })
@@ -44,7 +44,7 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
   const send = (from: RecordMap, to: RecordMap, messages: readonly SyncMessage[]) => {
     for (const message of messages) pending.push({ to, from, message })
   }
-  send(a, b, [probe(a)])
+  send(a, b, [digestProbeMessage(a)])
   for (let item = pending.shift(); item; item = pending.shift()) {
     const packed = encodeMessage(item.message)
     const decoded = decodeMessage(packed)
@@ -60,7 +60,7 @@ function compare(a: RecordMap, b: RecordMap): Exchange {
 function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
   switch (message.type) {
     case 'probe':
-      return [answerProbe(set, message.root)]
+      return [answerDigestProbe(set, message.root)]
     case 'match':
     case 'welcome':
     case 'agreed':
@@ -71,7 +71,7 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
       return answerSummary(set, message, 0)
     case 'delta':
       for (const item of message.carried) set.merge(item, 0)
-      return message.want.length > 0 ? answerWant(set, message, 0) : []
+      return message.want.length > 0 ? answerEntryRequest(set, message, 0) : []
     case 'clock':
     case 'trust':
     case 'papers':

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { Clocks } from '../../../src/core/gossip/clocks.ts'
-import { Table } from '../agent/harness.ts'
+import { PeerClocks } from '../../../src/core/gossip/clocks.ts'
+import { TestCluster } from '../agent/harness.ts'
 import { nodeOf, recordOf } from '../specimens.ts'
 
 const year = 31_536_000_000
 
-function clocksOf(...ahead: number[]): Clocks {
-  const clocks = new Clocks()
+function clocksOf(...ahead: number[]): PeerClocks {
+  const clocks = new PeerClocks()
   for (const [index, each] of ahead.entries()) {
     const { id } = nodeOf(index)
     // This is the answer to a question.
@@ -18,7 +18,7 @@ function clocksOf(...ahead: number[]): Clocks {
   return clocks
 }
 
-const odd = (clocks: Clocks, count: number): number[] =>
+const odd = (clocks: PeerClocks, count: number): number[] =>
   Array.from({ length: count }, (_, index) => clocks.aheadMs(nodeOf(index).id))
 
 describe('clocks', () => {
@@ -46,7 +46,7 @@ describe('clocks', () => {
   })
 
   it('are right if a first message was late, and nobody is suspected meanwhile', () => {
-    const clocks = new Clocks()
+    const clocks = new PeerClocks()
     const { id } = nodeOf(0)
     assert.equal(clocks.read(id, -6_000, 0), true)
     assert.deepEqual([clocks.aheadMs(id), clocks.ownAheadMs], [0, 0])
@@ -63,8 +63,8 @@ describe('clocks', () => {
   })
 
   it('of two that heard each other late are compared once more, and both are content', () => {
-    const one = new Clocks()
-    const other = new Clocks()
+    const one = new PeerClocks()
+    const other = new PeerClocks()
     const { id } = nodeOf(0)
     assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
     assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
@@ -81,17 +81,17 @@ describe('clocks', () => {
 it('a host asks again for a clock that seems behind, because two messages may have been late', () => {
   const a = nodeOf(0)
   const b = nodeOf(1)
-  const table = new Table()
-  const host = table.running(a)
+  const cluster = new TestCluster()
+  const host = cluster.running(a)
   const receiveClock = (lateMs: number) => {
-    const wallMs = 1_700_000_000_000 + table.now - lateMs
+    const wallMs = 1_700_000_000_000 + cluster.now - lateMs
     host.push({ type: 'sync-received', peer: b.id, message: { type: 'clock', wallMs } })
-    table.settle()
+    cluster.settle()
   }
   const questionsIn = (ms: number) => {
     const sent = () => host.of('send').filter(({ message }) => message.type === 'clock').length
     const before = sent()
-    table.pass(ms)
+    cluster.pass(ms)
     return sent() - before
   }
   host
@@ -112,7 +112,7 @@ it('a late reading is checked again if it causes a report, although it is within
     [-4_950, 100, 100, 100],
     [-4_950, -4_950, -4_950, 100],
   ]) {
-    const clocks = new Clocks()
+    const clocks = new PeerClocks()
     for (const [at, id] of ids.entries()) clocks.read(id, readings[at] ?? 0, 0)
     assert.ok(ids.some((id) => clocks.aheadMs(id) !== 0))
     assert.deepEqual(

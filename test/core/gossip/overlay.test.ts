@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { neighbours } from '../../../src/core/gossip/overlay.ts'
+import { selectOverlayNeighbours } from '../../../src/core/gossip/overlay.ts'
 import { fullMeshMax } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../specimens.ts'
@@ -12,7 +12,7 @@ const idsOf = (count: number): NodeId[] => nodesInOrder(count).map(({ id }) => i
 type Graph = ReadonlyMap<NodeId, ReadonlySet<NodeId>>
 
 const graphOf = (members: readonly NodeId[]): Graph =>
-  new Map(members.map((self) => [self, new Set(neighbours(self, members))]))
+  new Map(members.map((self) => [self, new Set(selectOverlayNeighbours(self, members))]))
 
 /** Returns the number of steps from the first member to each one that can be reached. */
 function distances(graph: Graph): Map<NodeId, number> {
@@ -34,7 +34,7 @@ describe('the overlay', () => {
       const members = idsOf(count)
       for (const self of members) {
         assert.deepEqual(
-          neighbours(self, members),
+          selectOverlayNeighbours(self, members),
           members.filter((id) => id !== self),
         )
       }
@@ -69,9 +69,12 @@ describe('the overlay', () => {
     const members = idsOf(100)
     const [self] = members
     assert.ok(self)
-    const expected = neighbours(self, members)
-    assert.deepEqual(neighbours(self, [...members].reverse()), expected)
-    assert.deepEqual(neighbours(self, [...members.slice(1), ...members.slice(1)]), expected)
+    const expected = selectOverlayNeighbours(self, members)
+    assert.deepEqual(selectOverlayNeighbours(self, [...members].reverse()), expected)
+    assert.deepEqual(
+      selectOverlayNeighbours(self, [...members.slice(1), ...members.slice(1)]),
+      expected,
+    )
   })
 
   it('moves few connections when one of 1000 nodes joins or leaves', () => {

@@ -5,11 +5,11 @@ import { describe, it } from 'node:test'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import {
   FibView,
-  keyText,
   type ReconcileOptions,
-  reconcileKey,
-  sameTarget,
-  type Wanted,
+  reconcileRoute,
+  routeKeyString,
+  sameRouteTarget,
+  type WantedRoute,
 } from '../../../src/core/kernel/kernel-routes.ts'
 import type {
   KernelRoute,
@@ -46,25 +46,25 @@ const anyTarget = fc.oneof(
   }),
 )
 
-const rib: fc.Arbitrary<Wanted[]> = fc.uniqueArray(
+const rib: fc.Arbitrary<WantedRoute[]> = fc.uniqueArray(
   fc.tuple(key, ourTarget).map(([at, target]) => ({ ...at, target })),
-  { maxLength: 12, selector: keyText },
+  { maxLength: 12, selector: routeKeyString },
 )
 
 /** A kernel has one route per key. */
 const fib: fc.Arbitrary<KernelRoute[]> = fc.uniqueArray(
   fc.tuple(key, anyTarget, fc.boolean()).map(([at, target, owned]) => ({ ...at, target, owned })),
-  { maxLength: 12, selector: keyText },
+  { maxLength: 12, selector: routeKeyString },
 )
 
 function reconcile(
-  rib: readonly Wanted[],
+  rib: readonly WantedRoute[],
   view: FibView,
   options: ReconcileOptions,
 ): RouteChange[] {
-  const wanted = new Map(rib.map((route) => [keyText(route), route]))
-  const keys = new Map([...rib, ...view.allOwned()].map((route) => [keyText(route), route]))
-  return [...keys].flatMap(([text, at]) => reconcileKey(at, wanted.get(text), view, options))
+  const wanted = new Map(rib.map((route) => [routeKeyString(route), route]))
+  const keys = new Map([...rib, ...view.allOwned()].map((route) => [routeKeyString(route), route]))
+  return [...keys].flatMap(([text, at]) => reconcileRoute(at, wanted.get(text), view, options))
 }
 
 /** Refuses what a kernel refuses. Here, a refusal means a needless change. */
@@ -72,12 +72,12 @@ class ModelKernel {
   readonly routes: Map<string, KernelRoute>
 
   constructor(routes: readonly KernelRoute[]) {
-    this.routes = new Map(routes.map((route) => [keyText(route), route]))
+    this.routes = new Map(routes.map((route) => [routeKeyString(route), route]))
   }
 
   apply(changes: readonly RouteChange[]): void {
     for (const change of changes) {
-      const text = keyText(change.key)
+      const text = routeKeyString(change.key)
       const found = this.routes.get(text)
       if (change.type === 'remove') {
         assert.ok(found?.owned, `removed ${text}, which is not ours`)
@@ -101,8 +101,8 @@ const linesOf = (routes: Iterable<RouteKey & { target: RouteTarget }>) =>
   [...routes]
     .map(({ target, ...at }) =>
       target.type === 'via'
-        ? `${keyText(at)} via ${target.nextHop.text} ${target.ifindex}`
-        : `${keyText(at)} ${target.type}`,
+        ? `${routeKeyString(at)} via ${target.nextHop.text} ${target.ifindex}`
+        : `${routeKeyString(at)} ${target.type}`,
     )
     .sort()
 
@@ -112,10 +112,10 @@ describe('reconciling', () => {
       fc.property(rib, fib, (wanted, routes) => {
         const kernel = new ModelKernel(routes)
         kernel.apply(reconcile(wanted, kernel.view, allowed))
-        const aliens = new Set(routes.filter(({ owned }) => !owned).map(keyText))
+        const aliens = new Set(routes.filter(({ owned }) => !owned).map(routeKeyString))
         assert.deepEqual(
           linesOf([...kernel.routes.values()].filter(({ owned }) => owned)),
-          linesOf(wanted.filter((route) => !aliens.has(keyText(route)))),
+          linesOf(wanted.filter((route) => !aliens.has(routeKeyString(route)))),
         )
       }),
     )
@@ -127,7 +127,7 @@ describe('reconciling', () => {
         const kernel = new ModelKernel(routes)
         kernel.apply(reconcile(wanted, kernel.view, allowed))
         for (const alien of routes.filter(({ owned }) => !owned)) {
-          assert.equal(kernel.routes.get(keyText(alien)), alien)
+          assert.equal(kernel.routes.get(routeKeyString(alien)), alien)
         }
       }),
     )
@@ -146,13 +146,13 @@ describe('reconciling', () => {
   it('makes no unnecessary changes', () => {
     fc.assert(
       fc.property(rib, fib, (wanted, routes) => {
-        const wants = new Map(wanted.map((route) => [keyText(route), route]))
-        const has = new Map(routes.map((route) => [keyText(route), route]))
+        const wants = new Map(wanted.map((route) => [routeKeyString(route), route]))
+        const has = new Map(routes.map((route) => [routeKeyString(route), route]))
         let fewest = 0
         for (const text of new Set([...wants.keys(), ...has.keys()])) {
           const want = wants.get(text)
           const have = has.get(text)
-          const isRight = want && have?.owned && sameTarget(have.target, want.target)
+          const isRight = want && have?.owned && sameRouteTarget(have.target, want.target)
           if (isRight || (have && !have.owned)) continue
           fewest += (have ? 1 : 0) + (want ? 1 : 0)
         }
@@ -168,8 +168,8 @@ describe('reconciling', () => {
         const changes = reconcile(wanted, kernel.view, held)
         assert.ok(changes.every(({ type }) => type === 'add'))
         kernel.apply(changes)
-        for (const route of routes) assert.equal(kernel.routes.get(keyText(route)), route)
-        for (const route of wanted) assert.ok(kernel.routes.has(keyText(route)))
+        for (const route of routes) assert.equal(kernel.routes.get(routeKeyString(route)), route)
+        for (const route of wanted) assert.ok(kernel.routes.has(routeKeyString(route)))
       }),
     )
   })

@@ -2,20 +2,20 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type RoutePolicy, select } from '../../../src/core/host/rib.ts'
+import { type RoutePolicy, selectRoute } from '../../../src/core/host/rib.ts'
 import type { NodeRecord } from '../../../src/core/records/record.ts'
 import {
   addressOf,
   claimOf,
   defaultPool,
+  type NodeFixture,
   nodesInOrder,
   poolOf,
   prefixOf,
   recordOf,
-  type Specimen,
 } from '../specimens.ts'
 
-const [self, low, high] = nodesInOrder(3) as [Specimen, Specimen, Specimen]
+const [self, low, high] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 
 const openPolicy: RoutePolicy = {
   self: self.id,
@@ -32,12 +32,12 @@ const openPolicy: RoutePolicy = {
 
 interface Situation {
   /** The holder of an overlapping subnet. */
-  readonly held?: { by: Specimen; prefix: string }
+  readonly held?: { by: NodeFixture; prefix: string }
   /** A prefix that contains it, and the node that announces that prefix. */
-  readonly within?: { prefix: string; by: Specimen }
-  readonly claim?: { of: Specimen; state?: 'tentative' | 'confirmed' }
-  readonly announcers?: readonly Specimen[]
-  readonly keeper?: Specimen
+  readonly within?: { prefix: string; by: NodeFixture }
+  readonly claim?: { of: NodeFixture; state?: 'tentative' | 'confirmed' }
+  readonly announcers?: readonly NodeFixture[]
+  readonly keeper?: NodeFixture
   readonly policy?: Partial<RoutePolicy>
   readonly record?: Partial<NodeRecord>
 }
@@ -51,7 +51,7 @@ function selected(text: string, situation: Situation) {
     standing: 'winner' as const,
   }
   const broader = within ? [{ prefix: prefixOf(within.prefix), nodes: [within.by.id] }] : []
-  return select(
+  return selectRoute(
     {
       prefix,
       winner: claim && {

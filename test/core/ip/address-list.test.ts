@@ -6,7 +6,7 @@ import { address } from '../../../src/core/ip/address.ts'
 import {
   type AddressList,
   addressesIn,
-  isWellFormed,
+  isAddressListWellFormed,
   packAddresses,
 } from '../../../src/core/ip/address-list.ts'
 import { fc } from '../../seed.ts'
@@ -29,7 +29,7 @@ describe('a list of addresses', () => {
     fc.assert(
       fc.property(prefixAndAddresses, ({ prefix, addresses }) => {
         const list = packAddresses(prefix, addresses)
-        assert.ok(isWellFormed(list))
+        assert.ok(isAddressListWellFormed(list))
         assert.deepEqual(
           textsIn(list),
           addresses.map(({ text }) => text),
@@ -43,7 +43,7 @@ describe('a list of addresses', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 12 }), (packed) => {
         const list = { prefix, packed }
-        if (!isWellFormed(list)) return
+        if (!isAddressListWellFormed(list)) return
         assert.deepEqual(packAddresses(prefix, addressesIn(list)).packed, packed)
       }),
       { numRuns: 1_000 },
@@ -71,7 +71,7 @@ describe('a list of addresses', () => {
   ] as const) {
     it(`is not well-formed with ${what}`, () => {
       const list = { prefix: prefixOf('172.16.0.0/22'), packed: Uint8Array.from(bytes) }
-      assert.equal(isWellFormed(list), false)
+      assert.equal(isAddressListWellFormed(list), false)
     })
   }
 })

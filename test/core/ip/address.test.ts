@@ -6,7 +6,7 @@ import { describe, it } from 'node:test'
 import { IPv4, IPv6 } from 'ip-num'
 import {
   address,
-  bitsOf,
+  addressBits,
   compareAddresses,
   type Family,
   isLinkLocal,
@@ -15,7 +15,7 @@ import {
 } from '../../../src/core/ip/address.ts'
 import { parseAddressFast } from '../../../src/core/ip/fast-parser.ts'
 import { fc } from '../../seed.ts'
-import { addressIn, anyAddress, family } from '../arbitraries.ts'
+import { addressIn, anyAddress, anyFamily } from '../arbitraries.ts'
 import { addressOf } from '../specimens.ts'
 
 const canonical: readonly [string, string][] = [
@@ -146,9 +146,9 @@ describe('an address', () => {
   it('has as many bits as its family', () => {
     fc.assert(
       fc.property(
-        family.chain((of: Family) => addressIn(of)),
+        anyFamily.chain((of: Family) => addressIn(of)),
         ({ family: of, value }) => {
-          assert.ok(value >> BigInt(bitsOf(of)) === 0n)
+          assert.ok(value >> BigInt(addressBits(of)) === 0n)
           assert.equal(address(of, value).value, value)
         },
       ),

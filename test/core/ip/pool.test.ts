@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { IPv4CidrRange, IPv6CidrRange } from 'ip-num'
 import {
+  countUsableAddresses,
   gatewayOf,
   isSubnet,
   subnetAt,
   subnetCount,
   subnetIndex,
-  usableAddresses,
 } from '../../../src/core/ip/pool.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { poolOf, prefixOf } from '../specimens.ts'
@@ -24,7 +24,7 @@ describe('the pool 172.16.0.0/12 divided into /22', () => {
       const subnet = subnetAt(pool, BigInt(index))
       assert.equal(subnet.text, `${base}.0/22`)
       assert.equal(gatewayOf(subnet).text, `${base}.1`)
-      assert.equal(usableAddresses(subnet), 1022n)
+      assert.equal(countUsableAddresses(subnet), 1022n)
       assert.equal(subnetIndex(pool, subnet.first), BigInt(index))
       assert.equal(subnetIndex(pool, subnet.last), BigInt(index))
       assert.ok(isSubnet(pool, subnet))
@@ -52,7 +52,7 @@ describe('the pool 10.0.0.0/8 divided into /20', () => {
       const subnet = subnetAt(pool, BigInt(index))
       assert.equal(subnet.text, `${base}.0/20`)
       assert.equal(gatewayOf(subnet).text, `${base}.1`)
-      assert.equal(usableAddresses(subnet), 4094n)
+      assert.equal(countUsableAddresses(subnet), 4094n)
       assert.equal(subnetIndex(pool, subnet.last), BigInt(index))
     }
   })
@@ -82,7 +82,7 @@ describe('a pool', () => {
           const subnet = subnetAt(pool, index)
           assert.equal(subnet.first, subnetAt(pool, index - 1n).last + 1n)
           assert.equal(subnetIndex(pool, gatewayOf(subnet).value), index)
-          assert.equal(usableAddresses(subnet), 2n ** BigInt(32 - subnetLength) - 2n)
+          assert.equal(countUsableAddresses(subnet), 2n ** BigInt(32 - subnetLength) - 2n)
         }
       }
     }
@@ -96,7 +96,7 @@ describe('a pool', () => {
     assert.equal(gatewayOf(last).text, 'fdff:ffff:ffff:ffff::1')
     assert.equal(subnetIndex(pool, last.last), 2n ** 56n - 1n)
     // The last address of an IPv6 subnet is usable like any other.
-    assert.equal(usableAddresses(last), 2n ** 64n - 1n)
+    assert.equal(countUsableAddresses(last), 2n ** 64n - 1n)
   })
 
   it('of IPv6 has the same subnets in ip-num', () => {

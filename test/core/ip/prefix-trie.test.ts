@@ -5,10 +5,13 @@ import { describe, it } from 'node:test'
 import { comparePrefixes, contains, overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../../src/core/ip/prefix-trie.ts'
 import { fc } from '../../seed.ts'
-import { anyPrefix, crowdedPrefix } from '../arbitraries.ts'
+import { anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
 import { prefixOf } from '../specimens.ts'
 
-const key = fc.oneof({ weight: 4, arbitrary: crowdedPrefix }, { weight: 1, arbitrary: anyPrefix })
+const key = fc.oneof(
+  { weight: 4, arbitrary: anyOverlappingPrefix },
+  { weight: 1, arbitrary: anyPrefix },
+)
 
 const change = fc.record({
   key,

@@ -3,19 +3,19 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { IPv4CidrRange, IPv6CidrRange } from 'ip-num'
-import { address, bitsOf } from '../../../src/core/ip/address.ts'
+import { address, addressBits } from '../../../src/core/ip/address.ts'
 import {
   comparePrefixes,
   contains,
-  holds,
+  containsAddress,
   hostPrefix,
   overlaps,
-  parseInterface,
+  parseInterfaceAddress,
   parsePrefix,
   prefix,
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
-import { anyAddress, anyPrefix, crowdedPrefix } from '../arbitraries.ts'
+import { anyAddress, anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
 import { prefixOf } from '../specimens.ts'
 
 const refused: readonly string[] = [
@@ -47,7 +47,7 @@ describe('a prefix', () => {
   })
 
   it('of an interface keeps the address beside it', () => {
-    const parsed = parseInterface('10.0.1.70/24')
+    const parsed = parseInterfaceAddress('10.0.1.70/24')
     assert.equal(parsed?.address.text, '10.0.1.70')
     assert.equal(parsed?.prefix.text, '10.0.1.0/24')
   })
@@ -66,7 +66,7 @@ describe('a prefix', () => {
         const oracle = family === 4 ? IPv4CidrRange.fromCidr(text) : IPv6CidrRange.fromCidr(text)
         assert.equal(oracle.getFirst().getValue(), first)
         assert.equal(oracle.getLast().getValue(), last)
-        assert.equal(oracle.getSize(), 1n << BigInt(bitsOf(family) - length))
+        assert.equal(oracle.getSize(), 1n << BigInt(addressBits(family) - length))
       }),
       { numRuns: 300 },
     )
@@ -75,9 +75,9 @@ describe('a prefix', () => {
   it('clears the host bits of any address', () => {
     fc.assert(
       fc.property(anyAddress, fc.nat(), (inside, seed) => {
-        const length = seed % (bitsOf(inside.family) + 1)
+        const length = seed % (addressBits(inside.family) + 1)
         const made = prefix(inside.family, inside.value, length)
-        assert.ok(holds(made, inside))
+        assert.ok(containsAddress(made, inside))
         assert.deepEqual(prefix(inside.family, made.last, length), made)
       }),
     )
@@ -85,11 +85,11 @@ describe('a prefix', () => {
 
   it('is either inside another one, or separate from it', () => {
     fc.assert(
-      fc.property(crowdedPrefix, crowdedPrefix, (a, b) => {
+      fc.property(anyOverlappingPrefix, anyOverlappingPrefix, (a, b) => {
         assert.equal(overlaps(a, b), contains(a, b) || contains(b, a))
         assert.equal(overlaps(a, b), overlaps(b, a))
         if (a.family === b.family) {
-          assert.equal(contains(a, b), holds(a, first(b)) && holds(a, last(b)))
+          assert.equal(contains(a, b), containsAddress(a, first(b)) && containsAddress(a, last(b)))
         } else {
           assert.ok(!overlaps(a, b))
         }
@@ -99,7 +99,7 @@ describe('a prefix', () => {
 
   it('sorts before what it covers', () => {
     fc.assert(
-      fc.property(crowdedPrefix, crowdedPrefix, (a, b) => {
+      fc.property(anyOverlappingPrefix, anyOverlappingPrefix, (a, b) => {
         assert.equal(Math.sign(comparePrefixes(a, b)) + Math.sign(comparePrefixes(b, a)), 0)
         assert.equal(comparePrefixes(a, b) === 0, a.text === b.text)
         if (contains(a, b) && a.text !== b.text) assert.ok(comparePrefixes(a, b) < 0)
@@ -113,7 +113,7 @@ describe('a prefix', () => {
         const host = hostPrefix(only)
         assert.equal(host.first, only.value)
         assert.equal(host.last, only.value)
-        assert.equal(host.text, `${only.text}/${bitsOf(only.family)}`)
+        assert.equal(host.text, `${only.text}/${addressBits(only.family)}`)
       }),
     )
   })

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Event } from '../../../src/core/event.ts'
 import type { Base, CreatePart } from '../../../src/core/feature-part.ts'
-import { plainKind } from '../../../src/core/lists/list-kind.ts'
+import { plainListKind } from '../../../src/core/lists/list-kind.ts'
 import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordIn } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
-import { type Host, type HostOptions, Table } from '../agent/harness.ts'
-import { nodeOf, nodesInOrder, recordOf, type Specimen } from '../specimens.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
+import { type NodeFixture, nodeOf, nodesInOrder, recordOf } from '../specimens.ts'
 import { storedLines } from './stored-lines.ts'
 
-const kind = plainKind({ name: 'test', bytesMax: 1_000 })
+const kind = plainListKind({ name: 'test', bytesMax: 1_000 })
 
 interface Feature {
   readonly lists: Base['lists']
@@ -35,37 +35,39 @@ const createPart: CreatePart = ({ config }, { lists }) => {
   return { view: {}, handle: ignore, changed: ignore, touched: ignore, flush: ignore }
 }
 
-const featureOf = (host: Host): Feature => features.get(host.node.id) ?? assert.fail()
+const featureOf = (host: TestHost): Feature => features.get(host.node.id) ?? assert.fail()
 
 /** Each host is connected only to the one before it. */
-function chain(...options: readonly HostOptions[]): [Table, Host, Host, Host] {
-  const table = new Table()
-  const hosts: Host[] = []
+function chain(
+  ...options: readonly TestHostOptions[]
+): [TestCluster, TestHost, TestHost, TestHost] {
+  const cluster = new TestCluster()
+  const hosts: TestHost[] = []
   for (const [at, node] of nodesInOrder(options.length).entries()) {
-    const host = table.running(node, { parts: [createPart], seeded: at > 0, ...options[at] })
+    const host = cluster.running(node, { parts: [createPart], seeded: at > 0, ...options[at] })
     const before = hosts.at(-1)
-    if (before) table.connect(before, host)
+    if (before) cluster.connect(before, host)
     hosts.push(host)
-    table.pass(3_000)
+    cluster.pass(3_000)
   }
-  return [table, ...hosts] as [Table, Host, Host, Host]
+  return [cluster, ...hosts] as [TestCluster, TestHost, TestHost, TestHost]
 }
 
 const linesFrom = (first: number, count: number): string[] =>
   Array.from({ length: count }, (_, at) => `key${first + at} ${'x'.repeat(60)}`)
 
-function set(table: Table, host: Host, lines: readonly string[], waitMs = 50): void {
+function set(cluster: TestCluster, host: TestHost, lines: readonly string[], waitMs = 50): void {
   // A step tells the agent the time, and another lets it act.
   host.push({ type: 'deadline' })
-  table.settle()
+  cluster.settle()
   const list = featureOf(host).lists.own(kind)
   list.set(lines)
   list.publish('stop')
   host.push({ type: 'deadline' })
-  table.pass(waitMs)
+  cluster.pass(waitMs)
 }
 
-function known(host: Host, origin: Host): string[] {
+function known(host: TestHost, origin: TestHost): string[] {
   const list = featureOf(host).known.get(origin.node.id)
   return list ? allLines(list).sort() : []
 }
@@ -73,15 +75,15 @@ function known(host: Host, origin: Host): string[] {
 const isPages = (event: Event): boolean =>
   event.type === 'sync-received' && event.message.type === 'pages'
 
-const requestsOf = (host: Host): number =>
+const requestsOf = (host: TestHost): number =>
   host.of('send').filter(({ message }) => message.type === 'want-pages').length
 
 /** Returns the bytes of records and pages that the host sends for one more line. */
 function bytesOfOneMore(count: number): number {
-  const [table, a, b] = chain({}, {})
-  set(table, a, linesFrom(0, count), 10_000)
+  const [cluster, a, b] = chain({}, {})
+  set(cluster, a, linesFrom(0, count), 10_000)
   const from = a.effects.length
-  set(table, a, linesFrom(0, count + 1), 1_000)
+  set(cluster, a, linesFrom(0, count + 1), 1_000)
   assert.equal(known(b, a).length, count + 1)
   return a.effects.slice(from).reduce((sum, effect) => {
     if (effect.type === 'publish') return sum + effect.entry.envelope.length
@@ -96,112 +98,112 @@ describe('a list', () => {
   })
 
   it('passes through a node that has no such feature, however long it is', () => {
-    const [table, a, , c] = chain({}, { parts: [] }, {})
-    set(table, a, linesFrom(0, 4_093), 500)
+    const [cluster, a, , c] = chain({}, { parts: [] }, {})
+    set(cluster, a, linesFrom(0, 4_093), 500)
     assert.deepEqual(known(c, a), linesFrom(0, 4_093).sort())
     assert.deepEqual(featureOf(c).sizes, [4_093], 'it is never shown in part')
   })
 
   it('needs no request if a record is missed and the next follows soon', () => {
-    const [table, a, b] = chain({}, {})
+    const [cluster, a, b] = chain({}, {})
     b.loses = ({ type }) => type === 'gossip-received'
-    set(table, a, linesFrom(0, 2))
+    set(cluster, a, linesFrom(0, 2))
     b.loses = () => false
-    set(table, a, linesFrom(1, 2))
+    set(cluster, a, linesFrom(1, 2))
     assert.deepEqual([known(b, a), requestsOf(b)], [linesFrom(1, 2), 0])
   })
 
   it('stays whole while its pages are lost, is reported after 30 s, and is then repaired', () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 1_000))
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 1_000))
     b.loses = isPages
-    set(table, a, linesFrom(500, 1_000), 1_000)
+    set(cluster, a, linesFrom(500, 1_000), 1_000)
     assert.equal(b.agent.view().convergence.converged, false)
-    table.pass(30_000)
+    cluster.pass(30_000)
     assert.deepEqual(known(b, a), linesFrom(0, 1_000).sort())
     assert.deepEqual(b.problems('lists-missing'), [
       { code: 'lists-missing', nodes: [a.node.name], why: 'not-sent' },
     ])
     assert.ok(requestsOf(b) < 20, `${requestsOf(b)} requests`)
     b.loses = () => false
-    table.pass(40_000)
+    cluster.pass(40_000)
     assert.deepEqual(known(b, a), linesFrom(500, 1_000).sort())
     assert.deepEqual(b.problems('lists-missing'), [])
   })
 
   it('is asked for again when its only source, which was overdue, answers', () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 1_000), 5_000)
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 1_000), 5_000)
     b.loses = ({ type }) => type === 'sync-received' || type === 'digest-received'
-    set(table, a, linesFrom(500, 1_000), 100)
+    set(cluster, a, linesFrom(500, 1_000), 100)
     b.push({ type: 'peer-overdue', peer: a.node.id })
     b.loses = ({ type }) => type.endsWith('-received') || type === 'peer-probed'
-    table.pass(1_200)
+    cluster.pass(1_200)
     b.loses = () => false
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual(known(b, a), linesFrom(500, 1_000).sort())
   })
 
   it('cannot be forged by the peer that passes it on', () => {
-    const [table, a, b, c] = chain({}, {}, {})
+    const [cluster, a, b, c] = chain({}, {}, {})
     c.loses = (event) => {
       if (event.type !== 'sync-received' || event.message.type !== 'pages') return false
       for (const page of event.message.lists.flat()) Object.assign(page, { 1: `${page[1]}!` })
       return false
     }
-    set(table, a, linesFrom(0, 500), 5_000)
+    set(cluster, a, linesFrom(0, 500), 5_000)
     assert.deepEqual([known(b, a).length, featureOf(c).sizes], [500, []])
-    table.connect(a, c)
+    cluster.connect(a, c)
     c.loses = () => false
-    table.pass(100)
+    cluster.pass(100)
     assert.deepEqual(known(c, a), linesFrom(0, 500).sort())
   })
 
   it('loses the lines that ended during a quick restart that a distant node never saw', () => {
-    const [table, a, b, c] = chain({}, {}, {})
-    set(table, a, linesFrom(0, 3), 5_000)
-    table.close(b, c)
+    const [cluster, a, b, c] = chain({}, {}, {})
+    set(cluster, a, linesFrom(0, 3), 5_000)
+    cluster.close(b, c)
     a.restart()
-    table.connect(a, b)
-    set(table, a, linesFrom(1, 2), 10_000)
+    cluster.connect(a, b)
+    set(cluster, a, linesFrom(1, 2), 10_000)
     a.restart()
-    table.connect(a, b)
-    table.connect(b, c)
-    table.pass(2_000)
+    cluster.connect(a, b)
+    cluster.connect(b, c)
+    cluster.pass(2_000)
     assert.deepEqual(known(c, a), linesFrom(1, 2))
   })
 
   it('costs no record if it is set again unchanged, or changes back before it is published', () => {
-    const [table, a] = chain({}, {})
-    set(table, a, linesFrom(0, 3))
+    const [cluster, a] = chain({}, {})
+    set(cluster, a, linesFrom(0, 3))
     const { length } = a.of('publish')
-    set(table, a, linesFrom(0, 4), 1)
-    set(table, a, linesFrom(0, 3).reverse(), 5_000)
+    set(cluster, a, linesFrom(0, 4), 1)
+    set(cluster, a, linesFrom(0, 3).reverse(), 5_000)
     assert.equal(a.of('publish').length, length)
   })
 
   it("ends with its node's record, also on the disk", () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 3), 5_000)
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 3), 5_000)
     assert.deepEqual(storedLines(b, a, 'test'), linesFrom(0, 3))
     a.command({ type: 'leave' })
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual([known(b, a), storedLines(b, a, 'test')], [[], []])
   })
 
   it('outlasts a crash of every host, although its own stays down', () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 1_000), 5_000)
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 1_000), 5_000)
     a.end()
     b.restart()
-    table.pass(100)
+    cluster.pass(100)
     assert.deepEqual(known(b, a), linesFrom(0, 1_000).sort())
   })
 
   it('outlasts a crash of its host right after a change', () => {
-    const [table, a] = chain({})
-    set(table, a, linesFrom(0, 1_000), 5_000)
-    set(table, a, linesFrom(1, 1_000))
+    const [cluster, a] = chain({})
+    set(cluster, a, linesFrom(0, 1_000), 5_000)
+    set(cluster, a, linesFrom(1, 1_000))
     a.restart()
     assert.deepEqual(
       allLines(featureOf(a).lists.own(kind).current).sort(),
@@ -210,10 +212,10 @@ describe('a list', () => {
   })
 
   it('is refused beyond the limit on all lists, unless it is small', () => {
-    const [table, a, b, c] = chain({}, {}, { limits: { listsSize: 50_000 } })
-    set(table, a, linesFrom(0, 700))
-    set(table, a, linesFrom(0, 1_000), 31_000)
-    set(table, b, linesFrom(0, 400), 1_000)
+    const [cluster, a, b, c] = chain({}, {}, { limits: { listsSize: 50_000 } })
+    set(cluster, a, linesFrom(0, 700))
+    set(cluster, a, linesFrom(0, 1_000), 31_000)
+    set(cluster, b, linesFrom(0, 400), 1_000)
     assert.deepEqual([known(c, a).length, known(c, b).length], [700, 400])
     assert.deepEqual(c.problems('lists-missing'), [
       { code: 'lists-missing', nodes: [a.node.name], why: 'no-room' },
@@ -221,47 +223,48 @@ describe('a list', () => {
   })
 
   it('that changes wholly all the time is fetched at a limited rate, and in the end whole', () => {
-    const [table, a, b] = chain({}, {})
-    for (let round = 0; round < 100; round += 1) set(table, a, linesFrom(round * 4_000, 4_000), 200)
+    const [cluster, a, b] = chain({}, {})
+    for (let round = 0; round < 100; round += 1)
+      set(cluster, a, linesFrom(round * 4_000, 4_000), 200)
     const pages = a.of('send').filter(({ message }) => message.type === 'pages')
     const bytes = pages.reduce((sum, { message }) => sum + encodeMessage(message).length, 0)
     assert.ok(bytes < 12 * 2 ** 20, `${bytes} of 28 MB`)
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(known(b, a), linesFrom(99 * 4_000, 4_000).sort())
   })
 
   it('whose short changes touch all of its long pages is read at a limited rate, and in the end whole', () => {
-    const [table, a, b] = chain({}, {})
+    const [cluster, a, b] = chain({}, {})
     const long = Array.from({ length: 1_000 }, (_, at) => `long${at} ${'x'.repeat(1_000)}`)
     const linesOf = (round: number) => [
       ...long,
       ...Array.from({ length: 200 }, (_, at) => `${at} ${round}`),
     ]
-    for (let round = 0; round < 100; round += 1) set(table, a, linesOf(round), 200)
+    for (let round = 0; round < 100; round += 1) set(cluster, a, linesOf(round), 200)
     const { length } = featureOf(b).sizes
     assert.ok(length < 55, `${length} of 100 versions, each of a megabyte`)
-    table.pass(15_000)
+    cluster.pass(15_000)
     assert.deepEqual(known(b, a), linesOf(99).sort())
   })
 })
 
 it('a member that floods is not forwarded, and takes nothing from the share of the others', () => {
-  const [table, host] = chain({})
+  const [cluster, host] = chain({})
   const others = Array.from({ length: 40 }, (_, at) => nodeOf(100 + at))
   const [hostile = assert.fail(), ...honest] = others
-  const forwarded = (changes: readonly (readonly [Specimen, number])[]): number => {
+  const forwarded = (changes: readonly (readonly [NodeFixture, number])[]): number => {
     for (const [node, seqno] of changes) {
       const lists = [{ name: 'test', root: `root${seqno}`, added: '', removed: '' }]
       host.receive(node.seal(recordOf(node, { lists, version: { incarnation: 1, seqno } })))
     }
-    table.settle()
+    cluster.settle()
     const verdicts = host.of('verdict').slice(-changes.length)
     return verdicts.filter(({ verdict }) => verdict === 'accept').length
   }
   forwarded(others.map((node) => [node, 1]))
   let ofHostile = 0
   for (let second = 1; second <= 10; second += 1) {
-    table.pass(1_000)
+    cluster.pass(1_000)
     ofHostile = forwarded(Array.from({ length: 200 }, (_, at) => [hostile, 200 * second + at]))
   }
   assert.deepEqual([ofHostile, forwarded(honest.map((node) => [node, 2]))], [16, 39])
@@ -269,103 +272,103 @@ it('a member that floods is not forwarded, and takes nothing from the share of t
 
 describe('a joining node', () => {
   it('has its routes before it asks for pages, and is in sync only once it has them', () => {
-    const [table, a] = chain({})
-    set(table, a, linesFrom(0, 1_000))
-    const b = table.running(nodeOf(50), { parts: [createPart], seeded: true })
+    const [cluster, a] = chain({})
+    set(cluster, a, linesFrom(0, 1_000))
+    const b = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
     b.loses = isPages
-    table.connect(a, b)
-    table.pass(500)
+    cluster.connect(a, b)
+    cluster.pass(500)
     const first = (type: string) =>
       b.effects.findIndex((each) => (each.type === 'send' ? each.message.type : each.type) === type)
     assert.ok(first('apply-routes') >= 0 && first('apply-routes') < first('want-pages'))
     assert.equal(featureOf(b).lists.isInSync, false)
     b.loses = () => false
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual([featureOf(b).lists.isInSync, known(b, a).length], [true, 1_000])
   })
 
   it('does not wait for ever for a list that no peer has', () => {
-    const [table, a] = chain({})
+    const [cluster, a] = chain({})
     const dead = nodeOf(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
     a.receive(dead.seal(recordOf(dead, { lists })))
-    const b = table.running(nodeOf(50), { parts: [createPart], seeded: true })
-    table.connect(a, b)
-    table.pass(4_000)
+    const b = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
+    cluster.connect(a, b)
+    cluster.pass(4_000)
     assert.ok(!featureOf(b).lists.isInSync)
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.ok(featureOf(b).lists.isInSync)
   })
 })
 
 describe('beside an agent that knows no pages', () => {
-  const hasText = (host: Host) =>
+  const hasText = (host: TestHost) =>
     recordIn(host.of('publish').at(-1)?.entry)?.extensions !== undefined
 
   it('lists reach it and come from it, and records lose their texts after its upgrade', () => {
-    const [table, a, b] = chain({}, { isEarlier: true })
-    set(table, a, linesFrom(0, 3))
-    set(table, b, linesFrom(3, 3))
+    const [cluster, a, b] = chain({}, { isEarlier: true })
+    set(cluster, a, linesFrom(0, 3))
+    set(cluster, b, linesFrom(3, 3))
     assert.deepEqual([known(b, a), known(a, b)], [linesFrom(0, 3), linesFrom(3, 3)])
     b.restart({ isEarlier: false })
-    table.connect(a, b)
-    table.pass(3_000)
-    set(table, a, linesFrom(0, 4))
+    cluster.connect(a, b)
+    cluster.pass(3_000)
+    set(cluster, a, linesFrom(0, 4))
     assert.deepEqual([known(b, a), known(a, b)], [linesFrom(0, 4), linesFrom(3, 3)])
     assert.deepEqual([hasText(a), featureOf(a).sizes], [false, [3]])
   })
 
   it('a text that is the whole list needs no request', () => {
-    const [table, , b] = chain({ isEarlier: true }, {})
-    for (const count of [3, 4]) set(table, b, linesFrom(0, count), 5_000)
-    const c = table.running(nodeOf(50), { parts: [createPart], seeded: true })
-    table.connect(b, c)
-    table.pass(10_000)
+    const [cluster, , b] = chain({ isEarlier: true }, {})
+    for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
+    const c = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
+    cluster.connect(b, c)
+    cluster.pass(10_000)
     assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])
   })
 
   it('a host that is upgraded again prefers its stored records to the pages from before', () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 3), 5_000)
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 3), 5_000)
     b.restart({ isEarlier: true })
-    table.connect(a, b)
-    table.pass(3_000)
-    for (const first of [10, 20]) set(table, a, linesFrom(first, 3), 70_000)
+    cluster.connect(a, b)
+    cluster.pass(3_000)
+    for (const first of [10, 20]) set(cluster, a, linesFrom(first, 3), 70_000)
     b.restart({ isEarlier: false })
-    table.pass(10)
+    cluster.pass(10)
     assert.deepEqual(known(b, a), linesFrom(20, 3))
   })
 
   it('records get their texts back when it returns', () => {
-    const [table, a, b] = chain({}, {})
-    set(table, a, linesFrom(0, 3))
+    const [cluster, a, b] = chain({}, {})
+    set(cluster, a, linesFrom(0, 3))
     b.restart({ isEarlier: true })
-    table.connect(a, b)
-    table.pass(1_000)
+    cluster.connect(a, b)
+    cluster.pass(1_000)
     assert.deepEqual(known(b, a), linesFrom(0, 3))
   })
 
   it('the text stands in at once where it is the only link, and the whole list follows its upgrade', () => {
-    const [table, a, b, c] = chain({}, { isEarlier: true }, {})
-    set(table, a, linesFrom(0, 1_000))
+    const [cluster, a, b, c] = chain({}, { isEarlier: true }, {})
+    set(cluster, a, linesFrom(0, 1_000))
     assert.deepEqual([known(c, a), known(b, a).length], [known(b, a), 15])
-    set(table, a, linesFrom(1, 1_000), 60_000)
+    set(cluster, a, linesFrom(1, 1_000), 60_000)
     assert.deepEqual(known(c, a), linesFrom(1, 15).sort())
     assert.deepEqual(
       [c.problems('lists-missing'), c.agent.view().convergence.digestsEqual],
       [[], true],
     )
     b.restart({ isEarlier: false })
-    for (const other of [a, c]) table.connect(b, other)
-    set(table, b, [], 3_000)
+    for (const other of [a, c]) cluster.connect(b, other)
+    set(cluster, b, [], 3_000)
     assert.equal(known(c, a).length, 1_000)
   })
 
   it('a whole list does not fall back to its text while the pages are on their way', () => {
-    const [table, , b, c] = chain({ isEarlier: true }, {}, {})
-    set(table, b, linesFrom(0, 1_000), 500)
+    const [cluster, , b, c] = chain({ isEarlier: true }, {}, {})
+    set(cluster, b, linesFrom(0, 1_000), 500)
     const from = featureOf(c).sizes.length
-    set(table, b, linesFrom(500, 1_000), 3_000)
+    set(cluster, b, linesFrom(500, 1_000), 3_000)
     assert.deepEqual(featureOf(c).sizes.slice(from), [1_000])
   })
 })

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { plainKind } from '../../../src/core/lists/list-kind.ts'
+import { plainListKind } from '../../../src/core/lists/list-kind.ts'
 import { OwnList } from '../../../src/core/lists/own-list.ts'
 import {
   allLines,
+  applyLineChange,
   changedLines,
   emptyList,
-  keyOf,
+  lineKey,
   linesOf,
   listLimits,
-  withChange,
-  withLines,
+  replaceLines,
 } from '../../../src/core/lists/pages.ts'
 import { WordIndex } from '../../../src/core/lists/word-index.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -23,10 +23,10 @@ const words = ['db', 'web', 'größe', 'cache']
 const line = fc
   .tuple(fc.nat(200), fc.subarray(words))
   .map(([key, some]) => [`k${key}`, ...some].join(' '))
-const lines = fc.uniqueArray(line, { selector: keyOf, maxLength: 150, size: 'max' })
-const listOf = (all: readonly string[]) => withLines(emptyList, all, hashText)
+const lines = fc.uniqueArray(line, { selector: lineKey, maxLength: 150, size: 'max' })
+const listOf = (all: readonly string[]) => replaceLines(emptyList, all, hashText)
 const ownList = () =>
-  new OwnList(plainKind({ name: 'test', bytesMax: 100 }), emptyList, {
+  new OwnList(plainListKind({ name: 'test', bytesMax: 100 }), emptyList, {
     hash: hashText,
     changed: () => undefined,
   })
@@ -37,7 +37,7 @@ it('a list has the same root however it came about, and other lines give another
       const before = listOf(first)
       const after = listOf(second.toReversed())
       assert.deepEqual(allLines(after).sort(), second.toSorted())
-      assert.deepEqual(withChange(before, changedLines(before, after), hashText), after)
+      assert.deepEqual(applyLineChange(before, changedLines(before, after), hashText), after)
       assert.equal(before.root === after.root, `${first.toSorted()}` === `${second.toSorted()}`)
     }),
   )
@@ -53,7 +53,7 @@ it('the change in a record turns the previous list into the present one', () => 
         now += pauseMs
         own.set(all)
         const { root, added, removed } = own.takeHead(now)
-        replica = withChange(
+        replica = applyLineChange(
           replica,
           { added: linesOf(added), removed: linesOf(removed) },
           hashText,

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type Liveness, Observations } from '../../../src/core/liveness/observations.ts'
-import type { Failing, NodeId, Observed } from '../../../src/core/records/record.ts'
+import { FailureReports, type Liveness } from '../../../src/core/liveness/observations.ts'
+import type { FailureReport, NodeFailureState, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { nodesInOrder } from '../specimens.ts'
 
@@ -20,14 +20,14 @@ const everybody = [a, b, c, d, x, y]
 /** A cluster in which every node has incarnation 1 until it objects. */
 class Cluster {
   readonly incarnations = new Map<NodeId, number>(everybody.map((node) => [node, 1]))
-  readonly published = new Map<NodeId, Observed[]>()
-  readonly observations = new Observations((node) => this.incarnations.get(node), {
+  readonly published = new Map<NodeId, FailureReport[]>()
+  readonly observations = new FailureReports((node) => this.incarnations.get(node), {
     canDial: () => true,
     isHidden: () => false,
     openCount: everybody.length,
   })
 
-  reports(author: NodeId, state: Failing, ...nodes: readonly NodeId[]): this {
+  reports(author: NodeId, state: NodeFailureState, ...nodes: readonly NodeId[]): this {
     const words = nodes.map((node) => ({
       node,
       incarnation: this.incarnations.get(node) ?? 0,
@@ -93,7 +93,7 @@ describe('what nodes report about each other', () => {
       fc.property(
         fc.array(
           fc.tuple(
-            fc.constantFrom<Failing>('host-down', 'displaced', 'agent-down'),
+            fc.constantFrom<NodeFailureState>('host-down', 'displaced', 'agent-down'),
             fc.subarray(everybody),
           ),
         ),
@@ -126,7 +126,7 @@ describe('what nodes report about each other', () => {
       [b, 'agent-down', y],
       [d, 'host-down', y],
     ] as const
-    const judge = (order: readonly (readonly [NodeId, Failing, NodeId])[]) => {
+    const judge = (order: readonly (readonly [NodeId, NodeFailureState, NodeId])[]) => {
       const cluster = new Cluster()
       for (const [author, state, node] of order) cluster.reports(author, state, node)
       return everybody.map((node) => cluster.state(node))

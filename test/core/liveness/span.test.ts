@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { spanOf } from '../../../src/core/records/ring.ts'
+import { ringNeighbours } from '../../../src/core/records/ring.ts'
 import { fc } from '../../seed.ts'
 import { nodesInOrder } from '../specimens.ts'
 
@@ -20,7 +20,7 @@ describe('the span of a node', () => {
     fc.assert(
       fc.property(ring, ({ members, standing }) => {
         for (const self of standing) {
-          const span = spanOf(self, members, (node) => standing.has(node))
+          const span = ringNeighbours(self, members, (node) => standing.has(node))
           assert.ok(!span.has(self))
           const found = [...span].filter((node) => standing.has(node))
           assert.equal(found.length, Math.min(4, standing.size - 1))
@@ -34,8 +34,8 @@ describe('the span of a node', () => {
       fc.property(ring, ({ members, standing }) => {
         const stands = (node: NodeId) => standing.has(node)
         for (const self of standing) {
-          for (const other of spanOf(self, members, stands)) {
-            if (stands(other)) assert.ok(spanOf(other, members, stands).has(self))
+          for (const other of ringNeighbours(self, members, stands)) {
+            if (stands(other)) assert.ok(ringNeighbours(other, members, stands).has(self))
           }
         }
       }),
@@ -47,7 +47,9 @@ describe('the span of a node', () => {
       fc.property(ring, ({ members, standing }) => {
         const stands = (node: NodeId) => standing.has(node)
         for (const gone of members.filter((node) => !stands(node))) {
-          const watchers = [...standing].filter((self) => spanOf(self, members, stands).has(gone))
+          const watchers = [...standing].filter((self) =>
+            ringNeighbours(self, members, stands).has(gone),
+          )
           assert.ok(watchers.length >= Math.min(4, standing.size), `${watchers.length}`)
         }
       }),
@@ -58,12 +60,12 @@ describe('the span of a node', () => {
     const [self, ...members] = ids
     assert.ok(self)
     assert.deepEqual(
-      [...spanOf(self, members, () => true)].sort(),
-      [...spanOf(self, ids, () => true)].sort(),
+      [...ringNeighbours(self, members, () => true)].sort(),
+      [...ringNeighbours(self, ids, () => true)].sort(),
     )
   })
 
   it('does not grow with the ring', () => {
-    for (const self of ids) assert.equal(spanOf(self, ids, () => true).size, 4)
+    for (const self of ids) assert.equal(ringNeighbours(self, ids, () => true).size, 4)
   })
 })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type ProbeAnswer, Watch } from '../../../src/core/liveness/watch.ts'
+import { type PeerProbeResult, RingWatcher } from '../../../src/core/liveness/watch.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../specimens.ts'
 
@@ -21,7 +21,7 @@ class Surroundings {
   isDialable = true
   now = 1_000
   readonly members: NodeId[] = [self, a, b, c]
-  readonly watch = new Watch(
+  readonly watch = new RingWatcher(
     {
       self,
       sites: {
@@ -57,7 +57,7 @@ class Surroundings {
   }
 
   /** Returns the nodes dialled within `ms`. Every dial has the same answer. */
-  pass(ms: number, answer: ProbeAnswer['type']): NodeId[] {
+  pass(ms: number, answer: PeerProbeResult['type']): NodeId[] {
     const dialled: NodeId[] = []
     const end = this.now + ms
     for (;;) {
@@ -130,7 +130,11 @@ describe('a watching node', () => {
   })
 
   it('waits a minute for an agent that hangs, while others keep refuting reports', () => {
-    const observedAfter = (seconds: number, answer: ProbeAnswer['type'], refutedEvery: number) => {
+    const observedAfter = (
+      seconds: number,
+      answer: PeerProbeResult['type'],
+      refutedEvery: number,
+    ) => {
       const around = new Surroundings()
       around.watch.refuted(around.now)
       around.connected.delete(a)

@@ -2,26 +2,26 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { Candidate } from '../../../src/core/paths/candidates.ts'
+import type { PathCandidate } from '../../../src/core/paths/candidates.ts'
 import type { Path } from '../../../src/core/paths/path.ts'
-import { type Asking, PathTest } from '../../../src/core/paths/path-test.ts'
-import type { Readiness } from '../../../src/core/paths/probe.ts'
+import { type JointTestRequestOutcome, PathTest } from '../../../src/core/paths/path-test.ts'
+import type { ProbeReadiness } from '../../../src/core/paths/probe.ts'
 
 interface Other {
-  readonly asking?: Asking
+  readonly asking?: JointTestRequestOutcome
   /** Its reply to a question at that time, if any. */
-  readonly reply?: (now: number) => Readiness
+  readonly reply?: (now: number) => ProbeReadiness
   /** From when on probes return. */
   readonly echoesAt?: number
 }
 
-function run({ asking = 'asked', reply, echoesAt = Number.POSITIVE_INFINITY }: Other) {
+function run({ asking = 'requested', reply, echoesAt = Number.POSITIVE_INFINITY }: Other) {
   let now = 0
   const asked: number[] = []
   const probed: number[] = []
   const plan = {
     path: { mtu: 1_500 } as Path,
-    candidate: { mtu: 1_500 } as Candidate,
+    candidate: { mtu: 1_500 } as PathCandidate,
     purpose: 'check',
   } as const
   const test = new PathTest(

@@ -9,17 +9,17 @@ import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import type { RecordChange } from '../../../src/core/records/record-map.ts'
 import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
-import type { Carried } from '../../../src/core/sync-message.ts'
+import type { EntryWithTtl } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
-import { stepsOf } from '../../steps.ts'
-import { anyEntry, crowdedSubnet } from '../arbitraries.ts'
+import { countSteps } from '../../steps.ts'
+import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
 import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
 
-const carried = (entry: Entry, remainMs = tombstoneMs): Carried => ({
+const carried = (entry: Entry, remainMs = tombstoneMs): EntryWithTtl => ({
   entry,
   remainMs: entry.body.kind === 'record' ? never : remainMs,
 })
@@ -125,7 +125,7 @@ describe('a record set', () => {
 
   it('has the highest fence for exactly each prefix', () => {
     fc.assert(
-      fc.property(entries, crowdedSubnet, (merged, asked) => {
+      fc.property(entries, anyOverlappingSubnet, (merged, asked) => {
         let highest = 0
         for (const { body } of merged) {
           if (body.kind !== 'tombstone') continue
@@ -265,11 +265,11 @@ describe('a record set of 4096 nodes', () => {
       entryOf(node.id, 1),
     )
     const set = new RecordMap(tombstoneMs)
-    const fill = stepsOf(() => {
+    const fill = countSteps(() => {
       for (const entry of full) set.merge(carried(entry), 0)
     })
     const changes = Array.from({ length: 50 }, (_, index) => entryOf(nodeOf(1).id, index + 2))
-    const change = stepsOf(() => {
+    const change = countSteps(() => {
       for (const entry of changes) set.merge(carried(entry), 0)
     })
     assert.equal(set.size, 4096)

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Bucket } from '../../../src/core/step/bucket.ts'
+import { TokenBucket } from '../../../src/core/step/bucket.ts'
 
 test('a bucket is empty at its limit, and full again after its time', () => {
-  const bucket = new Bucket({ burst: 2, perMinute: 60 })
+  const bucket = new TokenBucket({ burst: 2, perMinute: 60 })
   assert.ok(bucket.use(1, 0) && bucket.use(1, 0))
   assert.equal(bucket.use(1, 999), false)
   assert.equal(bucket.use(1, 1_000), true)
@@ -13,7 +13,7 @@ test('a bucket is empty at its limit, and full again after its time', () => {
 })
 
 test('a debt to a bucket says how long it takes to repay', () => {
-  const bucket = new Bucket({ burst: 10, perMinute: 60 })
+  const bucket = new TokenBucket({ burst: 10, perMinute: 60 })
   assert.equal(bucket.owe(10, 0), 0)
   assert.equal(bucket.owe(5, 0), 5_000)
   assert.equal(bucket.owe(0, 5_000), 0)

@@ -2,7 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { installModules, lackIn, lackText } from '../../../src/core/text/kernel-modules.ts'
+import {
+  formatMissingModules,
+  moduleInstallAdvice,
+  parseMissingModules,
+} from '../../../src/core/text/kernel-modules.ts'
 
 for (const [release, command] of [
   ['6.1.0-40-cloud-amd64', 'apt-get install --reinstall linux-image-'],
@@ -14,11 +18,11 @@ for (const [release, command] of [
   ['6.11.4-301.fc41.aarch64', 'dnf install kernel-modules-extra-'],
 ] as const)
   test(`names the package for ${release}`, () =>
-    assert.equal(installModules(release), `run ${command}${release}`))
+    assert.equal(moduleInstallAdvice(release), `run ${command}${release}`))
 
 test('guesses no package for another kernel', () => {
   for (const release of ['6.8.12-4-pve', '6.11.5-arch1-1'])
-    assert.doesNotMatch(installModules(release), /^run/)
+    assert.doesNotMatch(moduleInstallAdvice(release), /^run/)
 })
 
 test('finds a lack again in a message, and none in another error', () => {
@@ -33,7 +37,10 @@ test('finds a lack again in a message, and none in another error', () => {
   ]
   for (const modules of [['vxlan'], all.slice(0, 2), all]) {
     const lack = { release: '6.6.51+rpt-rpi-v8', modules }
-    assert.deepEqual(lackIn(`nft fails (${lackText(lack)}), so it goes`), lack)
+    assert.deepEqual(
+      parseMissingModules(`nft fails (${formatMissingModules(lack)}), so it goes`),
+      lack,
+    )
   }
-  assert.equal(lackIn('cannot create starling-x: EEXIST'), undefined)
+  assert.equal(parseMissingModules('cannot create starling-x: EEXIST'), undefined)
 })

@@ -19,9 +19,9 @@ import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import { keepNetwork } from '../../../src/features/cni/kept-network.ts'
-import { versions } from '../../../src/features/cni/wire/netconf.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
+import { maintainCniNetwork } from '../../../src/features/cni/kept-network.ts'
+import { cniVersions } from '../../../src/features/cni/wire/netconf.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { until } from './office.ts'
@@ -35,7 +35,7 @@ let binary: string
 let view: AgentView
 let clock: ManualClock
 let reports: ProblemReport[]
-let kept: Listener | undefined
+let kept: ClosableListener | undefined
 
 before(requireNative)
 beforeEach(() => {
@@ -45,7 +45,7 @@ beforeEach(() => {
   conflist = join(confDir, '10-starling.conflist')
   binary = join(binDir, 'starling-ipam')
   mkdirSync(binDir)
-  for (const name of ['bridge', 'portmap', 'bandwidth']) fakePlugin(binDir, name, versions)
+  for (const name of ['bridge', 'portmap', 'bandwidth']) fakePlugin(binDir, name, cniVersions)
   view = { ...healthyView(), uplink: 'lo' }
   clock = new ManualClock()
   reports = []
@@ -59,7 +59,7 @@ afterEach(async () => {
 const checked = () => until('it has looked', () => clock.armed.length === 1)
 
 async function begin(): Promise<void> {
-  kept = keepNetwork({
+  kept = maintainCniNetwork({
     places: { binDir, confDir, cniSocket: undefined },
     operator: { view: () => view },
     clock,

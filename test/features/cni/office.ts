@@ -17,18 +17,18 @@ import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
 import { listenForCni } from '../../../src/features/cni/listener.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
-import type { Operator } from '../../../src/ports/operator.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
+import type { AgentControl } from '../../../src/ports/operator.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { configOf, nodeOf, prefixOf } from '../../core/specimens.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { bodyOf, type Given } from './wire/calls.ts'
+import { bodyOf, type EnvOverrides } from './wire/calls.ts'
 
 export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 
 const subnets = ['172.16.0.0/22']
 
-export class Office {
+export class CniListenerFixture {
   readonly #problems: ProblemsByTopic = new Map()
   readonly directory = mkdtempSync('/run/starling-cni-')
   readonly socket = join(this.directory, 'cni.sock')
@@ -49,9 +49,9 @@ export class Office {
   #pending: readonly LeaseChange[] | undefined
   #nextId = 1
   readonly #waiting = new Map<number, (result: CommandResult) => void>()
-  #listener: Listener | undefined
+  #listener: ClosableListener | undefined
 
-  readonly #operator: Operator = {
+  readonly #operator: AgentControl = {
     view: () => ({
       ...healthyView(),
       ipam: this.#ipam.view(),
@@ -136,7 +136,7 @@ export class Office {
   }
 
   /** Writes a queued DEL, as the plugin does. */
-  putAside(name: string, body: Buffer): void {
+  queueDelete(name: string, body: Buffer): void {
     mkdirSync(this.queue, { recursive: true })
     writeFileSync(join(this.queue, name), body)
   }
@@ -145,9 +145,13 @@ export class Office {
     return readdirSync(this.queue)
   }
 
-  async call(command: string, config?: object | string, given?: Given): Promise<Caller> {
-    const caller = new Caller(connect(this.socket))
-    await caller.send(stamped(command, config, given))
+  async call(
+    command: string,
+    config?: object | string,
+    given?: EnvOverrides,
+  ): Promise<FakePluginClient> {
+    const caller = new FakePluginClient(connect(this.socket))
+    await caller.send(timestampedBody(command, config, given))
     return caller
   }
 
@@ -155,8 +159,8 @@ export class Office {
   async ask(
     command: string,
     config?: object | string,
-    given?: Given,
-  ): Promise<Received | undefined> {
+    given?: EnvOverrides,
+  ): Promise<ListenerResponse | undefined> {
     const caller = await this.call(command, config, given)
     const reply = await caller.answer()
     caller.acknowledge()
@@ -198,7 +202,11 @@ export class Office {
   }
 }
 
-export const stamped = (command: string, config?: object | string, given: Given = {}): Buffer =>
+export const timestampedBody = (
+  command: string,
+  config?: object | string,
+  given: EnvOverrides = {},
+): Buffer =>
   bodyOf(command, config, {
     STARLING_UPTIME_MS: uptimeMs(),
     STARLING_BOOT_ID: hostBootId,
@@ -207,15 +215,15 @@ export const stamped = (command: string, config?: object | string, given: Given 
 
 export const uptimeMs = (agoMs = 0): string => `${Math.round(uptime() * 1_000 - agoMs)}`
 
-export interface Received {
+export interface ListenerResponse {
   readonly exitCode: number
   readonly text: string
 }
 
 /** The plugin's end of a connection. */
-export class Caller {
+export class FakePluginClient {
   readonly #socket: Socket
-  readonly #answer = Promise.withResolvers<Received | undefined>()
+  readonly #answer = Promise.withResolvers<ListenerResponse | undefined>()
   readonly gone: Promise<unknown>
   #reply = Buffer.alloc(0)
 
@@ -245,7 +253,7 @@ export class Caller {
   }
 
   /** Resolves with the agent's response, or undefined if the agent closed the connection without one. */
-  answer(): Promise<Received | undefined> {
+  answer(): Promise<ListenerResponse | undefined> {
     return this.#answer.promise
   }
 

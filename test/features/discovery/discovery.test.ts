@@ -5,25 +5,35 @@ import { Random } from '../../../simulations/sim/random.ts'
 import { defaultTiming } from '../../../src/core/config.ts'
 import { MdnsDiscovery, type MdnsOptions } from '../../../src/features/discovery/discovery.ts'
 import { isOnLink, multicastLinkOn } from '../../../src/features/discovery/link.ts'
-import { answer, clusterNames, question, read } from '../../../src/features/discovery/packet.ts'
+import {
+  clusterNames,
+  decodePacket,
+  encodeQuery,
+  encodeResponse,
+} from '../../../src/features/discovery/packet.ts'
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { addressOf } from '../../core/specimens.ts'
-import { Lan, placeWith } from './lan.ts'
+import { discoveryLinkWith, FakeMulticastLan } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }
 const key = new Uint8Array(32).fill(1)
 const otherKey = new Uint8Array(32).fill(2)
 const names = clusterNames('c', [key])
 const beacon = (port: number, forMs = 120_000) =>
-  answer(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
+  encodeResponse(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
 
 class Node {
   readonly events: DiscoveryEvent[] = []
   readonly discovery
   readonly #address: string
 
-  constructor(lan: Lan, clock: FakeClock, number: number, options: Partial<MdnsOptions> = {}) {
+  constructor(
+    lan: FakeMulticastLan,
+    clock: FakeClock,
+    number: number,
+    options: Partial<MdnsOptions> = {},
+  ) {
     this.#address = `10.0.1.${number}`
     this.discovery = new MdnsDiscovery({
       cluster: 'c',
@@ -32,7 +42,7 @@ class Node {
       clock,
       rng: () => 0.5,
       open: lan.at(this.#address),
-      findLink: placeWith(this.#address),
+      findLink: discoveryLinkWith(this.#address),
       ...options,
     })
     this.discovery.start((event) => this.events.push(event))
@@ -55,7 +65,7 @@ class Node {
 }
 
 function lan() {
-  return { on: new Lan(), clock: new FakeClock() }
+  return { on: new FakeMulticastLan(), clock: new FakeClock() }
 }
 
 describe('agents on one LAN', () => {
@@ -130,7 +140,7 @@ describe('agents on one LAN', () => {
     await clock.advance(60_000)
     const before = on.packets.filter(({ from }) => from === '10.0.1.1').length
     for (let second = 0; second < 10; second += 1) {
-      for (let count = 0; count < 100; count += 1) on.send('10.0.1.9', question(names))
+      for (let count = 0; count < 100; count += 1) on.send('10.0.1.9', encodeQuery(names))
       await clock.advance(1_000)
     }
     const sent = on.packets.filter(({ from }) => from === '10.0.1.1').length - before
@@ -178,17 +188,26 @@ describe('what others send on the LAN', () => {
     const vast = Buffer.from(beacon(7003)).fill(255, 4, 12)
     // The decoder calls `new Array(count)` for each section.
     const arrays = t.mock.method(globalThis, 'Array').mock
-    assert.equal(read(vast, names), undefined)
+    assert.equal(decodePacket(vast, names), undefined)
     assert.equal(arrays.callCount(), 0)
-    assert.ok(read(honest, names))
+    assert.ok(decodePacket(honest, names))
     assert.ok(arrays.callCount() > 0, 'the test sees what the decoder allocates')
   })
 
   it('is what was written', () => {
     const announcement = { instance: 'x._starling._tcp.local', port: 7871, forMs: 300_000 }
-    assert.deepEqual(read(answer(names, announcement), names), { asks: false, announcement })
-    assert.deepEqual(read(question(names), names), { asks: true, announcement: undefined })
-    assert.equal(read(answer(names, announcement), clusterNames('d', [key])), undefined)
+    assert.deepEqual(decodePacket(encodeResponse(names, announcement), names), {
+      asks: false,
+      announcement,
+    })
+    assert.deepEqual(decodePacket(encodeQuery(names), names), {
+      asks: true,
+      announcement: undefined,
+    })
+    assert.equal(
+      decodePacket(encodeResponse(names, announcement), clusterNames('d', [key])),
+      undefined,
+    )
   })
 })
 
@@ -220,7 +239,7 @@ describe('an uplink', () => {
     const { on, clock } = lan()
     const other = new Node(on, clock, 2)
     let address = '10.0.1.5'
-    const node = new Node(on, clock, 1, { findLink: (link) => placeWith(address)(link) })
+    const node = new Node(on, clock, 1, { findLink: (link) => discoveryLinkWith(address)(link) })
     await clock.advance(1_000)
     const { length } = on.packets
     address = '10.0.1.6'

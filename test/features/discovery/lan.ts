@@ -6,7 +6,7 @@ import { prefixOf } from '../../core/specimens.ts'
 
 type Listener = Parameters<typeof openSocket>[1]
 
-export class Lan {
+export class FakeMulticastLan {
   readonly #sockets = new Map<Listener, string>()
   /** All packets, oldest first. */
   readonly packets: { readonly from: string; readonly bytes: Uint8Array }[] = []
@@ -39,7 +39,7 @@ export class Lan {
   }
 }
 
-export const placeWith =
+export const discoveryLinkWith =
   (address: string) =>
   (link: string): MulticastLink => ({
     link,

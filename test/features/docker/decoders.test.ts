@@ -1,7 +1,7 @@
 /** Fuzzes the decoder of Docker's requests. */
 
-import { parseBody, Refused } from '../../../src/features/docker/driver.ts'
-import { allowing, fuzz, jsonOf } from '../../fuzz/fuzz.ts'
+import { DriverError, parseBody } from '../../../src/features/docker/driver.ts'
+import { fuzz, ignoringErrors, jsonOf } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
 
 fuzz({
@@ -11,6 +11,6 @@ fuzz({
       chance.next() < 0.5
         ? jsonOf(mutateValue(JSON.parse(text), chance))
         : Buffer.from(mutateBytes(Buffer.from(text), chance)).toString()
-    allowing([Refused], () => parseBody(changed))
+    ignoringErrors([DriverError], () => parseBody(changed))
   },
 })

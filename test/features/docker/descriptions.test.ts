@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
-import { engineAt } from '../../../src/features/docker/engine.ts'
+import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { DockerWatch } from '../../../src/features/docker/watch.ts'
 import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
@@ -47,7 +47,7 @@ async function workloadFrom(
     clock,
     effects: new FeatureEffectDispatcher(assert.ifError),
     reportProblem: () => undefined,
-    engine: engineAt(engine.host),
+    engine: createDockerClient(engine.host),
     driver: 'starling',
     stateDir: '/nonexistent',
     instance: async () => 'running',

@@ -12,12 +12,12 @@ import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { type Address, address } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
-import { holds, type Prefix } from '../../../src/core/ip/prefix.ts'
+import { containsAddress, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import type { Operator } from '../../../src/ports/operator.ts'
+import type { AgentControl } from '../../../src/ports/operator.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 
-export class FakeOperator implements Operator {
+export class FakeOperator implements AgentControl {
   readonly commands: Command[] = []
   readonly leases = new Map<string, Lease>()
   subnets: readonly Prefix[]
@@ -71,13 +71,13 @@ export class FakeOperator implements Operator {
   #allocate(request: LeaseRequest): CommandResult {
     const held = this.view().ipam.of(request.attachment)
     if (held.length > 0) return { ok: true, message: 'held', leases: held }
-    const [asked] = request.addresses
-    if (asked && this.leases.has(asked.text)) {
-      return { ok: false, code: 'address-taken', message: `${asked.text} is taken` }
+    const [requested] = request.addresses
+    if (requested && this.leases.has(requested.text)) {
+      return { ok: false, code: 'address-taken', message: `${requested.text} is taken` }
     }
     const families = request.families === 'served' ? [4 as const] : request.families
     const subnet = this.subnets.find(({ family }) => families.includes(family))
-    const free = asked ?? (subnet && this.#free(subnet))
+    const free = requested ?? (subnet && this.#free(subnet))
     if (!subnet || !free) return { ok: false, code: 'exhausted', message: 'no address is free' }
     const { attachment, name, witness, mac } = request
     const lease: Lease = {
@@ -97,7 +97,7 @@ export class FakeOperator implements Operator {
   #free(subnet: Prefix): Address | undefined {
     for (let value = subnet.first + 2n; value < subnet.last; value += 1n) {
       const candidate = address(subnet.family, value)
-      if (holds(subnet, candidate) && !this.leases.has(candidate.text)) return candidate
+      if (containsAddress(subnet, candidate) && !this.leases.has(candidate.text)) return candidate
     }
     return undefined
   }

@@ -13,7 +13,7 @@ import type { ProblemReport } from '../../../src/core/event.ts'
 import { address } from '../../../src/core/ip/address.ts'
 import { listenForDocker } from '../../../src/features/docker/listener.ts'
 import type { Clock } from '../../../src/ports/clock.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { FakeOperator } from './fake-operator.ts'
 
@@ -29,7 +29,7 @@ const macOption = (value: string) => ({ 'com.docker.network.endpoint.macaddress'
 let socket = ''
 let sockets = 0
 let operator: FakeOperator
-let listener: Listener | undefined
+let listener: ClosableListener | undefined
 const reports: ProblemReport[] = []
 /** Nobody answers for these addresses. */
 const silent = new Set<string>()

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Grantor } from '../../../src/core/addresses/lease.ts'
-import type { Network } from '../../../src/features/docker/engine.ts'
-import { releaseStale } from '../../../src/features/docker/stale-leases.ts'
+import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
+import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
+import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
 import { FakeOperator } from './fake-operator.ts'
@@ -12,7 +12,7 @@ import { FakeOperator } from './fake-operator.ts'
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {
   const subnet = '172.16.8.0/22'
   const operator = new FakeOperator(prefixOf(subnet))
-  const grant = async (id: string, grantor: Grantor = 'docker', mac = '02:00:00:00:00:01') => {
+  const grant = async (id: string, grantor: LeaseSource = 'docker', mac = '02:00:00:00:00:01') => {
     const attachment = { door: grantor, network: subnet, id, ifname: '' }
     await operator.command({ type: 'allocate', request: { ...requestOf('', {}), attachment, mac } })
     return operator.view().ipam.of(attachment)[0]?.address.text ?? ''
@@ -23,10 +23,12 @@ test('a lease ends only if Docker lists it neither before nor after it was silen
   await grant('removed')
   await grant('reserved', 'docker', '')
   await grant('of CNI', 'cni')
-  await releaseStale({
+  await releaseStaleLeases({
     operator,
     engine: {
-      networks: async () => [{ name: 'pods', subnets: [subnet] } as Partial<Network> as Network],
+      networks: async () => [
+        { name: 'pods', subnets: [subnet] } as Partial<DockerNetwork> as DockerNetwork,
+      ],
       attached: async () => [{ name: 'any', addresses: [...listed] }],
     },
     async silent(questions) {

@@ -5,8 +5,8 @@ import { mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Descriptions } from '../../../src/features/docker/descriptions.ts'
-import { engineAt } from '../../../src/features/docker/engine.ts'
+import { ContainerDescriber } from '../../../src/features/docker/descriptions.ts'
+import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeEngine } from '../../cli/fake-engine.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
@@ -37,12 +37,12 @@ async function running(t: TestContext, config: object = {}, State: object = {}) 
   const stateDir = await mkdtemp(join(tmpdir(), 'starling-states-'))
   t.after(() => rm(stateDir, { recursive: true }))
   const clock = new FakeClock()
-  const start = async (): Promise<Descriptions> => {
-    const descriptions = new Descriptions({
+  const start = async (): Promise<ContainerDescriber> => {
+    const descriptions = new ContainerDescriber({
       operator,
       clock,
       stateDir,
-      engine: engineAt(fake.host),
+      engine: createDockerClient(fake.host),
       reportProblem: () => undefined,
       described: () => undefined,
     })

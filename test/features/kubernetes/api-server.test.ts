@@ -5,11 +5,11 @@ import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import { type AddressInfo, createServer } from 'node:net'
 import { it } from 'node:test'
-import { ApiServer } from '../../../src/features/kubernetes/api-server.ts'
-import { FakeApi } from './fake-api.ts'
+import { KubernetesClient } from '../../../src/features/kubernetes/api-server.ts'
+import { FakeKubernetesApi } from './fake-api.ts'
 
 it('waits for a list longer than for a connection or another answer', async (t) => {
-  const api = await FakeApi.start(t)
+  const api = await FakeKubernetesApi.start(t)
   const held = Promise.withResolvers<ServerResponse>()
   api.answers.list = held.resolve
   api.answers.patch = () => {}
@@ -22,7 +22,7 @@ it('waits for a list longer than for a connection or another answer', async (t) 
   t.after(() => frozen.close())
   await once(frozen, 'listening')
   const port = `${(frozen.address() as AddressInfo).port}`
-  const other = new ApiServer(t.signal, { host: '127.0.0.1', port, account: api.account })
+  const other = new KubernetesClient(t.signal, { host: '127.0.0.1', port, account: api.account })
   await Promise.all(
     [other.list('/api/v1/pods', () => {}), api.client.patch('/api/v1/nodes/a', {})].map((each) =>
       assert.rejects(each, /127\.0\.0\.1 does not answer/),

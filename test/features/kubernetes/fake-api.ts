@@ -12,7 +12,7 @@ import { gzipSync } from 'node:zlib'
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
 import type { Status } from 'kubernetes-types/meta/v1.d.ts'
 import { loopbackCertificate } from '../../../simulations/lab/certificate.ts'
-import { ApiServer } from '../../../src/features/kubernetes/api-server.ts'
+import { KubernetesClient } from '../../../src/features/kubernetes/api-server.ts'
 
 type Verb = 'list' | 'verify' | 'watch' | 'patch'
 type Answer = (response: ServerResponse) => void
@@ -24,14 +24,14 @@ interface State {
 
 const certificate = loopbackCertificate()
 
-export const expired: Status = { code: 410, message: 'too old resource version' }
+export const expiredStatus: Status = { code: 410, message: 'too old resource version' }
 const tooLarge: Status = {
   code: 504,
   message: 'Too large resource version',
   details: { causes: [{ reason: 'ResourceVersionTooLarge' }], retryAfterSeconds: 1 },
 }
 
-export const refusal =
+export const errorResponse =
   (status: Status, headers = {}): Answer =>
   (response) =>
     response.writeHead(status.code ?? 500, headers).end(JSON.stringify(status))
@@ -41,8 +41,8 @@ export const errorEvent =
   (response) =>
     response.end(`${JSON.stringify({ type: 'ERROR', object: status })}\n`)
 
-export class FakeApi {
-  client!: ApiServer
+export class FakeKubernetesApi {
+  client!: KubernetesClient
   /** The directory of the service account. */
   account!: string
   etcd: State = { version: 10, items: [] }
@@ -63,8 +63,8 @@ export class FakeApi {
     this.connections += 1
   })
 
-  static async start(t: TestContext): Promise<FakeApi> {
-    const api = new FakeApi()
+  static async start(t: TestContext): Promise<FakeKubernetesApi> {
+    const api = new FakeKubernetesApi()
     const account = await mkdtemp(join(tmpdir(), 'starling-account-'))
     await writeFile(join(account, 'ca.crt'), certificate.cert)
     await writeFile(join(account, 'token'), 'secret')
@@ -73,7 +73,7 @@ export class FakeApi {
     await once(api.#server.listen(0, '127.0.0.1'), 'listening')
     const { port } = api.#server.address() as AddressInfo
     const stop = new AbortController()
-    api.client = new ApiServer(stop.signal, { host: '127.0.0.1', port: `${port}`, account })
+    api.client = new KubernetesClient(stop.signal, { host: '127.0.0.1', port: `${port}`, account })
     t.after(async () => {
       stop.abort()
       api.#server.close().closeAllConnections()
@@ -134,7 +134,7 @@ export class FakeApi {
     const verb = method === 'PATCH' ? 'patch' : read
     this.#requests.push(`${verb} ${verb === 'patch' ? url : (version ?? 'etcd')}`)
     const answer =
-      headers.authorization === 'Bearer secret' ? this.answers[verb] : refusal({ code: 401 })
+      headers.authorization === 'Bearer secret' ? this.answers[verb] : errorResponse({ code: 401 })
     if (answer) answer(response)
     else if (verb === 'patch') response.end('{}')
     else if (verb === 'watch') this.#watch(Number(version), response)
@@ -144,7 +144,7 @@ export class FakeApi {
   /** Serves a watch. Like the real server, it accepts a resource version from the future. */
   #watch(from: number, response: ServerResponse): void {
     if (from < this.oldest) {
-      errorEvent(expired)(response)
+      errorEvent(expiredStatus)(response)
       return
     }
     response.flushHeaders()
@@ -156,7 +156,7 @@ export class FakeApi {
     const wanted = query.get('resourceVersion')
     const { version, items } = wanted === null ? this.etcd : (this.cache ?? this.etcd)
     if (Number(wanted) > version) {
-      refusal(tooLarge)(response)
+      errorResponse(tooLarge)(response)
       return
     }
     const from = Number(query.get('continue'))

@@ -5,10 +5,10 @@ import { describe, it, type TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import type { Pod } from 'kubernetes-types/core/v1.d.ts'
 import { until } from '../../../simulations/lab/poll.ts'
-import { Nodes } from '../../../src/features/kubernetes/nodes.ts'
+import { KubernetesNodes } from '../../../src/features/kubernetes/nodes.ts'
 import { Reflector } from '../../../src/features/kubernetes/reflector.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { errorEvent, expired, FakeApi, refusal } from './fake-api.ts'
+import { errorEvent, errorResponse, expiredStatus, FakeKubernetesApi } from './fake-api.ts'
 
 const status = { addresses: [{ type: 'InternalIP', address: '10.0.0.1' }] }
 const marked = {
@@ -19,11 +19,11 @@ const soon = (what: string, isSo: () => boolean) => until(what, isSo, 30_000, { 
 
 /** The server has the Nodes a and b, at version 12. With the usual `rng`, a watch lasts 120 s. */
 async function setUp(t: TestContext, rng = () => 0) {
-  const api = await FakeApi.start(t)
+  const api = await FakeKubernetesApi.start(t)
   for (const name of ['a', 'b']) api.put(name, { status })
   const clock = new ManualClock()
   const seen = { problem: '', changes: 0 }
-  const nodes = new Nodes(api.client, {
+  const nodes = new KubernetesNodes(api.client, {
     clock,
     rng,
     reportProblem: ({ reason }) => {
@@ -112,9 +112,9 @@ describe('following Nodes', () => {
   })
 
   it('follows any kind, by namespace and name', async (t) => {
-    const api = await FakeApi.start(t)
+    const api = await FakeKubernetesApi.start(t)
     for (const namespace of ['x', 'y']) api.put('web', { metadata: { namespace } })
-    api.answers.watch = refusal({ code: 403 })
+    api.answers.watch = errorResponse({ code: 403 })
     const kind = { plural: 'Pods', path: '/api/v1/pods', factsOf: (pod: Pod) => pod.status }
     const options = { clock: new ManualClock(), rng: () => 0, reportProblem() {}, changed() {} }
     const pods = new Reflector(api.client, kind, options)
@@ -125,12 +125,12 @@ describe('following Nodes', () => {
 
 describe('a server that fails', () => {
   const failures = [
-    ['sends ERROR 410 after each list', errorEvent(expired), /too old/],
+    ['sends ERROR 410 after each list', errorEvent(expiredStatus), /too old/],
     ['sends ERROR 500', errorEvent({ code: 500, message: 'no leader' }), /no leader/],
-    ['forbids the watch', refusal({ code: 403, message: 'forbidden' }), /forbidden/],
+    ['forbids the watch', errorResponse({ code: 403, message: 'forbidden' }), /forbidden/],
     ['ends each watch at once', (response) => response.end(), /at once/],
     ['sends no JSON', (response) => response.end('<html>\n'), /JSON/],
-  ] satisfies [string, FakeApi['answers']['watch'], RegExp][]
+  ] satisfies [string, FakeKubernetesApi['answers']['watch'], RegExp][]
   for (const [how, answer, reason] of failures) {
     it(`gets longer pauses, and is reported until it works, if it ${how}`, async (t) => {
       const { api, clock, open, rounds, seen } = await setUp(t)
@@ -160,9 +160,9 @@ describe('a server that fails', () => {
 
   it('gets the pause that it asks for, with jitter and within a limit', async (t) => {
     const { api, rounds } = await setUp(t, () => 0.5)
-    api.answers.list = refusal({ code: 429 }, { 'retry-after': '20' })
+    api.answers.list = errorResponse({ code: 429 }, { 'retry-after': '20' })
     assert.deepEqual(await rounds(1), [25_000])
-    api.answers.list = refusal({ code: 503 }, { 'retry-after': '86400' })
+    api.answers.list = errorResponse({ code: 503 }, { 'retry-after': '86400' })
     assert.deepEqual(await rounds(1), [375_000])
     api.answers.list = undefined
     api.answers.watch = errorEvent({ code: 429, details: { retryAfterSeconds: 8 } })
@@ -171,7 +171,7 @@ describe('a server that fails', () => {
 
   it('takes no Node away with a list that is cut off, or is none', async (t) => {
     const { api, rounds, names } = await setUp(t)
-    api.answers.watch = errorEvent(expired)
+    api.answers.watch = errorEvent(expiredStatus)
     await rounds(1)
     const start = '{"metadata":{"resourceVersion":"13"},"items":[{"metadata":{"name":"a"}}'
     const packed = gzipSync(`${start}]}`).subarray(0, -12)
@@ -252,7 +252,7 @@ describe('a server that is behind', () => {
     for (let count = 0; count < 600; count += 1) api.put(`n${count}`)
     api.answers.list = (response) => {
       api.answers.list = undefined
-      refusal(expired)(response)
+      errorResponse(expiredStatus)(response)
     }
     await open()
     assert.deepEqual(api.requests(), ['list 0', 'list etcd', 'list etcd', 'watch 612'])
@@ -262,11 +262,12 @@ describe('a server that is behind', () => {
 
 describe('the mark on the own Node', () => {
   const patch = 'patch /api/v1/nodes/a/status'
-  const patches = (api: FakeApi) => api.requests().filter((each) => each.startsWith('patch'))
+  const patches = (api: FakeKubernetesApi) =>
+    api.requests().filter((each) => each.startsWith('patch'))
 
   it('is set once, also while lists and watch do not show it', async (t) => {
     const { api, nodes, rounds } = await setUp(t)
-    api.answers.watch = errorEvent(expired)
+    api.answers.watch = errorEvent(expiredStatus)
     for (const _ of [1, 2, 3]) {
       await rounds(1)
       await nodes.mark('a', () => true)
@@ -283,7 +284,7 @@ describe('the mark on the own Node', () => {
     await end(120_000)
     await nodes.mark('a', () => false)
     assert.deepEqual(patches(api), [])
-    api.answers.patch = refusal({ code: 500 })
+    api.answers.patch = errorResponse({ code: 500 })
     await assert.rejects(nodes.mark('a', () => true))
     api.answers.patch = undefined
     await nodes.mark('a', () => true)

@@ -2,7 +2,11 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { zipPools } from '../../../src/config/derived.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
-import { assumedNetwork, unusedNetwork, withRoom } from '../../../src/features/kubernetes/pools.ts'
+import {
+  chooseUnusedNetwork,
+  guessPodNetwork,
+  sizeSubnetsForPods,
+} from '../../../src/features/kubernetes/pools.ts'
 
 const prefixes = (text: string) => text.split(' ').flatMap((each) => parsePrefix(each) ?? [])
 const textOf = (all: readonly Prefix[]) => all.map(({ text }) => text).join(' ')
@@ -15,19 +19,19 @@ const node = (subnets: string, podsMax = 110, address = '10.0.1.70') => ({
 describe('the pool of a new installation', () => {
   it('contains all podCIDRs', () => {
     assert.equal(
-      textOf(assumedNetwork([node('10.244.3.0/24 fd00:1:0:3::/64'), node('')])),
+      textOf(guessPodNetwork([node('10.244.3.0/24 fd00:1:0:3::/64'), node('')])),
       '10.244.0.0/16 fd00:1::/48',
     )
     assert.equal(
-      textOf(assumedNetwork([node('10.244.3.0/24'), node('10.246.0.0/24')])),
+      textOf(guessPodNetwork([node('10.244.3.0/24'), node('10.246.0.0/24')])),
       '10.244.0.0/14',
     )
-    assert.deepEqual(assumedNetwork([node('')]), [])
+    assert.deepEqual(guessPodNetwork([node('')]), [])
   })
 
   it('avoids Nodes and Services', () => {
     const chosen = (address: string, service: string) =>
-      textOf(unusedNetwork(prefixes('172.16.0.0/12'), [node('', 110, address)], service))
+      textOf(chooseUnusedNetwork(prefixes('172.16.0.0/12'), [node('', 110, address)], service))
     assert.equal(chosen('10.0.1.70', '10.96.0.1'), '172.16.0.0/12')
     assert.equal(chosen('172.31.0.5', '10.96.0.1'), '10.48.0.0/12')
     assert.equal(chosen('10.48.0.5', '172.20.0.1'), '10.112.0.0/12')
@@ -44,7 +48,7 @@ describe('the pool of a new installation', () => {
   ] as const) {
     it(`${pool} has /${length} for ${pods} Pods and podCIDR "${assigned}"`, () => {
       const lengths = zipPools(prefixes(pool), []).map(
-        (each) => withRoom(each, [node(assigned, pods)]).subnetLength,
+        (each) => sizeSubnetsForPods(each, [node(assigned, pods)]).subnetLength,
       )
       assert.deepEqual(lengths, [length])
     })

@@ -10,9 +10,9 @@ import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { serveMetrics } from '../../../src/features/metrics/server.ts'
-import { addDuration, noDurations } from '../../../src/ports/durations.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
-import { count, noTraffic } from '../../../src/ports/traffic.ts'
+import { addDuration, emptyHistogram } from '../../../src/ports/durations.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
+import { countMessages, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
@@ -22,13 +22,13 @@ import { featureMetrics, metrics } from './all.ts'
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 
 let port = 0
-let server: Listener
+let server: ClosableListener
 let view: AgentView
 let kernelWaitMs: number | undefined
 let now = 1_000
 const listeners = new Set<(note: Note) => void>()
-const traffic = noTraffic()
-const applied = noDurations([1, 10])
+const traffic = emptyTrafficCounters()
+const applied = emptyHistogram([1, 10])
 const report = (note: Note): void => {
   for (const listener of listeners) listener(note)
 }
@@ -152,8 +152,8 @@ describe('/metrics', () => {
     report({ code: 'node-down', node: view.self, name: 'c', state: 'host-down', by: [] })
     report({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 700 })
     report({ code: 'routes-written', added: 701, removed: 2 })
-    count(traffic.gossip.sent, 900, 3)
-    count(traffic.sync.received.beat, 9)
+    countMessages(traffic.gossip.sent, 900, 3)
+    countMessages(traffic.sync.received.beat, 9)
     traffic.verdicts.reject += 1
     addDuration(applied, 4)
     addDuration(applied, 40)

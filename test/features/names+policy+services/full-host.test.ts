@@ -2,33 +2,33 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { lengthOf } from '../../../simulations/sim/host.ts'
+import { lanPrefixLength } from '../../../simulations/sim/host.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
-import { type Host, Table } from '../../core/agent/harness.ts'
+import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
 import { addressOf, nodesInOrder, poolOf } from '../../core/specimens.ts'
-import { backendOf, parts, tables } from './parts.ts'
+import { backendOf, featureParts, featureTables } from './parts.ts'
 
 const options = {
-  parts,
-  tables,
+  parts: featureParts,
+  tables: featureTables,
   pools: [poolOf('172.16.0.0/12', 20), poolOf('fd00:10::/40', 64)],
 }
 const full = 4_093
 
-function start(host: Host, number: number): void {
+function start(host: TestHost, number: number): void {
   const request = { ...requestOf(`c${number}`, {}), ...backendOf(`customer-site-${number}`) }
   host.command({ type: 'allocate', request })
 }
 
-function bytesSent(host: Host, from: number): number {
+function bytesSent(host: TestHost, from: number): number {
   return host.effects.slice(from).reduce((sum, effect) => {
     if (effect.type === 'publish') return sum + effect.entry.envelope.length
     return effect.type === 'send' ? sum + encodeMessage(effect.message).length : sum
   }, 0)
 }
 
-function assertKnowsAll(host: Host, origin: Host): void {
+function assertKnowsAll(host: TestHost, origin: TestHost): void {
   const { names, services, policy, translationOf, problems } = host.agent.view()
   const leases = origin.agent.view().ipam.leases()
   assert.equal(leases.length, 2 * full)
@@ -45,15 +45,15 @@ function assertKnowsAll(host: Host, origin: Host): void {
 }
 
 test('all 4,093 containers are known on every host, and the last costs no more bytes than the 21st', () => {
-  const table = new Table()
-  const join = (at: number): Host => {
+  const cluster = new TestCluster()
+  const join = (at: number): TestHost => {
     const node = nodesInOrder(3)[at] ?? assert.fail()
-    const host = table.running(node, { ...options, seeded: at > 0 })
+    const host = cluster.running(node, { ...options, seeded: at > 0 })
     const places = [node.nextHop, addressOf(`fd00:a::${at + 1}`)]
-    host.kernel.readdress(places.map((address) => ({ address, length: lengthOf(address) })))
+    host.kernel.readdress(places.map((address) => ({ address, length: lanPrefixLength(address) })))
     host.disorder = { squash: true }
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     return host
   }
   const sender = join(0)
@@ -62,11 +62,11 @@ test('all 4,093 containers are known on every host, and the last costs no more b
   /** Returns the bytes sent for the last one. */
   const growTo = (count: number): number => {
     for (; started < count - 1; started += 1) start(sender, started)
-    table.pass(10_000)
+    cluster.pass(10_000)
     const from = sender.effects.length
     start(sender, started)
     started += 1
-    table.pass(500)
+    cluster.pass(500)
     return bytesSent(sender, from)
   }
   const few = growTo(21)

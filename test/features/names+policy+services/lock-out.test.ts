@@ -5,22 +5,22 @@ import { test } from 'node:test'
 import { inspect } from 'node:util'
 import { prefixOf } from '../../../simulations/literal.ts'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
-import type { Host } from '../../../simulations/sim/host.ts'
-import { giveKey, rotateKey } from '../../../simulations/sim/keys.ts'
-import { placeOf } from '../../../simulations/sim/make-host.ts'
-import { wide } from '../../../simulations/sim/scenario.ts'
-import { gatherInOffice } from '../../../simulations/sim/sites.ts'
-import { Swarm } from '../../../simulations/sim/swarm.ts'
-import { World } from '../../../simulations/sim/world.ts'
+import type { SimulatedHost } from '../../../simulations/sim/host.ts'
+import { distributeClusterKey, rotateKey } from '../../../simulations/sim/keys.ts'
+import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
+import { widePool } from '../../../simulations/sim/scenario.ts'
+import { placeBehindOneRouter } from '../../../simulations/sim/sites.ts'
+import { SimulatedCluster } from '../../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
-import { backendOf, parts } from './parts.ts'
+import { backendOf, featureParts } from './parts.ts'
 
 interface Layout {
   readonly name: string
   /** The tables that only this layout has. */
   readonly tables: readonly string[]
-  arrange(swarm: Swarm): void
+  arrange(swarm: SimulatedCluster): void
 }
 
 const layouts: readonly Layout[] = [
@@ -28,10 +28,10 @@ const layouts: readonly Layout[] = [
     name: 'through the tunnel',
     tables: ['guard'],
     arrange(swarm) {
-      for (const lan of [1, 2]) swarm.place(swarm.host(lan), placeOf(lan, lan))
+      for (const lan of [1, 2]) swarm.place(swarm.host(lan), uplinkAddressesOf(lan, lan))
     },
   },
-  { name: 'with encryption', tables: ['killSwitch'], arrange: gatherInOffice },
+  { name: 'with encryption', tables: ['killSwitch'], arrange: placeBehindOneRouter },
 ]
 
 const startContainer = (job: string): Command => ({
@@ -45,18 +45,18 @@ const recentChanges: Readonly<Record<string, Command>> = {
   'added a service': startContainer('blog'),
 }
 
-function startCluster({ arrange }: Layout, seed: number): Swarm {
-  const swarm = new Swarm({
-    world: new World(seed),
+function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
+  const swarm = new SimulatedCluster({
+    world: new SimulatedWorld(seed),
     nodes: 3,
-    pool: wide(),
+    pool: widePool(),
     seeds: [0],
     timing: {},
     isSigned: false,
     faults: { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 },
-    parts,
+    parts: featureParts,
   })
-  giveKey(swarm)
+  distributeClusterKey(swarm)
   arrange(swarm)
   swarm.start(swarm.hosts, 500)
   swarm.settle('start')
@@ -66,7 +66,7 @@ function startCluster({ arrange }: Layout, seed: number): Swarm {
 }
 
 /** Returns the names of the host's tables, and `routes`, that contain one of the strings. */
-function placesWith({ kernel }: Host, traces: readonly string[]): string[] {
+function placesWith({ kernel }: SimulatedHost, traces: readonly string[]): string[] {
   return Object.entries({ ...kernel.firewall, routes: kernel.routes })
     .filter(([, state]) => traces.some((trace) => inspect(state, { depth: null }).includes(trace)))
     .map(([name]) => name)

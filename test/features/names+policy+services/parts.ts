@@ -10,7 +10,7 @@ import type { CreatePart } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { createPart as createProjects } from '../../../src/features/policy/core/projects.ts'
-import { partWith } from '../../../src/features/services/core/services.ts'
+import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
 import { linksRead } from '../policy/links.ts'
 
 /**
@@ -23,9 +23,13 @@ const withLinks: CreatePart = (context, base) => {
   return part
 }
 
-export const parts = [withLinks, partWith({ mac: '', absent: [], isolates: true }), createNames]
+export const featureParts = [
+  withLinks,
+  servicesPartFactory({ mac: '', absent: [], isolates: true }),
+  createNames,
+]
 
-export const tables = features.flatMap((feature) => feature.tables ?? [])
+export const featureTables = features.flatMap((feature) => feature.tables ?? [])
 
 /** Describes a container in the `backend` group of a Nomad job, with a service address. */
 export function backendOf(

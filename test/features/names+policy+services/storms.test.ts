@@ -8,30 +8,30 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../../simulations/literal.ts'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
-import { start } from '../../../simulations/sim/faults.ts'
-import type { Host } from '../../../simulations/sim/host.ts'
+import { startStoppedHosts } from '../../../simulations/sim/faults.ts'
+import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { NotSettled } from '../../../simulations/sim/referee.ts'
-import { storm } from '../../../simulations/sim/storm.ts'
-import { Swarm, type SwarmOptions } from '../../../simulations/sim/swarm.ts'
-import { World } from '../../../simulations/sim/world.ts'
+import { ScenarioAborted } from '../../../simulations/sim/referee.ts'
+import { stormScenario } from '../../../simulations/sim/storm.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { seed as first } from '../../seed.ts'
-import { backendOf, parts } from './parts.ts'
+import { backendOf, featureParts } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */
 const churnMs = 4_000
 const agreedMs = 60_000
 
-class ListSwarm extends Swarm {
+class ListSwarm extends SimulatedCluster {
   readonly #random: Random
   readonly #isMixed: boolean
   #calmAt = 0
   #containers = 0
 
-  constructor(options: SwarmOptions, seed: number) {
+  constructor(options: SimulatedClusterOptions, seed: number) {
     super(options)
     this.#random = new Random(seed).fork().fork()
     this.#isMixed = seed % 3 !== 2
@@ -67,19 +67,19 @@ class ListSwarm extends Swarm {
     }
   }
 
-  #restart(host: Host): void {
+  #restart(host: SimulatedHost): void {
     if (!host.isRunning || !this.hosts.includes(host)) return
     this.crash(host)
-    start(this, [host])
+    startStoppedHosts(this, [host])
   }
 
-  #start(host: Host, job = jobs[this.#random.below(jobs.length)] ?? ''): void {
+  #start(host: SimulatedHost, job = jobs[this.#random.below(jobs.length)] ?? ''): void {
     this.#containers += 1
     const request = { ...leaseRequest(`job${this.#containers}`), ...backendOf(job) }
     host.command({ type: 'allocate', request })
   }
 
-  #changeHealth(host: Host): void {
+  #changeHealth(host: SimulatedHost): void {
     for (const { attachment, address, workload } of host.agent?.view().ipam.leases() ?? []) {
       if (!workload?.project) continue
       const state = this.#random.chance(0.3) ? ({ state: 'unhealthy' } as const) : {}
@@ -89,7 +89,7 @@ class ListSwarm extends Swarm {
   }
 }
 
-function differences({ running }: Swarm): string[] {
+function differences({ running }: SimulatedCluster): string[] {
   const views = running.flatMap(({ agent }) => agent?.view() ?? [])
   const lost = (view: AgentView, { address }: Lease) =>
     view.kept.some(({ lease, lostTo }) => lostTo !== '' && lease.address.text === address.text)
@@ -139,17 +139,17 @@ function compare(what: string, found: readonly string[], leases: readonly Lease[
 
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1) {
   test(`storm ${seed}: names, members and services equal the leases`, () => {
-    const scenario = storm(seed)
+    const scenario = stormScenario(seed)
     const nodes = [3, 4, 5, 6, 8][seed % 5] ?? 3
-    const options: SwarmOptions = {
-      world: new World(seed),
+    const options: SimulatedClusterOptions = {
+      world: new SimulatedWorld(seed),
       nodes,
       pool: scenario.pool(nodes),
       seeds: scenario.seeds(nodes),
       timing: scenario.timing ?? {},
       isSigned: scenario.isSigned ?? false,
       faults: { latencyMs: [1, 10], lossRate: seed % 2 === 0 ? 0.03 : 0, duplicateRate: 0 },
-      parts,
+      parts: featureParts,
     }
     const swarm = new ListSwarm(options, seed)
     swarm.network.pageLossRate = 0.3
@@ -157,7 +157,7 @@ for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1)
       scenario.play(swarm, 1)
     } catch (thrown) {
       // The violations say why.
-      if (!(thrown instanceof NotSettled)) throw thrown
+      if (!(thrown instanceof ScenarioAborted)) throw thrown
     }
     assert.deepEqual(swarm.violations, [])
   })

@@ -3,16 +3,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
-import { changesOf } from '../../../src/adapters/firewall/table-script.ts'
-import { joined, withoutCommonParts } from '../../../src/core/kernel/tables/parts.ts'
+import { diffTableScript } from '../../../src/adapters/firewall/table-script.ts'
+import { flattenTableParts, withoutCommonParts } from '../../../src/core/kernel/tables/parts.ts'
 import type { TableContents, TableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { requestOf } from '../../core/addresses/desk.ts'
-import { Table } from '../../core/agent/harness.ts'
+import { TestCluster } from '../../core/agent/harness.ts'
 import { nodeOf } from '../../core/specimens.ts'
 import { linksRead } from '../policy/links.ts'
-import { backendOf, parts, tables } from './parts.ts'
+import { backendOf, featureParts, featureTables } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -26,21 +26,21 @@ const commandsIn = (script: string): string[] =>
     .sort()
 
 function assertSameChanges(before: TableObjects, after: TableObjects): void {
-  const whole = joined(after)
+  const whole = flattenTableParts(after)
   for (const { name, elements } of whole.sets)
     assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
   assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
   assert.deepEqual(
-    commandsIn(changesOf('t', ...withoutCommonParts(before, after))),
-    commandsIn(changesOf('t', joined(before), whole)),
+    commandsIn(diffTableScript('t', ...withoutCommonParts(before, after))),
+    commandsIn(diffTableScript('t', flattenTableParts(before), whole)),
   )
 }
 
 test('while containers come and go, the changed parts give all changes, and most parts stay', () => {
-  const table = new Table()
+  const cluster = new TestCluster()
   const random = new Random(1)
-  const host = table.running(nodeOf(1), { parts, tables })
-  table.pass(5_000)
+  const host = cluster.running(nodeOf(1), { parts: featureParts, tables: featureTables })
+  cluster.pass(5_000)
   const running = new Map<string, string>()
   for (let step = 0; step < 200; step += 1) {
     const [ended] = step > 100 && random.chance(0.6) ? random.sample([...running.keys()], 1) : []
@@ -56,7 +56,7 @@ test('while containers come and go, the changed parts give all changes, and most
         request: { ...request, mac, ...backendOf(`job${random.below(60)}`) },
       })
     }
-    table.pass(50)
+    cluster.pass(50)
     const ports = [...running].map(([name, each]) => ({
       name,
       mac: each,
@@ -64,7 +64,7 @@ test('while containers come and go, the changed parts give all changes, and most
       siblings: [],
     }))
     host.push(linksRead({ ports }))
-    table.pass(50)
+    cluster.pass(50)
   }
   for (const kept of [policyTable, servicesTable]) {
     const all = host.desired(kept).flatMap((state) => state?.contents ?? [])

@@ -3,8 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addressOf } from '../../core/specimens.ts'
-import { noContainers, serve } from '../names/serve.ts'
-import { addressIn, createPart, problemsOf, run, runWorkload } from '../services/core/hosts.ts'
+import { createResponderFixture, noContainers } from '../names/serve.ts'
+import {
+  addressIn,
+  createPart,
+  problemsOf,
+  runContainer,
+  runWorkload,
+} from '../services/core/hosts.ts'
 
 const full = (name: string): string => `${name}.starling.internal`
 
@@ -14,8 +20,12 @@ test("a service's name gives its address, in its project even before the asker's
     resolve: (name: string) => (name === 'api' ? [addressOf('192.0.2.3')] : []),
   }
   const docker = { ...noContainers, at: () => onOwnNetwork }
-  const { ask, containerOf, table, host } = serve('172.20.0.2 api api.shop', docker, [createPart])
-  const own = run(table, host, 'api.shop')
+  const { ask, containerOf, table, host } = createResponderFixture(
+    '172.20.0.2 api api.shop',
+    docker,
+    [createPart],
+  )
+  const own = runContainer(table, host, 'api.shop')
   const address = addressIn(host, 'api.shop') ?? ''
   const shop = { from: containerOf('shop') }
   const blog = { from: containerOf('blog') }
@@ -33,9 +43,11 @@ test("a service's name gives its address, in its project even before the asker's
 })
 
 test('running containers win over an empty service', async () => {
-  const { ask, hear, containerOf, table, host } = serve('', noContainers, [createPart])
+  const { ask, hear, containerOf, table, host } = createResponderFixture('', noContainers, [
+    createPart,
+  ])
   const shop = { from: containerOf('shop') }
-  run(table, host, 'api.shop').stop()
+  runContainer(table, host, 'api.shop').stop()
   assert.deepEqual(await ask('api', 'A', shop), [addressIn(host, 'api.shop')])
   hear('172.20.0.2 shop-api-1 api.shop')
   for (const name of ['api', full('api.shop')])
@@ -43,7 +55,9 @@ test('running containers win over an empty service', async () => {
 })
 
 test("a container that is called like a project's service does not get that name, which is reported", async () => {
-  const { ask, hear, containerOf, table, host } = serve('', noContainers, [createPart])
+  const { ask, hear, containerOf, table, host } = createResponderFixture('', noContainers, [
+    createPart,
+  ])
   const shop = { from: containerOf('shop') }
   runWorkload(table, host, { name: 'db.shop', labels: [['starling.address', 'auto']] })
   assert.deepEqual(
@@ -60,13 +74,13 @@ test("a container that is called like a project's service does not get that name
 })
 
 test('tasks.NAME gives all containers of a service, unless a container has that very name', async () => {
-  const { ask, hear, containerOf, table, host } = serve(
+  const { ask, hear, containerOf, table, host } = createResponderFixture(
     '172.20.0.2 shop-api-1 api.shop',
     noContainers,
     [createPart],
   )
   const shop = { from: containerOf('shop') }
-  const [unready] = run(table, host, 'api.shop', { check: '80' }).address.split(' ')
+  const [unready] = runContainer(table, host, 'api.shop', { check: '80' }).address.split(' ')
   for (const name of ['tasks.api', full('tasks.api'), full('Tasks.api.shop')])
     assert.deepEqual([await ask(name, 'A', shop)].flat().sort(), [unready, '172.20.0.2'])
   assert.equal(await ask('tasks.org', 'A', shop), 'forwarded')

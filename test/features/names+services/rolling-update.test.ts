@@ -6,12 +6,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { leaseRequest } from '../../../simulations/sim/allocations.ts'
-import type { Host } from '../../../simulations/sim/host.ts'
-import { startedSwarm } from '../../../simulations/sim/spread.ts'
+import type { SimulatedHost } from '../../../simulations/sim/host.ts'
+import { startSettledCluster } from '../../../simulations/sim/spread.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import { containerNaming } from '../../../src/core/addresses/naming.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
-import { partWith } from '../../../src/features/services/core/services.ts'
+import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
 
 const hosts = Number(process.env.HOSTS ?? 48)
 const services = 12
@@ -20,11 +20,11 @@ const stepMs = 5
 const timeoutMs = 60_000
 
 test(`each stop of a rolling update reaches the last of ${hosts} hosts within 500 ms`, (t) => {
-  const parts = [partWith({ mac: '', absent: [], isolates: false }), createNames]
-  const swarm = startedSwarm({ nodes: hosts, parts })
+  const parts = [servicesPartFactory({ mac: '', absent: [], isolates: false }), createNames]
+  const swarm = startSettledCluster({ nodes: hosts, parts })
   const { world } = swarm
   const host = swarm.host(hosts - 1)
-  const callers = (service: number, { address }: Lease): Host[] =>
+  const callers = (service: number, { address }: Lease): SimulatedHost[] =>
     swarm.hosts.filter(({ agent }) => {
       const view = agent?.view()
       const [called] = view?.services?.addressesOf(`s${service}.shop`) ?? []

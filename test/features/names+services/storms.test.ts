@@ -4,21 +4,21 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../../simulations/sim/host.ts'
+import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { storm } from '../../../simulations/sim/storm.ts'
-import { Swarm, type SwarmOptions } from '../../../simulations/sim/swarm.ts'
-import { World } from '../../../simulations/sim/world.ts'
+import { stormScenario } from '../../../simulations/sim/storm.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/swarm.ts'
+import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { holds } from '../../../src/core/ip/prefix.ts'
+import { containsAddress } from '../../../src/core/ip/prefix.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { seed as first } from '../../seed.ts'
-import { colliding, createPart, workloadFor } from '../services/core/hosts.ts'
+import { collidingServiceNames, createPart, workloadFor } from '../services/core/hosts.ts'
 
 /** The two services of each pair want the same address. */
-const pairs = Array.from({ length: 20 }, (_, at) => colliding(2, `p${at}`))
+const pairs = Array.from({ length: 20 }, (_, at) => collidingServiceNames(2, `p${at}`))
 
-class ServedSwarm extends Swarm {
+class ServedSwarm extends SimulatedCluster {
   readonly names: string[] = []
   /** True once a service has moved because another has had its address. */
   hasConflict = false
@@ -27,7 +27,7 @@ class ServedSwarm extends Swarm {
   readonly #random: Random
   #last: (Address | undefined)[][] = []
 
-  constructor(options: SwarmOptions, seed: number) {
+  constructor(options: SimulatedClusterOptions, seed: number) {
     super(options)
     this.#random = new Random(seed).fork().fork()
     this.#watch()
@@ -48,7 +48,7 @@ class ServedSwarm extends Swarm {
     }
   }
 
-  #describe(host: Host, fresh: string): void {
+  #describe(host: SimulatedHost, fresh: string): void {
     const random = this.#random
     const known = [...this.#agreed.keys()]
     const wanted = [fresh, ...random.sample(known, Math.min(known.length, 2))]
@@ -79,7 +79,9 @@ class ServedSwarm extends Swarm {
       const agreed = this.#agreed.get(name)
       const moved = agreed && found.find((address) => address && address.text !== agreed.text)
       const isClaimed = (address: Address) =>
-        views.some((view) => view?.claims.some(({ claim }) => holds(claim.prefix, address)))
+        views.some((view) =>
+          view?.claims.some(({ claim }) => containsAddress(claim.prefix, address)),
+        )
       const isKnown = agreed && found.some((address) => address?.text === agreed.text)
       if (moved && isClaimed(agreed)) this.#agreed.delete(name)
       else
@@ -112,10 +114,10 @@ function assertAgreed(swarm: ServedSwarm, name: string): void {
         .sort(),
       ready,
     )
-    assert.ok(!view.own.claims.some(({ prefix }) => holds(prefix, address)))
+    assert.ok(!view.own.claims.some(({ prefix }) => containsAddress(prefix, address)))
   }
   for (const { kernel } of swarm.running)
-    assert.ok(kernel.routes.some(({ prefix, owned }) => owned && holds(prefix, address)))
+    assert.ok(kernel.routes.some(({ prefix, owned }) => owned && containsAddress(prefix, address)))
 }
 
 test('under storms, no two services keep one address, and only a conflict changes one', async (t) => {
@@ -123,9 +125,9 @@ test('under storms, no two services keep one address, and only a conflict change
   for (let seed = first; seed < first + Number(process.env.SEEDS ?? 8); seed += 1) {
     const nodes = [3, 4, 5, 6, 8][seed % 5] ?? 3
     await t.test(`storm ${seed}`, () => {
-      const scenario = storm(seed)
-      const options: SwarmOptions = {
-        world: new World(seed),
+      const scenario = stormScenario(seed)
+      const options: SimulatedClusterOptions = {
+        world: new SimulatedWorld(seed),
         nodes,
         pool: scenario.pool(nodes),
         seeds: scenario.seeds(nodes),

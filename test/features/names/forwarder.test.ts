@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { it, type TestContext } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import { until } from '../../../simulations/lab/poll.ts'
-import { Forwarder } from '../../../src/features/names/forwarder.ts'
+import { DnsForwarder } from '../../../src/features/names/forwarder.ts'
 import { rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import type { ResolverOptions } from '../../../src/features/names/resolv-conf.ts'
 import { freePort } from '../../adapters/free-port.ts'
@@ -29,7 +29,7 @@ type Manner = number | 'silent' | 'slow' | 'closed' | keyof typeof faults
 async function withResolvers(t: TestContext, manners: Manner[], options: ResolverOptions = {}) {
   const clock = new FakeClock()
   const port = await freePort()
-  const forwarder = new Forwarder(clock, port)
+  const forwarder = new DnsForwarder(clock, port)
   const addresses = manners.map((_, at) => `127.0.53.${at + 1}`)
   const asked: number[] = []
   const ids: number[] = []

@@ -4,22 +4,22 @@ import assert from 'node:assert/strict'
 import { connect } from 'node:net'
 import { it } from 'node:test'
 import { parseAddress } from '../../../src/core/ip/address.ts'
-import { listen } from '../../../src/features/names/listener.ts'
-import { framed, unframed } from '../../../src/features/names/message.ts'
+import { listenForDns } from '../../../src/features/names/listener.ts'
+import { frameForTcp, readTcpMessages } from '../../../src/features/names/message.ts'
 import { freePort } from '../../adapters/free-port.ts'
 
 it('a slow query does not hold up the next, and is answered after the client has closed its side', async (t) => {
   const host = '127.0.53.100'
   const port = await freePort()
   const slow = Promise.withResolvers<Buffer>()
-  const listener = await listen(parseAddress(host) ?? assert.fail(), port, {
+  const listener = await listenForDns(parseAddress(host) ?? assert.fail(), port, {
     admits: () => true,
     respond: (query) => (`${query}` === 'slow' ? slow.promise : query),
   })
   t.after(listener.close)
-  const queries = ['slow', 'quick'].map((text) => framed(Buffer.from(text)))
+  const queries = ['slow', 'quick'].map((text) => frameForTcp(Buffer.from(text)))
   const responses: string[] = []
-  for await (const response of unframed(connect(port, host).end(Buffer.concat(queries)))) {
+  for await (const response of readTcpMessages(connect(port, host).end(Buffer.concat(queries)))) {
     responses.push(`${response}`)
     slow.resolve(Buffer.from('late'))
   }

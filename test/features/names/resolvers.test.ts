@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { addressOf } from '../../../simulations/literal.ts'
 import { parseResolvConf } from '../../../src/features/names/resolv-conf.ts'
-import { Resolvers } from '../../../src/features/names/resolvers.ts'
+import { HostResolvers } from '../../../src/features/names/resolvers.ts'
 
 const gateway = '172.16.0.1'
 const upstreams = new Map([
@@ -28,7 +28,7 @@ for (const [listed, down, expected] of [
       },
     }
     const reported: string[] = []
-    const resolvers = new Resolvers(
+    const resolvers = new HostResolvers(
       forwarder,
       undefined,
       (event) =>
@@ -46,7 +46,7 @@ it("applies the file's options only to the file's resolvers", async () => {
   const forwarder = { usable: [], follow: (...given: unknown[]) => followed.push(given) }
   const read = async () => parseResolvConf('nameserver 10.0.0.1\noptions use-vc')
   for (const setting of [undefined, [addressOf('10.0.0.2')]])
-    await new Resolvers(forwarder, setting, () => {}, read).follow(() => false)
+    await new HostResolvers(forwarder, setting, () => {}, read).follow(() => false)
   assert.deepEqual(followed, [
     [['10.0.0.1'], { isTcpOnly: true }],
     [['10.0.0.2'], {}],

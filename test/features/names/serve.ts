@@ -2,21 +2,21 @@
 
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
-import type { Grantor } from '../../../src/core/addresses/lease.ts'
+import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
 import type { CreatePart } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart } from '../../../src/features/names/core/names.ts'
-import { rcode, rcodeOf, type Transport } from '../../../src/features/names/message.ts'
+import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainers } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { requestOf, textOf } from '../../core/addresses/desk.ts'
-import { Table } from '../../core/agent/harness.ts'
+import { formatAllocationResult, requestOf } from '../../core/addresses/desk.ts'
+import { TestCluster } from '../../core/agent/harness.ts'
 import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/specimens.ts'
 
 export const upstream = Buffer.from('the answer of a resolver')
 
-export const dual =
+export const sampleNameList =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
 
 const tables = features.flatMap((feature) => feature.tables ?? [])
@@ -28,11 +28,15 @@ export const noContainers: DockerContainers = {
   isPending: () => false,
 }
 
-export function serve(list: string, docker = noContainers, more: readonly CreatePart[] = []) {
-  const table = new Table()
+export function createResponderFixture(
+  list: string,
+  docker = noContainers,
+  more: readonly CreatePart[] = [],
+) {
+  const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = table.running(nodeOf(1), { parts: [createPart, ...more], tables, pools })
-  table.pass(5_000)
+  const host = cluster.running(nodeOf(1), { parts: [createPart, ...more], tables, pools })
+  cluster.pass(5_000)
   let seqno = 0
   const receive = (text: string) => {
     seqno += 1
@@ -44,15 +48,15 @@ export function serve(list: string, docker = noContainers, more: readonly Create
       version: { incarnation: 1, seqno },
     }
     host.receive(nodeOf(2).seal(recordOf(nodeOf(2), more)))
-    table.settle()
+    cluster.settle()
   }
   receive(list)
-  const containerOf = (project: string, grantor: Grantor = 'cni', names = ['client']) => {
+  const containerOf = (project: string, grantor: LeaseSource = 'cni', names = ['client']) => {
     const attachment = { door: grantor, network: '', id: `in-${project}`, ifname: '' }
     const request = { ...requestOf('', {}), attachment, naming: { names, project } }
     const asked = host.command({ type: 'allocate', request })
-    table.settle()
-    return textOf(host.replies.get(asked)).split(' ')[0] ?? ''
+    cluster.settle()
+    return formatAllocationResult(host.replies.get(asked)).split(' ')[0] ?? ''
   }
   const clock = new FakeClock()
   const view = host.agent.view()
@@ -74,7 +78,7 @@ export function serve(list: string, docker = noContainers, more: readonly Create
   const ask = async (
     name: string,
     type: RecordType = 'A',
-    { from = client, transport = 'udp' as Transport, more = {} as Packet } = {},
+    { from = client, transport = 'udp' as DnsTransport, more = {} as Packet } = {},
   ) => {
     const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
     const response = await responder.respond(query, from, transport)
@@ -101,7 +105,7 @@ export function serve(list: string, docker = noContainers, more: readonly Create
     state,
     /** Puts the responder in the state just after startup, when the agent is not yet in sync. */
     startJoining: () => Object.defineProperty(names, 'isInSync', { value: false }),
-    table,
+    table: cluster,
     host,
   }
 }

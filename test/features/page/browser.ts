@@ -26,7 +26,7 @@ function programNamed(name: string): string {
 }
 
 /** Collects console errors (including CSP violations), exceptions, and requests to any origin other than `origin`. */
-export function faultsOf(page: Page, origin: string): readonly string[] {
+export function collectPageErrors(page: Page, origin: string): readonly string[] {
   const faults: string[] = []
   page.on('console', (message) => {
     if (message.type() === 'error') faults.push(`console: ${message.text()}`)
@@ -39,7 +39,7 @@ export function faultsOf(page: Page, origin: string): readonly string[] {
 }
 
 /** Runs axe and returns the accessibility violations. The page must have `axe.source` as an init script. */
-export async function violations(page: Page): Promise<string[]> {
+export async function accessibilityViolations(page: Page): Promise<string[]> {
   return (await page.evaluate(
     `axe.run().then(({ violations }) => violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => id + ': ' + html)))`,
   )) as string[]

@@ -13,8 +13,8 @@ import type { NodeHealth } from '../../../src/core/health.ts'
 import type { Liveness } from '../../../src/core/liveness/observations.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
-import { openPage } from '../../../src/features/page/server.ts'
-import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
+import { servePage } from '../../../src/features/page/server.ts'
+import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
@@ -87,9 +87,9 @@ function healthOf({ record, liveness, self }: NodeView, view: AgentView): NodeHe
 }
 
 async function show(view: AgentView, refresh: () => Promise<void>): Promise<void> {
-  const page = await openPage({
+  const page = await servePage({
     endpoint: { host: '127.0.0.1', port, names: [], tls: undefined },
-    follow: () => () => snapshotMaker(catalogue.describe)(view, { links, inabilities: [] }),
+    follow: () => () => createSnapshotBuilder(catalogue.describe)(view, { links, inabilities: [] }),
     event: (noted) => eventMessage(noted, catalogue.describe),
     recent: () => notes.map((note) => ({ note, timeMs: Date.now() })),
     watch: () => () => undefined,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { Rows, rowsMax } from '../../../src/features/page/rows.ts'
+import { RowCache, rowsMax } from '../../../src/features/page/rows.ts'
 
 interface Fact {
   readonly name: string
@@ -10,9 +10,9 @@ interface Fact {
   readonly by: readonly string[]
 }
 
-let rows: Rows<Fact, { readonly text: string }>
+let rows: RowCache<Fact, { readonly text: string }>
 beforeEach(() => {
-  rows = new Rows()
+  rows = new RowCache()
 })
 
 const of = (list: readonly Fact[], context: object = {}) =>

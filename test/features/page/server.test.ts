@@ -5,10 +5,10 @@ import { get, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { after, before, describe, test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { openPage, type PageOptions } from '../../../src/features/page/server.ts'
-import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
+import { type PageOptions, servePage } from '../../../src/features/page/server.ts'
+import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { viewersMax } from '../../../src/features/page/viewers.ts'
-import type { Listener } from '../../../src/ports/listener.ts'
+import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
 import { realClock } from '../../cli/fake-agent.ts'
@@ -16,13 +16,13 @@ import { catalogue } from '../../product.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 let port = 0
-let page: Listener
+let page: ClosableListener
 const view = clusterView({ nodes: 3 })
 const failures: unknown[] = []
 
 before(async () => {
   port = await freePort()
-  page = await openPage(optionsAt(port))
+  page = await servePage(optionsAt(port))
 })
 after(() => page.close())
 
@@ -31,7 +31,7 @@ let surveys = 0
 const optionsAt = (at: number): PageOptions => ({
   endpoint: { host: '127.0.0.1', port: at, names: [], tls: undefined },
   follow: () => () =>
-    snapshotMaker(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
+    createSnapshotBuilder(catalogue.describe)(view, { links: new Map(), inabilities: [] }),
   event: ({ note: { code } }) => ({ code }),
   recent: () => [],
   health: async () => ({ surveys: ++surveys }),
@@ -96,7 +96,7 @@ describe('the files', () => {
 test('all viewers share a survey of the hosts for five seconds', async () => {
   const at = await freePort()
   const clock = new ManualClock()
-  const own = await openPage({ ...optionsAt(at), clock })
+  const own = await servePage({ ...optionsAt(at), clock })
   const survey = async () => (await fetch(`http://127.0.0.1:${at}/api/health`)).json()
   try {
     const first = await survey()
@@ -165,7 +165,7 @@ describe('the stream', () => {
     const at = await freePort()
     const clock = new ManualClock()
     let text = ''
-    const own = await openPage({
+    const own = await servePage({
       ...optionsAt(at),
       follow: () => () => ({ head: { text }, lists: {} }),
       clock,
@@ -195,7 +195,7 @@ describe('the stream', () => {
 
 test('ends on close', async () => {
   const at = await freePort()
-  const own = await openPage(optionsAt(at))
+  const own = await servePage(optionsAt(at))
   const stream = await open('/api/watch', {}, at)
   const ended = new Promise((resolve) => stream.once('close', resolve))
   stream.resume()
@@ -206,7 +206,7 @@ test('ends on close', async () => {
 
 test('a missing page says how to build it', async () => {
   const options = { ...optionsAt(await freePort()), directory: '/nowhere' }
-  await assert.rejects(openPage(options), /there is no \/nowhere: run npm run build/)
+  await assert.rejects(servePage(options), /there is no \/nowhere: run npm run build/)
 })
 
 async function seen(stream: IncomingMessage, wanted: RegExp): Promise<void> {

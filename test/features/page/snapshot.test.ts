@@ -3,22 +3,22 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPrefix } from '../../../src/api/explain-node.ts'
-import { cellPrefix, cellsOf, cellText } from '../../../src/features/page/browser/cells.ts'
+import { cellPrefix, cellsOf, describeCell } from '../../../src/features/page/browser/cells.ts'
 import {
-  type Change,
-  changed,
-  nothing,
-  type Shown,
+  applySnapshotChange,
+  type ClientSnapshot,
+  emptySnapshot,
+  type SnapshotChange,
 } from '../../../src/features/page/browser/snapshot.ts'
 import {
-  changes,
-  printableText,
-  snapshotText,
-  wholeSnapshot,
+  diffSnapshots,
+  formatFullSnapshot,
+  serializeSnapshot,
+  toSafeJson,
 } from '../../../src/features/page/changes.ts'
-import { placeIn, poolMessage } from '../../../src/features/page/pool-map.ts'
-import { snapshotMaker } from '../../../src/features/page/snapshot.ts'
-import { verdictOf } from '../../../src/messages/status/verdict.ts'
+import { cellRangeOf, poolMessage } from '../../../src/features/page/pool-map.ts'
+import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
+import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, nodeB, prefixOf } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
@@ -26,13 +26,18 @@ import { catalogue } from '../../product.ts'
 type View = ReturnType<typeof clusterView>
 
 const textOf = (view: View) =>
-  snapshotText(
-    snapshotMaker(catalogue.describe)(view, { links: new Map([[1, 'eth0']]), inabilities: [] }),
+  serializeSnapshot(
+    createSnapshotBuilder(catalogue.describe)(view, {
+      links: new Map([[1, 'eth0']]),
+      inabilities: [],
+    }),
   )
-const parsed = (json: string | undefined): Change => JSON.parse(json ?? '{}') as Change
-const pageOf = (view: View): Shown => changed(nothing, parsed(wholeSnapshot(textOf(view))))
+const parsed = (json: string | undefined): SnapshotChange =>
+  JSON.parse(json ?? '{}') as SnapshotChange
+const pageOf = (view: View): ClientSnapshot =>
+  applySnapshotChange(emptySnapshot, parsed(formatFullSnapshot(textOf(view))))
 /** The cells of the first pool. */
-const cellsIn = (page: Shown) => cellsOf(0, { ...page, pools: page.head?.pools ?? [] })
+const cellsIn = (page: ClientSnapshot) => cellsOf(0, { ...page, pools: page.head?.pools ?? [] })
 
 describe('names', () => {
   const view = clusterView({ nodes: 3 })
@@ -71,14 +76,17 @@ describe('changes', () => {
   })
 
   test('lead a viewer to the state that a new viewer gets', () => {
-    const followed = changed(pageOf(before), parsed(changes(textOf(before), textOf(after))))
+    const followed = applySnapshotChange(
+      pageOf(before),
+      parsed(diffSnapshots(textOf(before), textOf(after))),
+    )
     const { head, lists } = pageOf(after)
     assert.deepEqual(followed.head, head)
     assert.deepEqual(followed.lists, lists)
   })
 
   test('contain only differences', () => {
-    const { lists } = parsed(changes(textOf(before), textOf(after)))
+    const { lists } = parsed(diffSnapshots(textOf(before), textOf(after)))
     assert.deepEqual(lists.nodes?.gone.length, 2)
     // One node is down, one leaves, and one is tentative.
     assert.deepEqual(
@@ -89,12 +97,12 @@ describe('changes', () => {
   })
 
   test('are empty if nothing has changed', () => {
-    assert.equal(changes(textOf(before), textOf(clusterView({ nodes: 40 }))), undefined)
+    assert.equal(diffSnapshots(textOf(before), textOf(clusterView({ nodes: 40 }))), undefined)
   })
 
   test('leave unaffected lists alone, so that nothing is drawn again', () => {
     const page = pageOf(before)
-    const next = changed(page, { lists: { routes: { set: [], gone: ['x'] } } })
+    const next = applySnapshotChange(page, { lists: { routes: { set: [], gone: ['x'] } } })
     assert.equal(next.lists.nodes, page.lists.nodes)
     assert.notEqual(next.lists.routes, page.lists.routes)
   })
@@ -107,7 +115,7 @@ test('contain no names with characters that move the cursor, reverse the text or
   const shown = 'a?b?c?d?e?f\\u0041\\ng?"h'
   assert.equal(node?.name, shown)
   assert.equal(snapshot.head?.name, shown)
-  assert.deepEqual(JSON.parse(printableText({ name: hostile })), { name: shown })
+  assert.deepEqual(JSON.parse(toSafeJson({ name: hostile })), { name: shown })
 })
 
 describe('the map', () => {
@@ -141,7 +149,7 @@ describe('the map', () => {
     const page = pageOf(view)
     const cells = cellsIn(page)
     const pool = page.head?.pools[0]
-    const text = (at: number) => pool && cells[at] && cellText(pool, at, cells[at])
+    const text = (at: number) => pool && cells[at] && describeCell(pool, at, cells[at])
     assert.equal(text(1), '172.16.4.0/22, host down, node-1')
     assert.equal(text(6), '172.16.24.0/22, contested, node-6, and 1 more')
     assert.equal(text(16), '172.16.64.0/22, excluded, by node-0')
@@ -151,21 +159,24 @@ describe('the map', () => {
   test('remembers nodes that left while it was open, until the subnet is claimed again', () => {
     const three = clusterView({ nodes: 3 })
     const two = clusterView({ nodes: 2 })
-    const left = changed(pageOf(three), parsed(changes(textOf(three), textOf(two))))
+    const left = applySnapshotChange(
+      pageOf(three),
+      parsed(diffSnapshots(textOf(three), textOf(two))),
+    )
     assert.deepEqual(cellsIn(left)[2], {
       state: 'left',
       claims: [],
       excluded: undefined,
       former: 'node-2',
     })
-    const back = changed(left, parsed(changes(textOf(two), textOf(three))))
+    const back = applySnapshotChange(left, parsed(diffSnapshots(textOf(two), textOf(three))))
     assert.equal(cellsIn(back)[2]?.state, 'confirmed')
     assert.equal(back.former.size, 0)
   })
 
   test('shows the used part wherever it lies, and moves its cells when that grows', () => {
     const all = clusterView({ nodes: 34 })
-    const snapshot = snapshotMaker(catalogue.describe)
+    const snapshot = createSnapshotBuilder(catalogue.describe)
     const placeOfLast = (claims: View['claims']) => {
       const { head, lists } = snapshot({ ...all, claims }, { links: new Map(), inabilities: [] })
       return [
@@ -184,16 +195,16 @@ describe('the map', () => {
     assert.equal(cellPrefix(near, 7), 'fd00:0:0:7::/64')
     const far = poolMessage(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
-    const last = placeIn([far], prefixOf('fd00:0:0:ffff::/64'))
+    const last = cellRangeOf([far], prefixOf('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
     assert.equal(cellPrefix(far, 4_095), 'fd00:0:0:fff0::/60')
   })
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {
     const pools = [poolMessage(defaultPool, [])]
-    assert.deepEqual(placeIn(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 32 })
-    assert.deepEqual(placeIn(pools, prefixOf('10.0.0.0/8')).pool, -1)
-    assert.deepEqual(placeIn(pools, prefixOf('172.32.0.0/22')).pool, -1)
+    assert.deepEqual(cellRangeOf(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 32 })
+    assert.deepEqual(cellRangeOf(pools, prefixOf('10.0.0.0/8')).pool, -1)
+    assert.deepEqual(cellRangeOf(pools, prefixOf('172.32.0.0/22')).pool, -1)
   })
 })
 
@@ -217,7 +228,7 @@ describe('the status line', () => {
   assert.ok(healthy)
 
   test('is good if all has converged', () => {
-    assert.deepEqual(verdictOf(healthy), {
+    assert.deepEqual(summarizeStatus(healthy), {
       tone: 'good',
       word: 'OK',
       text: 'node-0 has 172.16.0.0/22, 2 peers agree, 2 of 2 routes are in the kernel',
@@ -226,7 +237,7 @@ describe('the status line', () => {
 
   test('warns of problems', () => {
     assert.equal(
-      verdictOf({
+      summarizeStatus({
         ...healthy,
         problems: [{ code: 'x', level: 'warn', message: '', mend: '', cause: 0 }],
       }).tone,
@@ -249,12 +260,12 @@ describe('the status line', () => {
       claims: [],
     }
     const texts = (['joining', 'in-sync'] as const).map(
-      (phase) => verdictOf({ ...state, phase }).text,
+      (phase) => summarizeStatus({ ...state, phase }).text,
     )
     assert.deepEqual(texts, [
       'node-0: waits for a first peer to answer before it claims a subnet',
       'node-0: it has no subnet; some connected peers may not have the same records yet; 1 of 2 routes is not in the kernel',
     ])
-    assert.equal(verdictOf(state).word, 'Not converged')
+    assert.equal(summarizeStatus(state).word, 'Not converged')
   })
 })

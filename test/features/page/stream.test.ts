@@ -7,9 +7,13 @@ import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
 import type { Note } from '../../../src/core/note.ts'
-import type { Snapshot } from '../../../src/features/page/changes.ts'
+import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
 import { PageStream } from '../../../src/features/page/stream.ts'
-import { type Stream, viewersMax, waitingBytesMax } from '../../../src/features/page/viewers.ts'
+import {
+  type ViewerStream,
+  viewersMax,
+  waitingBytesMax,
+} from '../../../src/features/page/viewers.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 /** Records what a browser has received, and how much of it the browser has read. */
@@ -39,7 +43,7 @@ class Viewer extends EventEmitter {
 }
 
 let clock: ManualClock
-let snapshot: Snapshot
+let snapshot: DiffableSnapshot
 let asked: number
 /** How long it takes to create a snapshot. */
 let costMs: number
@@ -76,13 +80,13 @@ beforeEach(() => {
   })
 })
 
-const boardWith = (text: string): Snapshot => ({
+const boardWith = (text: string): DiffableSnapshot => ({
   head: { phase: 'in-sync' },
   lists: { nodes: new Map([['a', { text }]]) },
 })
 
 function join(viewer = new Viewer()): Viewer {
-  stream.join(viewer as unknown as Stream)
+  stream.join(viewer as unknown as ViewerStream)
   return viewer
 }
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { startFakeAgent } from '../../cli/fake-agent.ts'
-import { run } from '../../cli/run.ts'
+import { runCliProcess } from '../../cli/run.ts'
 
 const podman = `#!/bin/sh
 case "$1 $2" in
@@ -21,10 +21,13 @@ test('names the setting if netavark 2 does not find the plugin', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-podman-'))
   t.after(() => Promise.all([agent.stop(), rm(directory, { recursive: true })]))
   await writeFile(join(directory, 'podman'), podman, { mode: 0o755 })
-  const { code, err } = await run(['podman', 'network', 'pods', '--plugin-dir', directory], {
-    STARLING_SOCKET: agent.socket,
-    PATH: `${directory}:${process.env.PATH}`,
-  })
+  const { code, err } = await runCliProcess(
+    ['podman', 'network', 'pods', '--plugin-dir', directory],
+    {
+      STARLING_SOCKET: agent.socket,
+      PATH: `${directory}:${process.env.PATH}`,
+    },
+  )
   assert.equal(code, 1)
   assert.match(err, /podman does not find the plugin in .* netavark_plugin_dirs/)
 })

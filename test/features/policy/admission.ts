@@ -3,7 +3,7 @@
  * container, while each host starts one container a minute.
  */
 
-import { spreadTimes } from '../../../simulations/sim/spread.ts'
+import { measurePropagation } from '../../../simulations/sim/spread.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { CreatePart } from '../../../src/core/feature-part.ts'
 import { createPart } from '../../../src/features/policy/core/projects.ts'
@@ -17,7 +17,7 @@ const withLinks: CreatePart = (context, base) => {
   part.handle(linksRead())
   return part
 }
-const takenMs = spreadTimes({
+const takenMs = measurePropagation({
   nodes,
   parts: [withLinks],
   samples: 100,

@@ -7,12 +7,12 @@ import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
 import type { ContainerPort } from 'kubernetes-types/core/v1.d.ts'
 import { withLab } from '../../e2e/lab.ts'
-import { CompilingNode, type Labels, type Probe, type Scene } from './scene.ts'
-import { type Place, Stage } from './stage.ts'
+import { CompilingNode, type ConnectionProbe, type KubernetesScene, type Labels } from './scene.ts'
+import { type PodPlacement, PolicyTestbed } from './stage.ts'
 
 /** One JSON line of FILE: a test step from the Cyclonus tool. Pod names have the form NAMESPACE/NAME. */
-interface Line extends Pick<Scene, 'namespaces'> {
-  readonly policies: Scene['policies'] | null
+interface Line extends Pick<KubernetesScene, 'namespaces'> {
+  readonly policies: KubernetesScene['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
   /** The named ports of all Pods, such as `{"TCP/80": "http"}`. */
@@ -31,7 +31,9 @@ const { values, positionals } = parseArgs({
 })
 const lines = await readLines(positionals[0])
 const addresses = [...new Set(lines.flatMap(({ pods }) => pods.map(({ ip }) => ip)))]
-const places = addresses.map((ip, slot): Place => ({ addresses: [ip], node: slot % 2 ? 1 : 0 }))
+const places = addresses.map(
+  (ip, slot): PodPlacement => ({ addresses: [ip], node: slot % 2 ? 1 : 0 }),
+)
 
 const nodes = [new CompilingNode(0), new CompilingNode(1)]
 await check('the compiler', probesOf, async (scene, probes) => {
@@ -40,7 +42,7 @@ await check('the compiler', probesOf, async (scene, probes) => {
 })
 if (values.packets) {
   await withLab('cyclonus', async (lab) => {
-    const stage = await Stage.build(lab, places)
+    const stage = await PolicyTestbed.build(lab, places)
     const sendable = (line: Line) => probesOf(line).filter(({ protocol }) => protocol !== 'sctp')
     await check('TCP and UDP on two hosts', sendable, async (scene, probes) => {
       await stage.show(scene)
@@ -64,7 +66,10 @@ async function readLines(path = ''): Promise<Line[]> {
 async function check(
   what: string,
   ask: typeof probesOf,
-  wrongIn: (scene: Scene, probes: ReturnType<typeof probesOf>) => Promise<readonly Probe[]>,
+  wrongIn: (
+    scene: KubernetesScene,
+    probes: ReturnType<typeof probesOf>,
+  ) => Promise<readonly ConnectionProbe[]>,
 ): Promise<void> {
   let agreeing = 0
   let verdicts = 0
@@ -82,7 +87,7 @@ async function check(
   if (agreeing < lines.length) process.exitCode = 1
 }
 
-function sceneOf({ namespaces, policies, pods, portNames }: Line): Scene {
+function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesScene {
   const ports = Object.entries(portNames).map(([target, name]): ContainerPort => {
     const [protocol = '', number] = target.split('/')
     return { name, protocol, containerPort: Number(number) }
@@ -90,14 +95,20 @@ function sceneOf({ namespaces, policies, pods, portNames }: Line): Scene {
   const placed = pods.map((pod) => ({
     ...pod,
     ports,
-    ...(places[addresses.indexOf(pod.ip)] as Place),
+    ...(places[addresses.indexOf(pod.ip)] as PodPlacement),
   }))
   return { namespaces, policies: policies ?? [], pods: placed }
 }
 
-function probesOf({ pods, expected }: Line): (Probe & { readonly isExpected: boolean })[] {
+function probesOf({
+  pods,
+  expected,
+}: Line): (ConnectionProbe & { readonly isExpected: boolean })[] {
   return Object.entries(expected).flatMap(([target, rows]) => {
-    const [protocol, port] = target.toLowerCase().split('/') as [Probe['protocol'], string]
+    const [protocol, port] = target.toLowerCase().split('/') as [
+      ConnectionProbe['protocol'],
+      string,
+    ]
     return pods.flatMap(({ ip: from }, row) =>
       pods.flatMap(({ ip: to }, column) =>
         row === column

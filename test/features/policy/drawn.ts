@@ -5,7 +5,7 @@
 
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
-import type { Probe, Scene, ScenePod } from './scene.ts'
+import type { ConnectionProbe, KubernetesScene, ScenePod } from './scene.ts'
 
 export const podsMax = 6
 export const addressesAt = (slot: number): string[] => [
@@ -74,7 +74,7 @@ const pod = fc.record({
   ports: some(fc.record({ name: portName, containerPort: portNumber, protocol }), 3),
 })
 
-const scene: fc.Arbitrary<Scene> = fc
+const scene: fc.Arbitrary<KubernetesScene> = fc
   .record({
     namespaces: fc.record({ x: labels, y: labels }),
     pods: fc.array(fc.option(pod, { freq: 8 }), { minLength: podsMax, maxLength: podsMax }),
@@ -109,14 +109,14 @@ const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
  * Generates a sequence of states, each differing from the previous one in a single part. This keeps an unrelated change
  * from triggering a recompilation that would hide a missed update.
  */
-export const history = (length: number): fc.Arbitrary<Scene[]> =>
+export const sceneSequence = (length: number): fc.Arbitrary<KubernetesScene[]> =>
   fc
     .array(fc.tuple(scene, fc.constantFrom(...parts)), {
       minLength: length,
       maxLength: length,
     })
     .map((steps) => {
-      let last: Scene | undefined
+      let last: KubernetesScene | undefined
       return steps.map(([drawn, part]) => {
         const before = last ?? drawn
         const pods = [
@@ -129,7 +129,10 @@ export const history = (length: number): fc.Arbitrary<Scene[]> =>
     })
 
 /** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
-export function probesOf({ pods }: Scene, others: readonly string[] = []): Probe[] {
+export function probesOf(
+  { pods }: KubernetesScene,
+  others: readonly string[] = [],
+): ConnectionProbe[] {
   const all = [...pods.flatMap(({ addresses }) => addresses), ...others]
   return all.flatMap((from) =>
     all

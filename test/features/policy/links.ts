@@ -1,9 +1,9 @@
 /** Builds the event by which the core learns of a host's links. */
 
 import type { FeatureEvent } from '../../../src/core/event.ts'
-import type { Links } from '../../../src/features/policy/core/ports.ts'
+import type { BridgeLinks } from '../../../src/features/policy/core/ports.ts'
 
-export const linksOf = (changed: Partial<Links> = {}): Links => ({
+export const linksOf = (changed: Partial<BridgeLinks> = {}): BridgeLinks => ({
   bridge: 'filtered',
   hasNetfilter: true,
   hasIpvs: false,
@@ -12,7 +12,7 @@ export const linksOf = (changed: Partial<Links> = {}): Links => ({
   ...changed,
 })
 
-export const linksRead = (changed: Partial<Links> = {}): FeatureEvent => ({
+export const linksRead = (changed: Partial<BridgeLinks> = {}): FeatureEvent => ({
   type: 'links-read',
   links: linksOf(changed),
 })

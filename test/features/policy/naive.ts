@@ -10,12 +10,16 @@ import type {
   NetworkPolicyPeer,
   NetworkPolicyPort,
 } from 'kubernetes-types/networking/v1.d.ts'
-import type { Labels, Probe, Scene, ScenePod } from './scene.ts'
+import type { ConnectionProbe, KubernetesScene, Labels, ScenePod } from './scene.ts'
 
-export const passes = (scene: Scene, probe: Probe): boolean =>
+export const isAllowedBySpec = (scene: KubernetesScene, probe: ConnectionProbe): boolean =>
   allows(scene, probe, 'Egress') && allows(scene, probe, 'Ingress')
 
-function allows(scene: Scene, probe: Probe, type: 'Ingress' | 'Egress'): boolean {
+function allows(
+  scene: KubernetesScene,
+  probe: ConnectionProbe,
+  type: 'Ingress' | 'Egress',
+): boolean {
   const [own, peer] = type === 'Ingress' ? [probe.to, probe.from] : [probe.from, probe.to]
   const pod = podAt(scene, own)
   const selecting = scene.policies.filter(
@@ -38,7 +42,7 @@ function allows(scene: Scene, probe: Probe, type: 'Ingress' | 'Egress'): boolean
 }
 
 function isPeer(
-  scene: Scene,
+  scene: KubernetesScene,
   { ipBlock, podSelector, namespaceSelector }: NetworkPolicyPeer,
   { peer, home }: Record<'peer' | 'home', string>,
 ): boolean {
@@ -51,7 +55,7 @@ function isPeer(
 
 function isPort(
   { protocol = 'TCP', port, endPort }: NetworkPolicyPort,
-  probe: Probe,
+  probe: ConnectionProbe,
   server?: ScenePod,
 ): boolean {
   if (protocol !== probe.protocol.toUpperCase()) return false
@@ -99,7 +103,7 @@ function isIn(address: string, cidr: string): boolean {
 const typesOf = ({ spec }: NetworkPolicy): readonly string[] =>
   spec?.policyTypes ?? (spec?.egress?.length ? ['Ingress', 'Egress'] : ['Ingress'])
 
-const podAt = ({ pods }: Scene, address: string) =>
+const podAt = ({ pods }: KubernetesScene, address: string) =>
   pods.find(({ addresses }) => addresses.includes(address))
 
 const namespaceOf = (pod: ScenePod | undefined): string => pod?.name.split('/')[0] ?? ''

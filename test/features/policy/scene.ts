@@ -5,14 +5,14 @@ import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import type { BridgePort } from '../../../src/core/addresses/lease.ts'
 import { isEqual } from '../../../src/core/step/equal.ts'
 import {
-  type Attached,
+  type AttachedLeases,
   type Isolation,
   type Protocol,
-  rulesFor,
+  rulesAllowing,
 } from '../../../src/features/policy/core/isolation.ts'
-import type { Layout } from '../../../src/features/policy/core/layout.ts'
+import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
 import type { Pod } from '../../../src/features/policy/core/objects.ts'
-import { type ObjectChange, Pods } from '../../../src/features/policy/core/pods.ts'
+import { type ObjectChange, PodPolicySource } from '../../../src/features/policy/core/pods.ts'
 import {
   namespaceFacts,
   podReader,
@@ -22,7 +22,7 @@ import { addressOf, prefixOf } from '../../core/specimens.ts'
 
 export type Labels = Readonly<Record<string, string>>
 
-export interface Scene {
+export interface KubernetesScene {
   readonly namespaces: Readonly<Record<string, Labels>>
   readonly pods: readonly ScenePod[]
   readonly policies: readonly NetworkPolicy[]
@@ -37,7 +37,7 @@ export interface ScenePod {
   readonly node: 0 | 1
 }
 
-export interface Probe {
+export interface ConnectionProbe {
   readonly from: string
   readonly to: string
   readonly protocol: Protocol
@@ -51,7 +51,7 @@ const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
  * would.
  */
 export class CompilingNode {
-  readonly source = new Pods()
+  readonly source = new PodPolicySource()
   containers: readonly (Isolation & { readonly pod: ScenePod })[] = []
   readonly #index: 0 | 1
   readonly #readPod: (pod: core.Pod) => Pod
@@ -63,7 +63,7 @@ export class CompilingNode {
     this.#readPod = podReader(`n${index}`)
   }
 
-  show({ namespaces, pods, policies }: Scene): void {
+  show({ namespaces, pods, policies }: KubernetesScene): void {
     const keyOf = ({ metadata }: NetworkPolicy) => `${metadata?.namespace}/${metadata?.name}`
     const changes = [
       ...this.#changes(
@@ -91,13 +91,13 @@ export class CompilingNode {
       .map((isolation, at) => ({ ...isolation, pod: local[at] as ScenePod }))
   }
 
-  layout(portOf: (pod: ScenePod) => BridgePort | undefined): Layout {
+  layout(portOf: (pod: ScenePod) => BridgePort | undefined): PolicyLayout {
     const containers = this.containers.map(({ pod, ...isolation }) => ({
       ...isolation,
       addresses: pod.addresses.map(addressOf),
       port: portOf(pod),
       isHeld: false,
-      side: { addresses: [], ports: [] },
+      otherNetworks: { addresses: [], ports: [] },
     }))
     return {
       mode: 'policies',
@@ -115,12 +115,12 @@ export class CompilingNode {
     }
   }
 
-  passes({ from, to, protocol, port: number }: Probe): boolean {
+  passes({ from, to, protocol, port: number }: ConnectionProbe): boolean {
     const connection = { server: addressOf(to), port: { protocol, number } }
     const allows = (own: string, direction: 'ingress' | 'egress', peer: string): boolean => {
       const rules = this.containers.find(({ pod }) => pod.addresses.includes(own))?.[direction]
         .rules
-      return !rules || rulesFor(rules, { ...connection, peer: addressOf(peer) }).length > 0
+      return !rules || rulesAllowing(rules, { ...connection, peer: addressOf(peer) }).length > 0
     }
     return allows(from, 'egress', to) && allows(to, 'ingress', from)
   }
@@ -149,7 +149,7 @@ function objectOf({ name: key, labels, addresses, ports, node }: ScenePod): core
   }
 }
 
-const leasesOf = ({ name, addresses }: ScenePod): Attached =>
+const leasesOf = ({ name, addresses }: ScenePod): AttachedLeases =>
   addresses.map((text) => ({
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
     address: addressOf(text),
@@ -160,4 +160,4 @@ const leasesOf = ({ name, addresses }: ScenePod): Attached =>
     mac: '',
     workload: { podUid: name },
     witness: { bootId: '', path: '', inode: '' },
-  })) as unknown as Attached
+  })) as unknown as AttachedLeases

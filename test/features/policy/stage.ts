@@ -3,46 +3,57 @@
  * may have arbitrary addresses, so each gets a host route. Pods on the same host communicate over its bridge.
  */
 
-import { Caller } from '../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../simulations/lab/caller.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../simulations/lab/topology.ts'
-import { run } from '../../../src/adapters/firewall/program.ts'
-import { KeptTable } from '../../../src/adapters/firewall/table.ts'
-import { contentsOf } from '../../../src/features/policy/core/connection-rules.ts'
-import type { Layout } from '../../../src/features/policy/core/layout.ts'
+import { runProgram } from '../../../src/adapters/firewall/program.ts'
+import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
+import { buildPolicyTable } from '../../../src/features/policy/core/connection-rules.ts'
+import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
 import { shell } from '../../e2e/lab.ts'
-import { CompilingNode, type Probe, type Scene, type ScenePod } from './scene.ts'
+import {
+  CompilingNode,
+  type ConnectionProbe,
+  type KubernetesScene,
+  type ScenePod,
+} from './scene.ts'
 
-export type Place = Pick<ScenePod, 'addresses' | 'node'>
+export type PodPlacement = Pick<ScenePod, 'addresses' | 'node'>
 
 interface StageHost {
   readonly host: LabHost
   readonly node: CompilingNode
-  readonly table: KeptTable
+  readonly table: ManagedTable
 }
 
 const gateways = ['169.254.1.1', 'fd00:2::1']
 
-export class Stage {
+export class PolicyTestbed {
   /** The number of nft scripts that flushed or replaced a whole table. */
   wholeWrites = 0
   readonly #hosts: StageHost[] = []
   /** The Pods, by IP address. */
-  readonly #pods = new Map<string, { caller: Caller; port: { name: string; mac: string } }>()
+  readonly #pods = new Map<
+    string,
+    { caller: ConnectivityTester; port: { name: string; mac: string } }
+  >()
 
-  static async build(lab: Lab, places: readonly Place[]): Promise<Stage> {
-    const stage = new Stage()
+  static async build(lab: Lab, places: readonly PodPlacement[]): Promise<PolicyTestbed> {
+    const stage = new PolicyTestbed()
     for (const index of [0, 1] as const) await stage.#addHost(lab, index)
     for (const [slot, place] of places.entries()) await stage.#addPod(slot, place, places)
     return stage
   }
 
-  async show(scene: Scene, adjusted = (layout: Layout): Layout => layout): Promise<void> {
+  async show(
+    scene: KubernetesScene,
+    adjusted = (layout: PolicyLayout): PolicyLayout => layout,
+  ): Promise<void> {
     const writes = this.#hosts.map(({ node, table }) => {
       node.show(scene)
       const layout = node.layout(({ addresses }) => this.#pods.get(addresses[0] ?? '')?.port)
-      return table.keep(contentsOf(adjusted(layout)))
+      return table.keep(buildPolicyTable(adjusted(layout)))
     })
     await Promise.all(writes)
   }
@@ -51,7 +62,9 @@ export class Stage {
    * Sends the probes and returns those with an unexpected result. SCTP is skipped, because the test kernels have no
    * SCTP sockets.
    */
-  async wrong(probes: readonly (Probe & { readonly isExpected: boolean })[]): Promise<Probe[]> {
+  async wrong(
+    probes: readonly (ConnectionProbe & { readonly isExpected: boolean })[],
+  ): Promise<ConnectionProbe[]> {
     const sendable = probes.flatMap(({ protocol, ...rest }) =>
       protocol === 'sctp' ? [] : { protocol, ...rest },
     )
@@ -73,14 +86,18 @@ export class Stage {
       for each in ${gateways.join(' ')}; do ip addr add $each dev pods; done
       ip addr add fd00:3::${index + 1}/64 dev eth0 nodad`,
     )
-    const table = new KeptTable(['inet stage', 'bridge stage'], (words, script = '') => {
+    const table = new ManagedTable(['inet stage', 'bridge stage'], (words, script = '') => {
       if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
-      return run(['ip', 'netns', 'exec', host.namespace, ...words], script)
+      return runProgram(['ip', 'netns', 'exec', host.namespace, ...words], script)
     })
     this.#hosts.push({ host, table, node: new CompilingNode(index) })
   }
 
-  async #addPod(slot: number, { addresses, node }: Place, all: readonly Place[]): Promise<void> {
+  async #addPod(
+    slot: number,
+    { addresses, node }: PodPlacement,
+    all: readonly PodPlacement[],
+  ): Promise<void> {
     const [own, other] = [node, 1 - node].map((index) => this.#hosts[index]?.host) as [
       LabHost,
       LabHost,
@@ -99,7 +116,7 @@ export class Stage {
       ...gateways.map((gateway) => `ip route add default via ${gateway} dev eth0 onlink`),
     ]
     await shell({ namespace }, lines.join('\n'))
-    const caller = await Caller.start(namespace, [80, 81])
+    const caller = await ConnectivityTester.start(namespace, [80, 81])
     for (const address of addresses) {
       await own.ip(`route add ${address} dev pods`)
       await other.ip(

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PolicyStartGate } from '../../../src/features/policy/start-gate.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { run, started } from './core/hosts.ts'
+import { runContainer, startHost } from './core/hosts.ts'
 
 /** Starts two containers in a row, so that pacing delays the rules of the second container. */
 function startWaiting({ isBusy = false, admittedAt = 0 } = {}) {
-  const [cluster, host] = started()
-  run([cluster, host], 'web.shop')
-  const address = run([cluster, host], 'db.shop')
+  const [cluster, host] = startHost()
+  runContainer([cluster, host], 'web.shop')
+  const address = runContainer([cluster, host], 'db.shop')
   const { policy = assert.fail(), ipam } = host.agent.view()
   Object.assign(policy.source, { admittedAt: () => admittedAt })
   const clock = new FakeClock()

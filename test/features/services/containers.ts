@@ -5,17 +5,17 @@ import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../../../simulations/lab/iproute.ts'
 import { problems, until } from '../../e2e/lab.ts'
-import { Peer } from './peer.ts'
+import { ServiceTestPeer } from './peer.ts'
 
-export interface Started {
-  readonly peer: Peer
+export interface ServiceTestContainer {
+  readonly peer: ServiceTestPeer
   readonly namespace: string
   /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
   stop(): Promise<unknown>
 }
 
-export const auto = 'starling.address=auto'
+export const autoAddressLabel = 'starling.address=auto'
 
 const runtimes = new WeakMap<LabHost, Promise<CniRuntime>>()
 let count = 0
@@ -24,7 +24,7 @@ let count = 0
  * Starts a container that responds with `name`. `service` is a Nomad GROUP.JOB or, with `isPlain`, a container name
  * without a project. `labels` are separated by semicolons.
  */
-export async function start(
+export async function startServiceContainer(
   host: LabHost,
   {
     name,
@@ -33,7 +33,7 @@ export async function start(
     checkedAt,
     isPlain,
   }: { name: string; service: string; labels?: string; checkedAt?: string; isPlain?: true },
-): Promise<Started> {
+): Promise<ServiceTestContainer> {
   const cni = await runtimeOn(host)
   count += 1
   const id = `c${count}`
@@ -46,7 +46,7 @@ export async function start(
     : `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
   const args = ['IgnoreUnknown=1', naming, labels].filter(Boolean).join(';')
   const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
-  const peer = await Peer.start(namespace, name, checkedAt)
+  const peer = await ServiceTestPeer.start(namespace, name, checkedAt)
   const result = await cni.add(attachment)
   const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
   // `stop` removes the interface first, so that the container cannot close its connections cleanly.
@@ -69,7 +69,7 @@ export function runtimeOn(host: LabHost): Promise<CniRuntime> {
  * Waits until every host's nftables rules balance the service over `containers` backends. Resolves with the service's
  * addresses.
  */
-export async function spread(
+export async function waitForBackends(
   hosts: readonly LabHost[],
   service: string,
   containers: number,
@@ -100,7 +100,7 @@ export async function spread(
 }
 
 /** Polls `ask` until it returns `expected`. Use it when there is no event to wait for. */
-export async function becomes(ask: () => Promise<string>, expected: string): Promise<void> {
+export async function waitForResult(ask: () => Promise<string>, expected: string): Promise<void> {
   let last = ''
   await until(
     () => `${expected}, not ${last}`,

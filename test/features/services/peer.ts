@@ -4,7 +4,7 @@
 
 import { LineProgram } from '../../../simulations/lab/line-program.ts'
 
-export interface Call {
+export interface PeerRequest {
   readonly to: string
   /** The destination port, 80 by default. Peers serve TCP on 80, 81 and 8080, and UDP on 80. */
   readonly port?: number
@@ -17,21 +17,21 @@ export interface Call {
   readonly withinMs?: number
 }
 
-export interface Order {
+export interface PeerCommand {
   readonly id: number
-  readonly call?: Call
+  readonly call?: PeerRequest
   readonly isListening?: boolean
 }
 
 const inside = new URL('./peer-inside.ts', import.meta.url).pathname
 
-export class Peer {
+export class ServiceTestPeer {
   readonly #waiting = new Map<number, (answers: string) => void>()
   #program: LineProgram | undefined
 
   /** Starts a peer. `checkedAt` is the address on which its health check port, 8080, listens. */
-  static async start(namespace: string, name: string, checkedAt = '::'): Promise<Peer> {
-    const peer = new Peer()
+  static async start(namespace: string, name: string, checkedAt = '::'): Promise<ServiceTestPeer> {
+    const peer = new ServiceTestPeer()
     peer.#program = await LineProgram.startIn(
       namespace,
       [process.execPath, inside, name, checkedAt],
@@ -44,12 +44,12 @@ export class Peer {
    * Sends requests and returns the distinct results, sorted. Each is `NAME<CALLER`, `silent`, or an error such as
    * ECONNREFUSED.
    */
-  call(to: string, more: Omit<Call, 'to'> = {}): Promise<string> {
+  call(to: string, more: Omit<PeerRequest, 'to'> = {}): Promise<string> {
     return this.#order({ call: { to, ...more } })
   }
 
   /** Like `call`, but omits the source addresses from the result. */
-  async reaches(to: string, more: Omit<Call, 'to'> = {}): Promise<string> {
+  async reaches(to: string, more: Omit<PeerRequest, 'to'> = {}): Promise<string> {
     return (await this.call(to, more)).replace(/<\S*/g, '')
   }
 
@@ -62,7 +62,7 @@ export class Peer {
     await this.#program?.stop()
   }
 
-  #order(order: Omit<Order, 'id'>): Promise<string> {
+  #order(order: Omit<PeerCommand, 'id'>): Promise<string> {
     const id = this.#waiting.size
     this.#program?.send(JSON.stringify({ id, ...order }))
     return new Promise((resolve) => this.#waiting.set(id, resolve))

@@ -9,19 +9,19 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import grpc from '@grpc/grpc-js'
 import { readProto } from '../../../src/api/read-proto.ts'
-import { type ApiServer, serveApi } from '../../../src/api/server.ts'
+import { type AgentApiServer, serveApi } from '../../../src/api/server.ts'
 import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
-import { describeBase } from '../../../src/messages/catalogue.ts'
-import type { Operator } from '../../../src/ports/operator.ts'
+import { describeBaseNote } from '../../../src/messages/catalogue.ts'
+import type { AgentControl } from '../../../src/ports/operator.ts'
 import {
   addressOf,
   fakeInspection,
   healthyView,
-  noInabilities,
   noRemote,
   realClock,
+  sampleLimitations,
 } from '../../cli/fake-agent.ts'
 
 const network = readProto(
@@ -82,7 +82,7 @@ function certificate(name: string, ca: string): void {
   openssl('x509', '-req', '-in', file(`${name}.csr`), ...signing, ...wanted)
 }
 
-const operator: Operator = {
+const operator: AgentControl = {
   view: healthyView,
   command: () => Promise.reject(new Error('nothing is commanded')),
   watch: () => () => undefined,
@@ -90,7 +90,7 @@ const operator: Operator = {
 
 function serve(
   tls: Record<'certificate' | 'key' | 'clientCa', string> | undefined,
-): Promise<ApiServer> {
+): Promise<AgentApiServer> {
   const config = {
     grpcListen: { host: addressOf('127.0.0.1'), port, text: `127.0.0.1:${port}` },
     grpcCertFile: tls?.certificate,
@@ -105,11 +105,11 @@ function serve(
     remote: noRemote,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
-    inabilities: noInabilities,
+    inabilities: sampleLimitations,
     settings: [],
     features: [],
     offers: {},
-    describe: describeBase,
+    describe: describeBaseNote,
     recent: () => [],
     clock: realClock,
   })

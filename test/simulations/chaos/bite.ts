@@ -8,14 +8,14 @@ import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { judge } from '../../../simulations/chaos/judge/judge.ts'
-import type { Line } from '../../../simulations/chaos/judge/record.ts'
-import type { Checker } from '../../../simulations/chaos/judge/violation.ts'
+import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
+import type { CheckerName } from '../../../simulations/chaos/judge/violation.ts'
 import { type FaultName, kindOf } from '../../../simulations/chaos/plan/catalogue.ts'
-import type { Schedule } from '../../../simulations/chaos/plan/schedule.ts'
-import { Session } from '../../../simulations/chaos/session.ts'
-import type { Site } from '../../../simulations/chaos/site.ts'
-import { Screen } from '../../../simulations/lab/screen.ts'
+import type { ChaosSchedule } from '../../../simulations/chaos/plan/schedule.ts'
+import { ChaosSession } from '../../../simulations/chaos/session.ts'
+import type { ChaosCluster } from '../../../simulations/chaos/site.ts'
+import { LabConsole } from '../../../simulations/lab/screen.ts'
 
 const repository = new URL('../../..', import.meta.url).pathname
 const hosts = 3
@@ -28,10 +28,10 @@ interface Change {
 
 interface Break {
   /** The checker that must detect the bug. */
-  readonly checker: Checker
+  readonly checker: CheckerName
   readonly fault: FaultName
   readonly changes?: readonly Change[]
-  readonly sabotage?: (site: Site) => Promise<void>
+  readonly sabotage?: (site: ChaosCluster) => Promise<void>
 }
 
 const breaks: Readonly<Record<string, Break>> = {
@@ -120,9 +120,9 @@ const breaks: Readonly<Record<string, Break>> = {
   },
 }
 
-const screen = new Screen()
+const screen = new LabConsole()
 const wanted = process.argv.slice(2)
-const session = await Session.open(screen)
+const session = await ChaosSession.open(screen)
 let unseen = 0
 try {
   for (const [name, broken] of Object.entries(breaks)) {
@@ -140,20 +140,20 @@ try {
 }
 process.exit(unseen === 0 ? 0 : 1)
 
-async function flushRoutes({ hosts: [host] }: Site): Promise<void> {
+async function flushRoutes({ hosts: [host] }: ChaosCluster): Promise<void> {
   await sleep(3_000)
   await host?.ip('route flush proto 83')
 }
 
 async function played({ checker, fault, changes, sabotage }: Break): Promise<string[]> {
-  const lines: Line[] = []
+  const lines: ChaosLogLine[] = []
   const image = changes ? await built(changes) : undefined
   const encryption = checker === 'plaintext' && ({ isEncrypted: true } as const)
   await session.play({ ...schedule(fault), ...encryption }, (line) => lines.push(line), {
     ...(image === undefined ? {} : { image }),
     sabotage,
   })
-  return judge(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
+  return evaluateRun(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
 }
 
 async function built(changes: readonly Change[]): Promise<string> {
@@ -180,7 +180,7 @@ async function built(changes: readonly Change[]): Promise<string> {
   }
 }
 
-function schedule(name: FaultName): Schedule {
+function schedule(name: FaultName): ChaosSchedule {
   const forMs = Math.min(12_000, kindOf(name).lastsMs[1])
   const fault = { id: 1, name, atMs: 1_000, forMs, hosts: [0], share: 0.5 }
   const rounds = [{ number: 1, forMs: 13_000, faults: [fault] }]

@@ -2,20 +2,28 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { excuses } from '../../../simulations/chaos/judge/excuse.ts'
-import { judge } from '../../../simulations/chaos/judge/judge.ts'
-import { type Line, parsed, printed } from '../../../simulations/chaos/judge/record.ts'
-import { reportPage } from '../../../simulations/chaos/judge/report-page.ts'
+import { excusedPeriods } from '../../../simulations/chaos/judge/excuse.ts'
+import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
+import {
+  type ChaosLogLine,
+  formatChaosLogLine,
+  parseChaosLog,
+} from '../../../simulations/chaos/judge/record.ts'
+import { renderChaosReport } from '../../../simulations/chaos/judge/report-page.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { oneFault } from './one-fault.ts'
 
 /** One round, in which one fault hits hosts 1 and 2 from second 10 to second 20. */
-const run = (name: FaultName, more: readonly Line[], witnessed = 1): Line[] => [
+const run = (name: FaultName, more: readonly ChaosLogLine[], witnessed = 1): ChaosLogLine[] => [
   ...oneFault(name, { hosts: [1, 2], forMs: 10_000, witnessed }),
   ...more,
 ]
 
-const lost = (from: number, to: number, more: Partial<Extract<Line, { type: 'lost' }>>): Line => ({
+const lost = (
+  from: number,
+  to: number,
+  more: Partial<Extract<ChaosLogLine, { type: 'lost' }>>,
+): ChaosLogLine => ({
   type: 'lost',
   from,
   to,
@@ -29,7 +37,7 @@ const lost = (from: number, to: number, more: Partial<Extract<Line, { type: 'los
   ...more,
 })
 
-const settled = (rightAtMs: number | undefined, wrong: readonly string[] = []): Line => ({
+const settled = (rightAtMs: number | undefined, wrong: readonly string[] = []): ChaosLogLine => ({
   type: 'settled',
   round: 1,
   mendedAtMs: 20_000,
@@ -37,14 +45,14 @@ const settled = (rightAtMs: number | undefined, wrong: readonly string[] = []): 
   wrong,
 })
 
-const violations = (lines: readonly Line[]) =>
-  judge(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
+const violations = (lines: readonly ChaosLogLine[]) =>
+  evaluateRun(lines).violations.map(({ checker, what }) => `${checker}: ${what}`)
 
 describe('echoes', () => {
   it('of hosts without power are excused, whoever sent them', () => {
     const lines = run('power-off', [lost(1, 0, {}), lost(3, 2, {}), lost(1, 2, {})])
     assert.deepEqual(violations(lines), [])
-    assert.deepEqual([...judge(lines).echoes.excused], [['power-off', 63]])
+    assert.deepEqual([...evaluateRun(lines).echoes.excused], [['power-off', 63]])
   })
 
   it('between others are not excused', () => {
@@ -89,7 +97,7 @@ describe('echoes', () => {
       healedAtMs: 20_000,
     })
     const begins = (among: readonly ReturnType<typeof played>[]) =>
-      excuses(among, { from: 0, to: 1, isFull: false })
+      excusedPeriods(among, { from: 0, to: 1, isFull: false })
         .filter(({ name }) => name === 'power-off')
         .map(({ fromMs }) => fromMs)
     const off = played('power-off', 10_000)
@@ -114,7 +122,7 @@ describe('echoes', () => {
     } as const
     const rounds = [{ ...round, faults: [...round.faults, stop] }]
     const schedule = { ...first.schedule, rounds }
-    const together = (atMs: number): Line[] => [
+    const together = (atMs: number): ChaosLogLine[] => [
       { type: 'run', schedule },
       ...lines.slice(1),
       { type: 'begun', fault: 2, atMs: 11_000, bittenAtMs: 11_000 },
@@ -178,9 +186,9 @@ describe('a fault', () => {
   })
 
   it('that was skipped is reported, and excuses nothing', () => {
-    const skipped: Line = { type: 'skipped', fault: 1, why: 'its agent does not run' }
+    const skipped: ChaosLogLine = { type: 'skipped', fault: 1, why: 'its agent does not run' }
     const lines = [...run('power-off', [lost(1, 0, {})]).slice(0, 2), skipped, lost(1, 0, {})]
-    const verdict = judge(lines)
+    const verdict = evaluateRun(lines)
     assert.equal(verdict.violations.length, 1)
     assert.deepEqual([...verdict.skipped], [['its agent does not run', 1]])
   })
@@ -188,11 +196,14 @@ describe('a fault', () => {
 
 it('a stored run is judged like a live one', () => {
   const lines = run('power-off', [lost(0, 3, {}), settled(25_000)])
-  assert.deepEqual(judge(parsed(lines.map(printed).join(''))), judge(lines))
+  assert.deepEqual(
+    evaluateRun(parseChaosLog(lines.map(formatChaosLogLine).join(''))),
+    evaluateRun(lines),
+  )
 })
 
 it('an invalid run is refused', () => {
-  assert.throws(() => judge([]), /no run of chaos/)
+  assert.throws(() => evaluateRun([]), /no run of chaos/)
 })
 
 describe('the report of a run', () => {
@@ -204,13 +215,13 @@ describe('the report of a run', () => {
 
   it('names the round of a violation', () => {
     assert.deepEqual(
-      judge(lines).violations.map(({ round }) => round),
+      evaluateRun(lines).violations.map(({ round }) => round),
       [2],
     )
   })
 
   it('is a page with the violations, a lane for each victim, and the lost echoes', () => {
-    const page = reportPage(lines, judge(lines), '--seed 1')
+    const page = renderChaosReport(lines, evaluateRun(lines), '--seed 1')
     assert.match(page, /1 violation<.*21 echoes from 0 to 3 .*&lt;b>/s)
     assert.equal(page.match(/<rect class="lane /g)?.length, 2)
     assert.match(page, /<td>21<\/td>/)

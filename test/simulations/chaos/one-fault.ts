@@ -1,6 +1,6 @@
 /** Builds the log of a chaos run with one fault, for tests of the checkers. */
 
-import type { Line } from '../../../simulations/chaos/judge/record.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 
 /**
@@ -10,7 +10,7 @@ import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 export function oneFault(
   name: FaultName,
   { hosts, forMs, witnessed = 1 }: { hosts: readonly number[]; forMs: number; witnessed?: number },
-): Line[] {
+): ChaosLogLine[] {
   const fault = { id: 1, name, atMs: 0, forMs, hosts, share: 0.5 }
   const rounds = [{ number: 1, forMs, faults: [fault] }]
   const witness = { what: 'bites', count: witnessed }

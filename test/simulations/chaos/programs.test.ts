@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { addCounters } from '../../../simulations/chaos/counters.ts'
-import { Echoes } from '../../../simulations/chaos/echoes.ts'
-import type { Line } from '../../../simulations/chaos/judge/record.ts'
-import { compiled } from '../../../simulations/lab/compiler.ts'
+import { EchoClient } from '../../../simulations/chaos/echoes.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
+import { compileProgram } from '../../../simulations/lab/compiler.ts'
 import { Container } from '../../../simulations/lab/container.ts'
 import { ip, requireLabMachine, runIn } from '../../../simulations/lab/iproute.ts'
 import { LineProgram } from '../../../simulations/lab/line-program.ts'
-import { now } from '../../../simulations/lab/observer.ts'
+import { monotonicNow } from '../../../simulations/lab/observer.ts'
 import { until } from '../../../simulations/lab/poll.ts'
 
 const here = 'starling-programs-a'
@@ -22,8 +22,8 @@ const reportedMs = 1_500
 const cutMs = 1_500
 
 describe('between two containers', () => {
-  const lines: Line[] = []
-  const report = (line: Line) => lines.push(line)
+  const lines: ChaosLogLine[] = []
+  const report = (line: ChaosLogLine) => lines.push(line)
 
   beforeEach(async () => {
     requireLabMachine()
@@ -45,12 +45,12 @@ describe('between two containers', () => {
   const echoing = () =>
     Promise.all(
       [here, there].map((namespace, self) =>
-        Echoes.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, report }),
+        EchoClient.start({ self, next: 1 - self, namespace, mtu: 1_500, isProbe: false, report }),
       ),
     )
 
   /** A pending message is neither delivered nor lost until it is reported. */
-  async function ended(echoes: readonly Echoes[]): Promise<void> {
+  async function ended(echoes: readonly EchoClient[]): Promise<void> {
     echoes[0]?.leave(1)
     await sleep(reportedMs)
     for (const each of echoes) await each.sum()
@@ -61,8 +61,13 @@ describe('between two containers', () => {
     const [total] = lines.flatMap((line) => (line.type === 'echoes' ? [line] : []))
     assert.ok(total)
     const { sent, good, worstMs } = total
-    const isLost = (line: Line) => line.type === 'lost' && line.kind !== 'late'
-    return { sent, good, worstMs, lost: lines.filter(isLost) as Extract<Line, { type: 'lost' }>[] }
+    const isLost = (line: ChaosLogLine) => line.type === 'lost' && line.kind !== 'late'
+    return {
+      sent,
+      good,
+      worstMs,
+      lost: lines.filter(isLost) as Extract<ChaosLogLine, { type: 'lost' }>[],
+    }
   }
 
   it('the effects of a cut are reported: lost echoes, and a connection that stopped and continued', async () => {
@@ -145,7 +150,7 @@ describe('between two containers', () => {
     await ip(`-n ${here} address add ${own}/24 dev eth1`)
     await ip(`-n ${here} link set eth1 up`)
     let passed = ''
-    const program = compiled(new URL('../../../simulations/chaos/relay.c', import.meta.url))
+    const program = compileProgram(new URL('../../../simulations/chaos/relay.c', import.meta.url))
     const relay = await LineProgram.startIn(
       here,
       [program, 'eth0', 'near', '60', '80'],
@@ -154,7 +159,7 @@ describe('between two containers', () => {
       },
     )
     const echoes = await echoing()
-    const startedMs = now()
+    const startedMs = monotonicNow()
     echoes[0]?.towards(1, peer)
     await sleep(2_000)
     await ended(echoes)

@@ -5,24 +5,24 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { judge } from '../../../simulations/chaos/judge/judge.ts'
-import type { Line } from '../../../simulations/chaos/judge/record.ts'
+import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { oneFault } from './one-fault.ts'
 
 /** One fault of host 1, from second 10 to second 30. */
-const run = (name: FaultName, more: readonly Line[]): Line[] => [
+const run = (name: FaultName, more: readonly ChaosLogLine[]): ChaosLogLine[] => [
   ...oneFault(name, { hosts: [1], forMs: 20_000 }),
   ...more,
 ]
 
-const violations = (name: FaultName, more: readonly Line[]) =>
-  judge(run(name, more)).violations.map(({ checker, what }) => `${checker}: ${what}`)
+const violations = (name: FaultName, more: readonly ChaosLogLine[]) =>
+  evaluateRun(run(name, more)).violations.map(({ checker, what }) => `${checker}: ${what}`)
 
-type NodeLine = Extract<Line, { type: 'node' }>
+type NodeLine = Extract<ChaosLogLine, { type: 'node' }>
 
 /** Host 1 at second 5, and with changes at second 20. */
-const became = (changed: Partial<NodeLine>): Line[] => {
+const became = (changed: Partial<NodeLine>): ChaosLogLine[] => {
   const before: NodeLine = {
     type: 'node',
     host: 1,
@@ -38,7 +38,10 @@ const became = (changed: Partial<NodeLine>): Line[] => {
   return [before, { ...before, atMs: 20_000, sinceMs: 19_000, ...changed }]
 }
 
-const sample = (atMs: number, counts: { leaked?: number; plaintext?: number } = {}): Line => ({
+const sample = (
+  atMs: number,
+  counts: { leaked?: number; plaintext?: number } = {},
+): ChaosLogLine => ({
   type: 'sample',
   atMs,
   complete: 4,
@@ -97,7 +100,7 @@ describe('an agent', () => {
       'descriptors: host1: 700 files and sockets are open',
     ])
     const reported = (count: number, hosts: number) =>
-      Array.from({ length: count }, (_, index): Line => {
+      Array.from({ length: count }, (_, index): ChaosLogLine => {
         const event = {
           type: 'event',
           code: 'node-down',
@@ -113,7 +116,7 @@ describe('an agent', () => {
   })
 
   it('reports errors only while a fault is active', () => {
-    const event = (atMs: number): Line => ({
+    const event = (atMs: number): ChaosLogLine => ({
       type: 'event',
       host: 2,
       atMs,
@@ -134,7 +137,7 @@ describe('an agent', () => {
 })
 
 describe('a kernel', () => {
-  const route = (more: Partial<Extract<Line, { type: 'route' }>>): Line => ({
+  const route = (more: Partial<Extract<ChaosLogLine, { type: 'route' }>>): ChaosLogLine => ({
     type: 'route',
     host: 2,
     atMs: 20_000,
@@ -181,7 +184,7 @@ describe('a kernel', () => {
 })
 
 describe('a probe', () => {
-  const silent = (to: number, firstMs: number): Line => ({
+  const silent = (to: number, firstMs: number): ChaosLogLine => ({
     type: 'lost',
     from: 0,
     to,
@@ -199,7 +202,7 @@ describe('a probe', () => {
       'probe: asked by 0, an address that nobody has is answered by silence',
     ])
     assert.deepEqual(
-      violations('kill-agent', [{ ...silent(63, 20_000), kind: 'unreachable' } as Line]),
+      violations('kill-agent', [{ ...silent(63, 20_000), kind: 'unreachable' } as ChaosLogLine]),
       [],
     )
   })
@@ -218,8 +221,8 @@ describe('a probe', () => {
   })
 
   it('is judged only by known moments: the answer may have changed between two silent ones', () => {
-    const around = (lastMs: number, count: number): Line =>
-      ({ ...silent(1, 12_000), lastMs, count }) as Line
+    const around = (lastMs: number, count: number): ChaosLogLine =>
+      ({ ...silent(1, 12_000), lastMs, count }) as ChaosLogLine
     assert.deepEqual(violations('power-off', [around(50_000, 2)]), [])
     assert.equal(violations('power-off', [around(50_000, 3)]).length, 1)
     assert.equal(violations('power-off', [around(20_000, 2)]).length, 1)
@@ -238,17 +241,17 @@ it('no fault excuses plaintext if the hosts encrypt', () => {
   const seen = [sample(20_000), sample(21_000, { plaintext: 1 }), sample(22_000, { plaintext: 1 })]
   assert.deepEqual(violations('delete-routes', seen), [])
   const encrypted = run('delete-routes', seen).map(
-    (line): Line =>
+    (line): ChaosLogLine =>
       line.type === 'run' ? { ...line, schedule: { ...line.schedule, isEncrypted: true } } : line,
   )
   assert.deepEqual(
-    judge(encrypted).violations.map(({ checker, atMs }) => [checker, atMs]),
+    evaluateRun(encrypted).violations.map(({ checker, atMs }) => [checker, atMs]),
     [['plaintext', 21_000]],
   )
 })
 
 describe('a TCP connection', () => {
-  const stream = (more: Partial<Extract<Line, { type: 'stream' }>>): Line => ({
+  const stream = (more: Partial<Extract<ChaosLogLine, { type: 'stream' }>>): ChaosLogLine => ({
     type: 'stream',
     from: 0,
     to: 1,

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { kindOf } from '../../../simulations/chaos/plan/catalogue.ts'
 import { scenarios } from '../../../simulations/chaos/plan/scenarios.ts'
-import { drawSchedule, type Round } from '../../../simulations/chaos/plan/schedule.ts'
+import { type FaultRound, randomSchedule } from '../../../simulations/chaos/plan/schedule.ts'
 import { fc } from '../../seed.ts'
 
 const asked = fc.record({
@@ -18,17 +18,17 @@ describe('a schedule', () => {
   it('is the same for the same seed, and another one for another seed', () => {
     fc.assert(
       fc.property(asked, (options) => {
-        assert.deepEqual(drawSchedule(options), drawSchedule(options))
+        assert.deepEqual(randomSchedule(options), randomSchedule(options))
       }),
     )
-    const [first, second] = [1, 2].map((seed) => drawSchedule({ ...everything, seed }))
+    const [first, second] = [1, 2].map((seed) => randomSchedule({ ...everything, seed }))
     assert.notDeepEqual(first?.rounds, second?.rounds)
   })
 
   it('counts its faults from 1, in the order in which they begin', () => {
     fc.assert(
       fc.property(asked, (options) => {
-        const { rounds } = drawSchedule(options)
+        const { rounds } = randomSchedule(options)
         const ids = rounds.flatMap(({ faults }) => faults.map(({ id }) => id))
         assert.deepEqual(
           ids,
@@ -79,7 +79,7 @@ describe('a schedule', () => {
   })
 
   it('removes no namespace in which another fault must still be undone', () => {
-    for (const { faults } of drawSchedule({ ...everything, seed: 1, durationMs: 36_000_000 })
+    for (const { faults } of randomSchedule({ ...everything, seed: 1, durationMs: 36_000_000 })
       .rounds) {
       const taken = faults.filter(({ name }) => kindOf(name).realm === 'host')
       const inside = faults.filter(
@@ -92,7 +92,7 @@ describe('a schedule', () => {
 
   it('draws each fault of its scenario, given time', () => {
     for (const scenario of scenarios) {
-      const { rounds } = drawSchedule({ seed: 1, hosts: 12, durationMs: 36_000_000, scenario })
+      const { rounds } = randomSchedule({ seed: 1, hosts: 12, durationMs: 36_000_000, scenario })
       const drawn = new Set(rounds.flatMap(({ faults }) => faults.map(({ name }) => name)))
       assert.deepEqual([...drawn].sort(), [...scenario.faults].sort(), scenario.name)
     }
@@ -102,13 +102,13 @@ describe('a schedule', () => {
 const [everything] = scenarios
   .filter(({ name }) => name === 'everything')
   .map((scenario) => ({ hosts: 12, durationMs: 600_000, scenario })) as [
-  Omit<Parameters<typeof drawSchedule>[0], 'seed'>,
+  Omit<Parameters<typeof randomSchedule>[0], 'seed'>,
 ]
 
-function forEachRound(check: (round: Round, hosts: number) => void): void {
+function forEachRound(check: (round: FaultRound, hosts: number) => void): void {
   fc.assert(
     fc.property(asked, (options) => {
-      for (const round of drawSchedule(options).rounds) check(round, options.hosts)
+      for (const round of randomSchedule(options).rounds) check(round, options.hosts)
     }),
   )
 }

@@ -2,28 +2,29 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { requestOf } from '../../../simulations/chaos/options.ts'
+import { parseChaosArguments } from '../../../simulations/chaos/options.ts'
 import { scenarios } from '../../../simulations/chaos/plan/scenarios.ts'
 import {
-  drawSchedule,
-  type Fault,
-  reduced,
-  reductionsOf,
-  replay,
-  type Schedule,
+  type ChaosSchedule,
+  filterSchedule,
+  randomSchedule,
+  replayArguments,
+  type ScheduledFault,
+  smallerSchedules,
 } from '../../../simulations/chaos/plan/schedule.ts'
 import { shrink } from '../../../simulations/shrink.ts'
 
 const everything = scenarios.find(({ name }) => name === 'everything')
 assert.ok(everything)
-const schedule = drawSchedule({ seed: 5, hosts: 6, durationMs: 120_000, scenario: everything })
-const faultsOf = ({ rounds }: Schedule): readonly Fault[] => rounds.flatMap(({ faults }) => faults)
-const ids = (each: Schedule): readonly number[] => faultsOf(each).map(({ id }) => id)
+const schedule = randomSchedule({ seed: 5, hosts: 6, durationMs: 120_000, scenario: everything })
+const faultsOf = ({ rounds }: ChaosSchedule): readonly ScheduledFault[] =>
+  rounds.flatMap(({ faults }) => faults)
+const ids = (each: ChaosSchedule): readonly number[] => faultsOf(each).map(({ id }) => id)
 
 describe('a schedule with fewer faults', () => {
   it('keeps the others unchanged', () => {
     const kept = [2, 7, 14]
-    const fewer = reduced(schedule, ({ id }) => kept.includes(id))
+    const fewer = filterSchedule(schedule, ({ id }) => kept.includes(id))
     assert.deepEqual(ids(fewer), kept)
     assert.deepEqual(
       faultsOf(fewer),
@@ -32,19 +33,19 @@ describe('a schedule with fewer faults', () => {
   })
 
   it('is repeated with the options that it prints', () => {
-    for (const each of [schedule, reduced(schedule, ({ id }) => id % 3 === 0)]) {
-      const request = requestOf([...replay(each).split(' '), '--plan'])
+    for (const each of [schedule, filterSchedule(schedule, ({ id }) => id % 3 === 0)]) {
+      const request = parseChaosArguments([...replayArguments(each).split(' '), '--plan'])
       assert.deepEqual(request, { type: 'plan', schedule: each })
     }
   })
 })
 
 describe('shrinking', () => {
-  const fails = (culprits: readonly number[]) => async (each: Schedule) =>
+  const fails = (culprits: readonly number[]) => async (each: ChaosSchedule) =>
     culprits.every((id) => ids(each).includes(id))
 
   it('ends with the faults that are needed for the failure', async () => {
-    const found = await shrink(schedule, reductionsOf(schedule), {
+    const found = await shrink(schedule, smallerSchedules(schedule), {
       fails: fails([3, 14]),
       hasTime: () => true,
     })
@@ -57,7 +58,10 @@ describe('shrinking', () => {
       plays -= 1
       return plays >= 0
     }
-    const found = await shrink(schedule, reductionsOf(schedule), { fails: fails([14]), hasTime })
+    const found = await shrink(schedule, smallerSchedules(schedule), {
+      fails: fails([14]),
+      hasTime,
+    })
     assert.ok(ids(found).includes(14))
     assert.ok(ids(found).length < ids(schedule).length)
     assert.ok(ids(found).length > 1)
@@ -76,7 +80,7 @@ describe('npm run chaos', () => {
       [['--whatever'], /--whatever/],
     ]
     for (const [args, complaint] of wrong) {
-      const request = requestOf([...args])
+      const request = parseChaosArguments([...args])
       assert.equal(typeof request, 'string')
       assert.match(String(request), complaint)
     }

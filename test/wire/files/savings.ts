@@ -2,7 +2,7 @@
 
 const utf16be = (text: string): Buffer => Buffer.from(text, 'utf16le').swap16()
 
-export const savings: readonly (readonly [string, (text: string) => Buffer])[] = [
+export const textEncodings: readonly (readonly [string, (text: string) => Buffer])[] = [
   ['as it is', (text) => Buffer.from(text)],
   ['with a byte-order mark', (text) => Buffer.from(`\uFEFF${text}`)],
   ['in UTF-16 of Windows', (text) => Buffer.from(`\uFEFF${text}`, 'utf16le')],

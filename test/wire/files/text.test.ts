@@ -2,26 +2,26 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { unquoted, writtenLines, writtenText } from '../../../src/wire/files/text.ts'
-import { savings } from './savings.ts'
+import { decodeLines, decodeText, unquote } from '../../../src/wire/files/text.ts'
+import { textEncodings } from './savings.ts'
 
 const text = '# Grüße\nport: 1\n\nname: a\n'
 
 describe('written text', () => {
-  for (const [name, save] of savings) {
-    it(`is the same ${name}`, () => assert.equal(writtenText(save(text)), text))
+  for (const [name, save] of textEncodings) {
+    it(`is the same ${name}`, () => assert.equal(decodeText(save(text)), text))
   }
 
   it('shows where another encoding begins, and keeps the rest', () => {
-    assert.equal(writtenText(Buffer.from('# Grüße\na: 1', 'latin1')), '# Gr\uFFFD\uFFFDe\na: 1')
+    assert.equal(decodeText(Buffer.from('# Grüße\na: 1', 'latin1')), '# Gr\uFFFD\uFFFDe\na: 1')
   })
 
   it('has no byte order marks inside where files were joined', () => {
-    assert.equal(writtenText(Buffer.from('\uFEFFa\n\uFEFFb\n')), 'a\nb\n')
+    assert.equal(decodeText(Buffer.from('\uFEFFa\n\uFEFFb\n')), 'a\nb\n')
   })
 
   it('has lines without spaces and quotes around them', () => {
-    assert.deepEqual(writtenLines(Buffer.from(' "a" \r\n\r\n\tb\rc')), ['a', 'b', 'c'])
+    assert.deepEqual(decodeLines(Buffer.from(' "a" \r\n\r\n\tb\rc')), ['a', 'b', 'c'])
   })
 })
 
@@ -37,6 +37,6 @@ describe('quotes', () => {
     [`"it's"`, "it's"],
   ] as const) {
     it(`are ${written === expected ? 'kept' : 'removed'} in ${JSON.stringify(written)}`, () =>
-      assert.equal(unquoted(written), expected))
+      assert.equal(unquote(written), expected))
   }
 })

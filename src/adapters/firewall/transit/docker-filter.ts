@@ -1,20 +1,20 @@
 /** Reads and writes the `filter` table through the variant of iptables that Docker uses. */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { flavoursOf, type SavedTable, savedTable } from '../flavours.ts'
-import { ProgramError, run, unlessMissing, type Write } from '../program.ts'
+import { type IptablesTable, parseIptablesTable, readIptablesVariants } from '../flavours.ts'
+import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from '../program.ts'
 import { hasDockerChains } from './pass-chain.ts'
 
-export interface Filter extends SavedTable {
+export interface FilterTable extends IptablesTable {
   readonly family: Family
   /** The variant of iptables that has this table. */
   readonly program: string
 }
 
-export async function restore(
-  { program }: Filter,
+export async function applyFilterChanges(
+  { program }: FilterTable,
   lines: readonly string[],
-  write: Write,
+  write: WriteRules,
 ): Promise<void> {
   if (lines.length === 0) return
   const input = ['*filter', ...lines, 'COMMIT', ''].join('\n')
@@ -25,8 +25,8 @@ export async function restore(
  * Reads the `filter` table for IPv4, and for IPv6 if wanted. Returns none if iptables is not installed. Rejects with a
  * ProgramError.
  */
-export async function readFilters(wanted: readonly Family[]): Promise<Filter[]> {
-  const usual = await readFilter(4, 'iptables').catch(unlessMissing)
+export async function readFilterTables(wanted: readonly Family[]): Promise<FilterTable[]> {
+  const usual = await readFilter(4, 'iptables').catch(ignoreMissingProgram)
   if (!usual) return []
   const ipv4 = hasDockerChains(usual) ? usual : ((await findDockersFilter()) ?? usual)
   if (!wanted.includes(6)) return [ipv4]
@@ -37,18 +37,22 @@ export async function readFilters(wanted: readonly Family[]): Promise<Filter[]> 
  * Searches all iptables variants for Docker's chains. In a container, or with Docker from a snap, plain `iptables` may
  * not be the variant that Docker uses.
  */
-async function findDockersFilter(): Promise<Filter | undefined> {
+async function findDockersFilter(): Promise<FilterTable | undefined> {
   // The service may lack permission to read the legacy variant.
-  const flavours = await flavoursOf(4, { table: 'filter' }).catch(() => undefined)
+  const flavours = await readIptablesVariants(4, { table: 'filter' }).catch(() => undefined)
   return flavours?.found
-    .map(({ family, program, saved }) => ({ family, program, ...savedTable(saved, 'filter') }))
+    .map(({ family, program, saved }) => ({
+      family,
+      program,
+      ...parseIptablesTable(saved, 'filter'),
+    }))
     .find(hasDockerChains)
 }
 
-async function readFilter(family: Family, program: string): Promise<Filter> {
-  const saved = await run([`${program}-save`, '-t', 'filter'])
+async function readFilter(family: Family, program: string): Promise<FilterTable> {
+  const saved = await runProgram([`${program}-save`, '-t', 'filter'])
   // Fail rather than treat the table as empty, which would add our rules again on every run.
   if (/^# Table .* is incompatible/m.test(saved))
     throw new ProgramError(`${program} cannot read the table filter, which has rules made by nft`)
-  return { family, program, ...savedTable(saved, 'filter') }
+  return { family, program, ...parseIptablesTable(saved, 'filter') }
 }

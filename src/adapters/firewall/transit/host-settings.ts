@@ -3,7 +3,7 @@
 import { existsSync, globSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { Family } from '../../../core/ip/address.ts'
-import { readSetting } from './mark.ts'
+import { readFileOrEmpty } from './mark.ts'
 
 const ownSysctls = '50-starling.conf'
 
@@ -39,14 +39,14 @@ export function isRouter(family: Family, root = '/'): boolean {
 }
 
 /** True if starling's own sysctl file enables forwarding. An edited file left over from version 0.2.0 may do so. */
-export const doOwnSysctlsForward = (family: Family, root = '/'): boolean =>
+export const isForwardingInOwnSysctlFile = (family: Family, root = '/'): boolean =>
   switchingOn(family).test(withoutComments(join(root, 'etc/sysctl.d', ownSysctls)))
 
 /**
  * Whether Docker would set the FORWARD policy to DROP. False if dockerd is configured to leave forwarding or the policy
  * alone.
  */
-export function wouldDockerDrop(root = '/'): boolean {
+export function wouldDockerSetDropPolicy(root = '/'): boolean {
   const refusal =
     /(iptables|ip-forward)"?\s*[:=]\s*false|ip-forward-no-drop(?!"?\s*[:=]\s*false)|firewall-backend\W+nftables/
   return !filesOf(dockerFiles, root).some((path) => refusal.test(withoutComments(path)))
@@ -61,7 +61,7 @@ export const mayDockerRun = (): boolean =>
  * by hand may be in another network namespace.
  */
 export const doesDockerStartAtBoot = (): boolean =>
-  /\/starling\.service$/m.test(readSetting('/proc/self/cgroup')) &&
+  /\/starling\.service$/m.test(readFileOrEmpty('/proc/self/cgroup')) &&
   existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
 
 /** True if br_netfilter is loaded, in which case bridged frames can traverse FORWARD too. */
@@ -69,7 +69,7 @@ export const mayFilterBridges = (): boolean => existsSync('/proc/sys/net/bridge'
 
 /** The interfaces that have a global IPv6 address. */
 export const linksWithIpv6 = (): string[] =>
-  readSetting('/proc/net/if_inet6')
+  readFileOrEmpty('/proc/net/if_inet6')
     .split('\n')
     .map((line) => line.split(/ +/))
     .flatMap(([, , , scope, , link = '']) => (scope === '00' ? link : []))
@@ -98,7 +98,7 @@ function doSysctlsForward(family: Family, root: string): boolean {
 }
 
 function filesOfEnabledServices(root: string): string[] {
-  const hasUfw = /^ENABLED=yes/m.test(readSetting(join(root, 'etc/ufw/ufw.conf')))
+  const hasUfw = /^ENABLED=yes/m.test(readFileOrEmpty(join(root, 'etc/ufw/ufw.conf')))
   const tunnels = filesOf(['etc/systemd/system/*.wants/wg-quick@*.service'], root)
   return [
     ...(hasUfw ? ['etc/ufw/sysctl.conf'] : []),
@@ -117,4 +117,4 @@ const switchingOn = (family: Family): RegExp =>
 const filesOf = (globs: readonly string[], root: string): string[] =>
   globSync([...globs], { cwd: root }).map((path) => join(root, path))
 
-const withoutComments = (path: string): string => readSetting(path).replace(/^\s*[#;].*/gm, '')
+const withoutComments = (path: string): string => readFileOrEmpty(path).replace(/^\s*[#;].*/gm, '')

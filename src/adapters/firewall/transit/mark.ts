@@ -17,7 +17,7 @@ const marks = [
   'left-alone',
 ] as const
 
-export type Mark = (typeof marks)[number]
+export type ForwardingMark = (typeof marks)[number]
 
 /**
  * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83 followed by one digit per address
@@ -25,14 +25,14 @@ export type Mark = (typeof marks)[number]
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 
-export function markOf(family: Family): Mark {
-  const digits = /^83(\d)(\d)$/.exec(readSetting(tag))
+export function readForwardingMark(family: Family): ForwardingMark {
+  const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(tag))
   return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
 /** Stores the mark of one family. Synchronous, so that updates for the two families cannot overwrite each other. */
-export function setMark(family: Family, mark: Mark): void {
-  const digitOf = (each: Family) => marks.indexOf(each === family ? mark : markOf(each))
+export function setForwardingMark(family: Family, mark: ForwardingMark): void {
+  const digitOf = (each: Family) => marks.indexOf(each === family ? mark : readForwardingMark(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)
@@ -48,17 +48,17 @@ const forwardingPaths = {
 } as const
 
 export const isForwardingOff = (family: Family): boolean =>
-  readSetting(forwardingPaths[family]) === '0'
+  readFileOrEmpty(forwardingPaths[family]) === '0'
 
 export const switchForwardingOff = (family: Family): void =>
   writeFileSync(forwardingPaths[family], '0')
 
 /** Detects whether an agent enabled IPv6 forwarding: every version sets `accept_ra` to 2 before doing so. */
 export const hasAgentSwitchedIpv6On = (): boolean =>
-  readSetting('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
+  readFileOrEmpty('/proc/sys/net/ipv6/conf/all/accept_ra') === '2'
 
 /** Empty if the file is missing or unreadable. */
-export function readSetting(path: string): string {
+export function readFileOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch {

@@ -5,23 +5,24 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { OwnTraffic } from '../../../core/kernel/resources.ts'
+import type { ClusterTraffic } from '../../../core/kernel/resources.ts'
 import { isOwnBridge } from '../../../core/text/device-names.ts'
-import type { SavedTable } from '../flavours.ts'
+import type { IptablesTable } from '../flavours.ts'
 
-export const passChainOf = (name: string): string => `${name.toUpperCase()}-PASS`
+export const passChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 
 export const isPassChain = (chain: string): boolean => /^STARLING(-\d+)?-PASS$/.test(chain)
 
-export const hasPassChain = (filter: SavedTable): boolean => filter.chains.keys().some(isPassChain)
+export const hasPassChain = (filter: IptablesTable): boolean =>
+  filter.chains.keys().some(isPassChain)
 
-export const hasDockerChains = (filter: SavedTable): boolean => filter.chains.has('DOCKER')
+export const hasDockerChains = (filter: IptablesTable): boolean => filter.chains.has('DOCKER')
 
 /** Finds Docker's bridges from its rules of the form `-o BRIDGE -j DOCKER`. */
-export const dockerBridgesIn = ({ rules }: SavedTable): string[] =>
+export const dockerBridgesIn = ({ rules }: IptablesTable): string[] =>
   [...rules.values()].flat().flatMap((rule) => /^-o (\S+) -j DOCKER$/.exec(rule)?.[1] ?? [])
 
-interface Surroundings {
+interface PassChainContext {
   readonly chain: string
   readonly family: Family
   readonly pools: readonly Prefix[]
@@ -39,7 +40,7 @@ export interface PassRules {
 
 export const noRules: PassRules = { pass: [], from: [], to: [] }
 
-export function clusterRules(traffic: OwnTraffic, surroundings: Surroundings): PassRules {
+export function clusterRules(traffic: ClusterTraffic, surroundings: PassChainContext): PassRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = surroundings
   const inFamily = (prefixes: readonly Prefix[]) =>
@@ -80,7 +81,11 @@ export function bridgeRules(bridge: string, pools?: readonly Prefix[]): string[]
 }
 
 /** Returns the lines for `iptables-restore --noflush` that give the chains these rules. A chain without rules is removed. */
-export function passChanges(filter: SavedTable, chain: string, wanted: PassRules): string[] {
+export function passChainChanges(
+  filter: IptablesTable,
+  chain: string,
+  wanted: PassRules,
+): string[] {
   const chains = [
     { name: chain, rules: wanted.pass },
     { name: `${chain}-FROM`, rules: wanted.from },

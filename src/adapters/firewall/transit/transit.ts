@@ -8,22 +8,22 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import type { Transit } from '../../../core/kernel/resources.ts'
-import { run, type Write } from '../program.ts'
-import { type Filter, readFilters, restore } from './docker-filter.ts'
+import type { TransitPolicy } from '../../../core/kernel/resources.ts'
+import { runProgram, type WriteRules } from '../program.ts'
+import { applyFilterChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
 import {
-  doOwnSysctlsForward,
+  isForwardingInOwnSysctlFile,
   isRouter,
   linksWithIpv6,
   mayDockerRun,
   mayFilterBridges,
-  wouldDockerDrop,
+  wouldDockerSetDropPolicy,
 } from './host-settings.ts'
 import {
   hasAgentSwitchedIpv6On,
   isForwardingOff,
-  markOf,
-  setMark,
+  readForwardingMark,
+  setForwardingMark,
   switchForwardingOff,
 } from './mark.ts'
 import {
@@ -34,31 +34,31 @@ import {
   hasPassChain,
   isPassChain,
   noRules,
-  passChainOf,
-  passChanges,
+  passChainChanges,
+  passChainName,
 } from './pass-chain.ts'
 
 const families = [4, 6] as const
 
-export interface TransitOptions {
+export interface ForwardPolicyOptions {
   readonly name: string
   /** True if dockerd is about to start, so that its chains may not exist yet. */
   readonly expectsDocker?: boolean
   /** True if the caller does not know the agent's settings or state. An existing chain is then left unchanged. */
   readonly isGuess?: boolean
   /** A dry run passes a function that only records the changes. */
-  readonly write?: Write | undefined
+  readonly write?: WriteRules | undefined
 }
 
-export class TransitRules {
-  readonly #options: TransitOptions
+export class ForwardPolicyRules {
+  readonly #options: ForwardPolicyOptions
   /**
    * Whether our pass chain exists. Unknown until the rules have been read, because an earlier run may have left it
    * behind.
    */
   #hasChain: boolean | 'unknown' = 'unknown'
 
-  constructor(options: TransitOptions) {
+  constructor(options: ForwardPolicyOptions) {
     this.#options = options
   }
 
@@ -67,7 +67,7 @@ export class TransitRules {
   }
 
   /** Updates the policy and the pass chain as needed. Rejects with a ProgramError. */
-  async keep(transit: Transit): Promise<void> {
+  async keep(transit: TransitPolicy): Promise<void> {
     const owed = families.filter((family) => owesPolicy(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
     const isLimited = isAnyLimited()
@@ -84,12 +84,12 @@ export class TransitRules {
     await this.#update(transit, owed).catch(() => undefined)
   }
 
-  async #update(transit: Transit, owed: readonly Family[]): Promise<void> {
-    const { name, expectsDocker, isGuess, write = run } = this.#options
+  async #update(transit: TransitPolicy, owed: readonly Family[]): Promise<void> {
+    const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = transit
-    const chain = passChainOf(name)
-    const usesIpv6 = markOf(6) !== 'none' || pools.some(({ family }) => family === 6)
-    const filters = await readFilters(usesIpv6 ? families : [4])
+    const chain = passChainName(name)
+    const usesIpv6 = readForwardingMark(6) !== 'none' || pools.some(({ family }) => family === 6)
+    const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
       (link) => link !== traffic?.bridge,
@@ -98,7 +98,7 @@ export class TransitRules {
     for (const filter of filters) {
       const { family } = filter
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
-      const isLimited = markOf(family) === 'limited' || (isDue && shouldLimit(filter))
+      const isLimited = readForwardingMark(family) === 'limited' || (isDue && shouldLimit(filter))
       // Distinguish a firewall reload, which resets the policy and removes our chain, from an operator who only changed
       // the policy.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassChain(filter)
@@ -108,17 +108,17 @@ export class TransitRules {
       const own = passes ? clusterRules(traffic, { chain, family, pools, dockerBridges }) : noRules
       const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
       const changes =
-        isGuess && filter.chains.has(chain) ? [] : passChanges(filter, chain, { ...own, pass })
+        isGuess && filter.chains.has(chain) ? [] : passChainChanges(filter, chain, { ...own, pass })
       const drops = (isDue && isLimited) || (wasReset && pass.length > 0)
-      await restore(filter, drops ? [...changes, '-P FORWARD DROP'] : changes, write)
+      await applyFilterChanges(filter, drops ? [...changes, '-P FORWARD DROP'] : changes, write)
       if (isDue) this.#mark(family, isLimited ? 'limited' : 'left-alone')
       hasChain ||= pass.length > 0
     }
     this.#hasChain = hasChain
   }
 
-  #mark(...words: Parameters<typeof setMark>): void {
-    if (!this.#options.write) setMark(...words)
+  #mark(...words: Parameters<typeof setForwardingMark>): void {
+    if (!this.#options.write) setForwardingMark(...words)
   }
 
   /**
@@ -126,7 +126,7 @@ export class TransitRules {
    * mark.
    */
   #isReadOnly(family: Family): boolean {
-    return !this.#options.write && markOf(family) === 'none'
+    return !this.#options.write && readForwardingMark(family) === 'none'
   }
 }
 
@@ -136,37 +136,38 @@ export class TransitRules {
  */
 export function markEarlierVersion(): void {
   for (const family of hasAgentSwitchedIpv6On() ? families : ([4] as const)) {
-    const isUnexplained = markOf(family) === 'none' && !isForwardingOff(family) && !isRouter(family)
-    if (isUnexplained) setMark(family, 'switched-on')
+    const isUnexplained =
+      readForwardingMark(family) === 'none' && !isForwardingOff(family) && !isRouter(family)
+    if (isUnexplained) setForwardingMark(family, 'switched-on')
   }
 }
 
 /** Returns the address families for which forwarding is enabled only because of starling. */
-export const familiesSwitchedOn = (): Family[] =>
+export const familiesWithForwardingEnabled = (): Family[] =>
   families.filter(
     (family) =>
-      (markOf(family) !== 'none' || doOwnSysctlsForward(family)) &&
+      (readForwardingMark(family) !== 'none' || isForwardingInOwnSysctlFile(family)) &&
       !isForwardingOff(family) &&
       !isRouter(family),
   )
 
-/** True if starling set the IPv6 policy to DROP. `removeTransit` must then undo that, even if the chain is gone. */
-export const isIpv6Limited = (): boolean => markOf(6) === 'limited'
+/** True if starling set the IPv6 policy to DROP. `removeForwardPolicyRules` must then undo that, even if the chain is gone. */
+export const isIpv6Limited = (): boolean => readForwardingMark(6) === 'limited'
 
 /**
  * Removes the pass chain and undoes the IPv6 changes. IPv4 keeps forwarding and the DROP policy, as it would with
  * Docker alone. Rejects with a ProgramError.
  */
-export async function removeTransit(name: string): Promise<void> {
-  const chain = passChainOf(name)
-  const filters = await readFilters(existingFamilies()).catch((thrown) => {
+export async function removeForwardPolicyRules(name: string): Promise<void> {
+  const chain = passChainName(name)
+  const filters = await readFilterTables(existingFamilies()).catch((thrown) => {
     // If starling never set a policy, an unreadable table must not make `starling down` fail.
     if (isAnyLimited()) throw thrown
     return []
   })
   for (const filter of filters) {
     const hasOtherAgent = filter.chains.keys().some((each) => each !== chain && isPassChain(each))
-    await restore(filter, passChanges(filter, chain, noRules), run)
+    await applyFilterChanges(filter, passChainChanges(filter, chain, noRules), runProgram)
     if (filter.family === 6 && isIpv6Limited() && !hasOtherAgent)
       await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
   }
@@ -175,7 +176,7 @@ export async function removeTransit(name: string): Promise<void> {
 /**
  * Disables IPv6 forwarding and resets the policy to ACCEPT, each only if no other program relies on the current state.
  */
-async function undoIpv6(filter: Filter, dockerBridges: readonly string[]): Promise<void> {
+async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): Promise<void> {
   const links = linksWithIpv6()
   const acceptedLinks = [...filter.rules]
     .flatMap(([chain, rules]) => (/^STARLING|INP|OUT/i.test(chain) ? [] : rules))
@@ -184,23 +185,24 @@ async function undoIpv6(filter: Filter, dockerBridges: readonly string[]): Promi
   const wouldBeOpen = isRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
   const isNeeded = wouldBeOpen || isUsed(acceptedLinks)
   if (!isNeeded) switchForwardingOff(6)
-  if (wouldBeOpen || !isNeeded) await restore(filter, ['-P FORWARD ACCEPT'], run)
-  setMark(6, 'none')
+  if (wouldBeOpen || !isNeeded) await applyFilterChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
+  setForwardingMark(6, 'none')
 }
 
-const isAnyLimited = (): boolean => families.some((family) => markOf(family) === 'limited')
+const isAnyLimited = (): boolean =>
+  families.some((family) => readForwardingMark(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
   isIpv6Limited() || linksWithIpv6().length > 0 ? families : [4]
 
 /** True if starling has switched forwarding on or is about to, and has not decided about the policy yet. */
-function owesPolicy(family: Family, { pools, switchedOn, traffic }: Transit): boolean {
-  if (markOf(family) !== 'none') return markOf(family) === 'switched-on'
+function owesPolicy(family: Family, { pools, switchedOn, traffic }: TransitPolicy): boolean {
+  if (readForwardingMark(family) !== 'none') return readForwardingMark(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)
   return (
     switchedOn.includes(family) ||
     (isWanted && isForwardingOff(family)) ||
-    doOwnSysctlsForward(family)
+    isForwardingInOwnSysctlFile(family)
   )
 }
 
@@ -208,24 +210,25 @@ function owesPolicy(family: Family, { pools, switchedOn, traffic }: Transit): bo
  * Whether `openForward` must exempt announced networks from the DROP policy. That also applies if Docker set the
  * policy, so that the start order does not matter.
  */
-const opensAnnounced = ({ traffic }: Transit): boolean =>
+const opensAnnounced = ({ traffic }: TransitPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
  * Whether starling should take charge of the DROP policy. An existing DROP is ours if a pass chain exists too: another
  * starling process set it, or it was restored from saved rules.
  */
-const shouldLimit = (filter: Filter): boolean =>
-  isOpen(filter) ? wouldDockerDrop() && !isRouter(filter.family) : hasPassChain(filter)
+const shouldLimit = (filter: FilterTable): boolean =>
+  isOpen(filter) ? wouldDockerSetDropPolicy() && !isRouter(filter.family) : hasPassChain(filter)
 
-const isOpen = ({ chains }: Filter): boolean => (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
+const isOpen = ({ chains }: FilterTable): boolean =>
+  (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
  * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. Without starling there is usually no such
  * policy, only disabled forwarding, which affects neither bridged frames nor the IPv6 networks of a Docker that writes
  * no ip6tables rules.
  */
-function bystanderRules(filter: Filter, dockerBridges: readonly string[]): string[] {
+function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []
   return [
     // Added only if br_netfilter is loaded, because the match would load it.

@@ -1,7 +1,7 @@
 /** Recognizes dial errors that libp2p distinguishes only by their message. */
 
-import { reasonOf } from '../../../ports/thrown.ts'
+import { errorMessageOf } from '../../../ports/thrown.ts'
 
 /** libp2p wraps an error that interrupts the encryption handshake, and keeps only its message. */
 export const isEncryptionTimeout = (error: unknown): boolean =>
-  reasonOf(error).includes('due to timeout')
+  errorMessageOf(error).includes('due to timeout')

@@ -13,13 +13,13 @@ import { asConnection } from './connection.ts'
 export type Encrypter = (components: Parameters<ReturnType<typeof noise>>[0]) => ConnectionEncrypter
 
 /** The message of the error that ends a connection of this process to itself. */
-export const ownProcess = 'this process has reached itself'
+export const selfConnectionMessage = 'this process has reached itself'
 
 /**
  * Creates a Noise encrypter that detects connections to this process itself. Each handshake carries a fresh nonce in an
  * extension that TCP peers ignore. A fixed nonce would not work, because a snapshot of a running machine would copy it.
  */
-export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
+export function noiseWithSelfDetection(copyMet: (address: Address) => void): Encrypter {
   // Room for all handshakes that can be open at once.
   const sent = new QuickLRU<string, true>({ maxSize: 1_024 })
   const nonces: Uint8Array[] = []
@@ -28,7 +28,7 @@ export function selfAwareNoise(copyMet: (address: Address) => void): Encrypter {
     sent.set(nonces[0].join(), true)
     const secured = await secure()
     const nonce = secured.remoteExtensions?.webtransportCerthashes[0]?.join() ?? ''
-    if (secured.remotePeer.equals(self) && sent.has(nonce)) throw new Error(ownProcess)
+    if (secured.remotePeer.equals(self) && sent.has(nonce)) throw new Error(selfConnectionMessage)
     return secured
   }
   return (components) => {

@@ -2,25 +2,25 @@
 
 import type {
   DevicePeer,
-  PeerChange,
   PeerEndpoint,
+  WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 
-export interface DeviceSettings {
+export interface WireguardDeviceSettings {
   readonly privateKey: Uint8Array
   readonly port: number
 }
 
-export interface DeviceContents extends DeviceSettings {
+export interface WireguardDeviceState extends WireguardDeviceSettings {
   readonly peers: readonly DevicePeer[]
 }
 
 /** Reads and configures a WireGuard device. Error messages never contain keys. */
 export interface WireguardControl {
-  read(): Promise<DeviceContents>
-  writeSettings(settings: DeviceSettings): Promise<void>
-  writePeers(changes: readonly PeerChange[]): Promise<void>
+  read(): Promise<WireguardDeviceState>
+  writeSettings(settings: WireguardDeviceSettings): Promise<void>
+  writePeers(changes: readonly WireguardPeerChange[]): Promise<void>
 }
 
-export const endpointText = ({ address: { family, text }, port }: PeerEndpoint): string =>
+export const formatEndpoint = ({ address: { family, text }, port }: PeerEndpoint): string =>
   `${family === 4 ? text : `[${text}]`}:${port}`

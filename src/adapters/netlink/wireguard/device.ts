@@ -1,29 +1,32 @@
 /** Keeps the WireGuard device in its desired state. Uses kernel WireGuard if available, and wireguard-go otherwise. */
 
 import type { ResourceOutcome, WireguardState } from '../../../core/kernel/resources.ts'
-import { countersOf, PeerChanges } from '../../../core/paths/encryption/wireguard-peers.ts'
+import {
+  keepalivePeerCounters,
+  WireguardPeerPlanner,
+} from '../../../core/paths/encryption/wireguard-peers.ts'
 import { wireguardDevice } from '../../../core/text/device-names.ts'
 import type { LinkFacts } from '../../../ports/links.ts'
-import { ensure, kernelSettings } from '../forwarding.ts'
-import { type LinkEditor, MissingModule } from '../link-editor.ts'
-import { bringUp } from '../tunnel.ts'
+import { ensureSysctl, kernelSysctls } from '../forwarding.ts'
+import { type LinkEditor, MissingModuleError } from '../link-editor.ts'
+import { bringUpTunnelDevice } from '../tunnel.ts'
 import type { WireguardControl } from './control.ts'
-import { KernelControl } from './kernel-control.ts'
-import { UserspaceControl } from './userspace-control.ts'
+import { KernelWireguardControl } from './kernel-control.ts'
+import { WireguardGoControl } from './userspace-control.ts'
 
 export class WireguardDevice {
   readonly #editor: LinkEditor
   readonly #name: string
   readonly #privateKey: Uint8Array | undefined
-  readonly #changes = new PeerChanges()
-  readonly #userspace: UserspaceControl
-  #kernel: KernelControl | undefined
+  readonly #changes = new WireguardPeerPlanner()
+  readonly #userspace: WireguardGoControl
+  #kernel: KernelWireguardControl | undefined
 
   constructor(editor: LinkEditor, privateKey: Uint8Array | undefined) {
     this.#editor = editor
     this.#name = wireguardDevice(editor.protocol)
     this.#privateKey = privateKey
-    this.#userspace = new UserspaceControl(this.#name)
+    this.#userspace = new WireguardGoControl(this.#name)
   }
 
   async configure(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
@@ -53,10 +56,10 @@ export class WireguardDevice {
       Buffer.compare(found.privateKey.subarray(1, 31), privateKey.subarray(1, 31)) === 0
     if (!hasKey || found.port !== port) await control.writeSettings({ privateKey, port })
     await control.writePeers(this.#changes.take(wanted.peers, found.peers))
-    await bringUp(this.#editor, link, wanted)
+    await bringUpTunnelDevice(this.#editor, link, wanted)
     return {
       isUserspace: link.kind === 'tun',
-      counters: countersOf(wanted.peers, found.peers),
+      counters: keepalivePeerCounters(wanted.peers, found.peers),
     }
   }
 
@@ -66,7 +69,7 @@ export class WireguardDevice {
 
   #controlOf({ kind }: LinkFacts): WireguardControl {
     if (kind === 'tun') return this.#userspace
-    this.#kernel ??= new KernelControl(this.#name)
+    this.#kernel ??= new KernelWireguardControl(this.#name)
     return this.#kernel
   }
 
@@ -76,13 +79,13 @@ export class WireguardDevice {
     try {
       await this.#editor.write(`cannot create ${name}`, { type: 'wireguard', name })
     } catch (thrown) {
-      if (!(thrown instanceof MissingModule)) throw thrown
+      if (!(thrown instanceof MissingModuleError)) throw thrown
       if (!(await this.#userspace.start())) return thrown.message
       // Disable ICMP redirects, as kernel WireGuard does. A relay sends packets back out of the same device, which
       // would cause useless redirects.
       await Promise.allSettled(
         ['all', name].map((link) =>
-          ensure(kernelSettings, `net/ipv4/conf/${link}/send_redirects`, '0'),
+          ensureSysctl(kernelSysctls, `net/ipv4/conf/${link}/send_redirects`, '0'),
         ),
       )
     }

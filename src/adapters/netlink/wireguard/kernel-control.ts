@@ -4,14 +4,14 @@ import { address } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
 import type {
   DevicePeer,
-  PeerChange,
   PeerEndpoint,
+  WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
-import { valueAt } from '../interner.ts'
-import { errnoOf, type MessageWriter, type Write, walkAttributes } from '../message.ts'
+import { readAddressValue } from '../interner.ts'
+import { errnoOf, type MessageWriter, type WriteRequest, walkAttributes } from '../message.ts'
 import { familyNumber, familyOf, headerBytes, messageFlag, messageType } from '../rtnetlink.ts'
 import { chunksOf, errorName, NetlinkError, RequestSocket } from '../socket.ts'
-import type { DeviceContents, DeviceSettings, WireguardControl } from './control.ts'
+import type { WireguardControl, WireguardDeviceSettings, WireguardDeviceState } from './control.ts'
 
 const protocolGeneric = 16
 const version = 1
@@ -32,7 +32,7 @@ const nested = 0x8000
 /** Limits on the size of a request. An error response echoes the request, and must fit in the 32 KiB buffer. */
 const batch = { peers: 32, prefixes: 16 } as const
 
-export class KernelControl implements WireguardControl {
+export class KernelWireguardControl implements WireguardControl {
   readonly #name: string
   readonly #socket = new RequestSocket(32_768, { protocol: protocolGeneric })
   #familyId = 0
@@ -41,7 +41,7 @@ export class KernelControl implements WireguardControl {
     this.#name = name
   }
 
-  async read(): Promise<DeviceContents> {
+  async read(): Promise<WireguardDeviceState> {
     // Resolve the generic netlink family id each time, because it changes when the module is reloaded.
     const [family] = await this.#ask((writer) => {
       writer.begin(controller.id)
@@ -66,7 +66,7 @@ export class KernelControl implements WireguardControl {
     }
   }
 
-  writeSettings({ privateKey, port }: DeviceSettings): Promise<void> {
+  writeSettings({ privateKey, port }: WireguardDeviceSettings): Promise<void> {
     return this.#socket.perform(`cannot give ${this.#name} UDP port ${port}`, (writer) => {
       this.#begin(writer, 'set')
       writer.attributeBytes(ofDevice.privateKey, privateKey)
@@ -74,7 +74,7 @@ export class KernelControl implements WireguardControl {
     })
   }
 
-  async writePeers(changes: readonly PeerChange[]): Promise<void> {
+  async writePeers(changes: readonly WireguardPeerChange[]): Promise<void> {
     const small = changes.flatMap((change) =>
       change.added?.length
         ? chunksOf(change.added, batch.prefixes).map((added) => ({ ...change, added }))
@@ -98,9 +98,9 @@ export class KernelControl implements WireguardControl {
     writer.attributeText(ofDevice.name, this.#name)
   }
 
-  async #ask(write: Write): Promise<Attributes[]> {
+  async #ask(write: WriteRequest): Promise<Attributes[]> {
     const parts: Attributes[] = []
-    await this.#socket.ask(write, (message) => {
+    await this.#socket.request(write, (message) => {
       const { type, data, start, end } = message
       if (type !== messageType.error && type !== messageType.done)
         parts.push(new Map(attributesIn(Buffer.from(data.subarray(start + headerBytes + 4, end)))))
@@ -113,7 +113,7 @@ export class KernelControl implements WireguardControl {
 
 function writePeer(
   writer: MessageWriter,
-  { publicKey, isRemoved, added = [], endpoint, keepaliveSeconds }: PeerChange,
+  { publicKey, isRemoved, added = [], endpoint, keepaliveSeconds }: WireguardPeerChange,
 ): void {
   writer.attributeBytes(ofPeer.publicKey, Buffer.from(publicKey, 'base64'))
   if (isRemoved) writer.attributeU32(ofPeer.flags, flagRemove)
@@ -153,7 +153,7 @@ function endpointFrom(bytes: Buffer | undefined): PeerEndpoint | undefined {
   const family = bytes && familyOf(bytes.readUInt16LE())
   return (
     family && {
-      address: address(family, valueAt(bytes, family, socketLayout[family].at)),
+      address: address(family, readAddressValue(bytes, family, socketLayout[family].at)),
       port: bytes.readUInt16BE(2),
     }
   )
@@ -165,7 +165,9 @@ const peerFrom = (peer: Attributes): DevicePeer => ({
     const bytes = allowed.get(ofAllowed.address)
     const length = allowed.get(ofAllowed.length)
     const family = bytes?.length === 4 ? 4 : 6
-    return bytes && length ? prefix(family, valueAt(bytes, family, 0), length.readUInt8()) : []
+    return bytes && length
+      ? prefix(family, readAddressValue(bytes, family, 0), length.readUInt8())
+      : []
   }),
   endpoint: endpointFrom(peer.get(ofPeer.endpoint)),
   keepaliveSeconds: peer.get(ofPeer.keepalive)?.readUInt16LE() ?? 0,

@@ -7,19 +7,22 @@ import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { parsePrefix } from '../../../core/ip/prefix.ts'
-import type { DevicePeer, PeerChange } from '../../../core/paths/encryption/wireguard-peers.ts'
-import { codeOf } from '../../../ports/thrown.ts'
+import type {
+  DevicePeer,
+  WireguardPeerChange,
+} from '../../../core/paths/encryption/wireguard-peers.ts'
+import { errorCodeOf } from '../../../ports/thrown.ts'
 import { errorName } from '../socket.ts'
 import {
-  type DeviceContents,
-  type DeviceSettings,
-  endpointText,
+  formatEndpoint,
   type WireguardControl,
+  type WireguardDeviceSettings,
+  type WireguardDeviceState,
 } from './control.ts'
 
-const patienceMs = 10_000
+const timeoutMs = 10_000
 
-export class UserspaceControl implements WireguardControl {
+export class WireguardGoControl implements WireguardControl {
   readonly #name: string
   readonly #socket: string
 
@@ -46,7 +49,7 @@ export class UserspaceControl implements WireguardControl {
       env: { PATH: process.env.PATH },
       stdio: ['ignore', 'pipe', 'ignore'],
       detached: true,
-      timeout: patienceMs,
+      timeout: timeoutMs,
     })
     try {
       const [[exitCode], output] = await Promise.all([once(child, 'exit'), text(child.stdout)])
@@ -55,12 +58,12 @@ export class UserspaceControl implements WireguardControl {
         `wireguard-go: ${output.trim().replace(/^.*\d\d:\d\d:\d\d /s, '') || `exit code ${exitCode}`}`,
       )
     } catch (thrown) {
-      if (codeOf(thrown) === 'ENOENT') return false
+      if (errorCodeOf(thrown) === 'ENOENT') return false
       throw thrown
     }
   }
 
-  async read(): Promise<DeviceContents> {
+  async read(): Promise<WireguardDeviceState> {
     const answer = await this.#ask(`cannot read ${this.#name}`, ['get=1'])
     const [device = '', ...peers] = `\n${answer}`.split(/^(?=public_key=)/m)
     return {
@@ -70,7 +73,7 @@ export class UserspaceControl implements WireguardControl {
     }
   }
 
-  async writeSettings({ privateKey, port }: DeviceSettings): Promise<void> {
+  async writeSettings({ privateKey, port }: WireguardDeviceSettings): Promise<void> {
     await this.#ask(`cannot give ${this.#name} UDP port ${port}`, [
       'set=1',
       `private_key=${Buffer.from(privateKey).toString('hex')}`,
@@ -78,7 +81,7 @@ export class UserspaceControl implements WireguardControl {
     ])
   }
 
-  async writePeers(changes: readonly PeerChange[]): Promise<void> {
+  async writePeers(changes: readonly WireguardPeerChange[]): Promise<void> {
     if (changes.length > 0)
       await this.#ask(`cannot set the peers of ${this.#name}`, [
         'set=1',
@@ -88,7 +91,7 @@ export class UserspaceControl implements WireguardControl {
 
   async #ask(failing: string, lines: readonly string[]): Promise<string> {
     const socket = connect(this.#socket)
-    socket.setTimeout(patienceMs, () =>
+    socket.setTimeout(timeoutMs, () =>
       socket.destroy(new Error(`${failing}: wireguard-go does not answer`)),
     )
     const answer = await text(socket.end(`${lines.join('\n')}\n\n`))
@@ -106,10 +109,10 @@ function linesOf({
   added = [],
   endpoint,
   keepaliveSeconds,
-}: PeerChange): string[] {
+}: WireguardPeerChange): string[] {
   const lines = [`public_key=${Buffer.from(publicKey, 'base64').toString('hex')}`]
   if (isRemoved) lines.push('remove=true')
-  if (endpoint) lines.push(`endpoint=${endpointText(endpoint)}`)
+  if (endpoint) lines.push(`endpoint=${formatEndpoint(endpoint)}`)
   if (keepaliveSeconds !== undefined)
     lines.push(`persistent_keepalive_interval=${keepaliveSeconds}`)
   return [...lines, ...added.map((prefix) => `allowed_ip=${prefix.text}`)]

@@ -1,10 +1,10 @@
 /** The nftables table that records which prefixes packets are sent to and received from. It modifies no packet. */
 
-import { type Address, bitsOf } from '../../ip/address.ts'
+import { type Address, addressBits } from '../../ip/address.ts'
 import { type Prefix, prefix } from '../../ip/prefix.ts'
-import { families, ip, type Table, type TableContents } from './table.ts'
+import { families, nftFamilyKeyword, type TableContents, type TableDefinition } from './table.ts'
 
-export interface ActivityWatch {
+export interface ActivityTableState {
   /**
    * In each group, addresses inside `within` are aggregated to prefixes of `length` bits. A group has a single address
    * family.
@@ -16,13 +16,13 @@ export interface ActivityWatch {
 }
 
 /** The network addresses of the prefixes that had traffic in the last `activitySeconds`. */
-export type Activity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
+export type PrefixActivity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const activitySeconds = 5
 /** Beyond this, the kernel collects no further prefix until others expire. */
 const prefixesMax = 16_384
 
-export const activityTable: Table<ActivityWatch> = {
+export const activityTable: TableDefinition<ActivityTableState> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',
@@ -34,7 +34,7 @@ const directions = [
   { name: 'heard', hook: 'prerouting', link: 'iifname', port: 'dport', address: 'saddr' },
 ] as const
 
-function contentsOf({ groups, bridge, probePort }: ActivityWatch): TableContents {
+function contentsOf({ groups, bridge, probePort }: ActivityTableState): TableContents {
   return {
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({
@@ -51,8 +51,8 @@ function contentsOf({ groups, bridge, probePort }: ActivityWatch): TableContents
         `udp ${port} ${probePort} return`,
         ...groups.map(({ within, length }) => {
           const v = within[0]?.family ?? 4
-          const field = `${ip[v]} ${address}`
-          const [mask] = prefix(v, (1n << BigInt(bitsOf(v))) - 1n, length).text.split('/')
+          const field = `${nftFamilyKeyword[v]} ${address}`
+          const [mask] = prefix(v, (1n << BigInt(addressBits(v))) - 1n, length).text.split('/')
           const texts = within.map(({ text }) => text).join(', ')
           // A direct comparison is faster than a single-element set.
           const match = within.length > 1 ? `{ ${texts} }` : texts

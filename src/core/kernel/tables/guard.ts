@@ -3,30 +3,30 @@
  * another member's addresses.
  */
 
-import { type Address, bitsOf } from '../../ip/address.ts'
+import { type Address, addressBits } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
-  ip,
-  isNameable,
-  type Table,
+  isNameUsableInRules,
+  nftFamilyKeyword,
   type TableChain,
   type TableContents,
+  type TableDefinition,
 } from './table.ts'
-import { type Translation, translationChains, translationSets } from './translation.ts'
+import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './translation.ts'
 
 /**
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
  * sender's prefix.
  */
-export interface TunnelGuard extends Translation {
+export interface TunnelGuard extends TunnelSnat {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if outer packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
-export const guardTable: Table<TunnelGuard> = {
+export const tunnelGuardTable: TableDefinition<TunnelGuard> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
@@ -36,13 +36,13 @@ export const guardTable: Table<TunnelGuard> = {
 function contentsOf(wanted: TunnelGuard): TableContents {
   // If nft cannot express the bridge's name, omit the rules that translate non-cluster sources. Only they use the name,
   // and the tunnel works without them.
-  const guard = isNameable(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
+  const guard = isNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
   const addresses = senders.map(({ address }) => address)
   return {
     sets: [
-      ...translationSets(guard),
+      ...tunnelSnatSets(guard),
       ...families.map((v) => ({
         name: `senders${v}`,
         type: `type ipv${v}_addr : verdict`,
@@ -57,7 +57,7 @@ function contentsOf(wanted: TunnelGuard): TableContents {
     ],
     chains: [
       ...filterChains(guard),
-      ...translationChains(guard),
+      ...tunnelSnatChains(guard),
       // nft 1.0.2 cannot combine an address and raw bits in one key, so each sender has a chain.
       ...[...bySender].map(([name, own]) => ({
         name,
@@ -84,7 +84,10 @@ function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
       rules: atPort([
         // Drop tunnel packets forged by a container, which after masquerading would appear to come from this host. The
         // host set is checked first, because a hash lookup is faster than an interval lookup.
-        ...families.map((v) => `${ip[v]} daddr @hosts${v} ${ip[v]} saddr @sources${v} drop`),
+        ...families.map(
+          (v) =>
+            `${nftFamilyKeyword[v]} daddr @hosts${v} ${nftFamilyKeyword[v]} saddr @sources${v} drop`,
+        ),
         ...(isTracked ? [] : ['fib daddr type local notrack']),
       ]),
     },
@@ -96,7 +99,10 @@ function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
     {
       name: 'input',
       base: 'type filter hook input priority -10',
-      rules: atPort([...families.map((v) => `${ip[v]} saddr vmap @senders${v}`), 'drop']),
+      rules: atPort([
+        ...families.map((v) => `${nftFamilyKeyword[v]} saddr vmap @senders${v}`),
+        'drop',
+      ]),
     },
   ]
 }
@@ -112,6 +118,6 @@ const innerSource = { 4: '@th,88,8 1 @th,224,32', 6: '@th,88,8 2 @th,192,128' } 
  * payload matches.
  */
 function accepting({ first, last, family }: Prefix): string {
-  const hex = (value: bigint) => `0x${value.toString(16).padStart(bitsOf(family) / 4, '0')}`
+  const hex = (value: bigint) => `0x${value.toString(16).padStart(addressBits(family) / 4, '0')}`
   return `${innerSource[family]} ${hex(first)}${first === last ? '' : `-${hex(last)}`} accept`
 }

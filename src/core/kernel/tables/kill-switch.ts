@@ -1,14 +1,20 @@
 /** The table that drops the cluster's packets if they would leave or arrive in plaintext. */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import { families, ip, prefixSets, type Table, type TableContents } from './table.ts'
-import { type Translation, translationChains, translationSets } from './translation.ts'
+import {
+  families,
+  nftFamilyKeyword,
+  prefixSets,
+  type TableContents,
+  type TableDefinition,
+} from './table.ts'
+import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './translation.ts'
 
 /**
  * The rules that block plaintext. Traffic from or to `covered`, and from `hosts` to `sources`, must use the WireGuard
  * device.
  */
-export interface KillSwitch extends Translation {
+export interface KillSwitch extends TunnelSnat {
   readonly covered: readonly Prefix[]
   /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
@@ -30,7 +36,7 @@ export interface KillSwitch extends Translation {
   readonly untrackedPort: number
 }
 
-export const killSwitchTable: Table<KillSwitch> = {
+export const killSwitchTable: TableDefinition<KillSwitch> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
@@ -49,10 +55,11 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
     .join(', ')
   const dropping = (field: 'saddr' | 'daddr') =>
     families.map(
-      (v) => `${ip[v]} ${field} @covered${v} ${ip[v]} ${field} != @spared${v} counter drop`,
+      (v) =>
+        `${nftFamilyKeyword[v]} ${field} @covered${v} ${nftFamilyKeyword[v]} ${field} != @spared${v} counter drop`,
     )
   return {
-    sets: [...translationSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens, own })],
+    sets: [...tunnelSnatSets(killSwitch), ...prefixSets({ covered, spared, pools, aliens, own })],
     chains: [
       {
         name: 'arriving',
@@ -63,7 +70,8 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
           `iifname { ${safe} } return`,
           ...dropping('saddr'),
           ...families.map(
-            (v) => `${ip[v]} saddr @hosts${v} ${ip[v]} daddr @sources${v} counter drop`,
+            (v) =>
+              `${nftFamilyKeyword[v]} saddr @hosts${v} ${nftFamilyKeyword[v]} daddr @sources${v} counter drop`,
           ),
         ],
       },
@@ -90,7 +98,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
           ...(pools.length > 0 ? unclaimedRules(bridge) : []),
         ],
       },
-      ...translationChains(killSwitch),
+      ...tunnelSnatChains(killSwitch),
     ],
     marker: /daddr @covered4 .* drop$/m,
     bridge,
@@ -103,7 +111,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
  */
 function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
-  return `${ip[prefix.family]} daddr ${prefix.text} ${others}counter drop`
+  return `${nftFamilyKeyword[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }
 
 /**
@@ -113,7 +121,9 @@ function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string 
  */
 const unlistedRules = (device: string): string[] => [
   'ct status snat,dnat return',
-  ...families.map((v) => `iifname "${device}" ${ip[v]} daddr != @own${v} counter drop`),
+  ...families.map(
+    (v) => `iifname "${device}" ${nftFamilyKeyword[v]} daddr != @own${v} counter drop`,
+  ),
 ]
 
 /**
@@ -123,10 +133,10 @@ const unlistedRules = (device: string): string[] => [
 const unclaimedRules = (bridge: string): string[] => [
   'ct status dnat ct direction reply return',
   ...families.flatMap((v) => {
-    const to = `${ip[v]} daddr @pools${v} ${ip[v]} daddr != @aliens${v} ${ip[v]} daddr != @hosts${v}`
+    const to = `${nftFamilyKeyword[v]} daddr @pools${v} ${nftFamilyKeyword[v]} daddr != @aliens${v} ${nftFamilyKeyword[v]} daddr != @hosts${v}`
     // Also match on the bridge, because a new subnet reaches the `sources` set only after a delay.
     const senders = [
-      `${ip[v]} saddr @sources${v}`,
+      `${nftFamilyKeyword[v]} saddr @sources${v}`,
       ...(bridge === '' ? [] : [`iifname "${bridge}"`]),
     ]
     return senders.map((from) => `${from} ${to} counter drop`)

@@ -1,10 +1,10 @@
 /** The table that gives containers' packets the host's address when they leave the cluster. */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import { prefixSets, type Table, type TableContents } from './table.ts'
+import { prefixSets, type TableContents, type TableDefinition } from './table.ts'
 
 /** Packets from `sources` leave with the host's address, unless they go to `inside`. */
-export interface Masquerade {
+export interface MasqueradeState {
   readonly sources: readonly Prefix[]
   /** The cluster's prefixes, sorted and disjoint. */
   readonly inside: readonly Prefix[]
@@ -14,14 +14,14 @@ export interface Masquerade {
   readonly probePort: number
 }
 
-export const masqueradeTable: Table<Masquerade> = {
+export const masqueradeTable: TableDefinition<MasqueradeState> = {
   name: 'masquerade',
   suffix: '',
   part: 'masquerade',
   contents: contentsOf,
 }
 
-function contentsOf(masquerade: Masquerade): TableContents {
+function contentsOf(masquerade: MasqueradeState): TableContents {
   return {
     sets: prefixSets({ sources: masquerade.sources, inside: masquerade.inside }),
     chains: [
@@ -48,7 +48,7 @@ const nowhere = {
   6: 'fe80::/10, ff00::/8',
 } as const
 
-function rulesOf({ bridge }: Masquerade): string[] {
+function rulesOf({ bridge }: MasqueradeState): string[] {
   const staying = ['lo', ...(bridge === '' ? [] : [bridge])].map((link) => `"${link}"`).join(', ')
   return ([4, 6] as const).map((family) => {
     const word = family === 4 ? 'ip' : 'ip6'

@@ -5,7 +5,7 @@
 
 import { difference } from '../../step/difference.ts'
 import { isEqual } from '../../step/equal.ts'
-import { gathered, memoized } from '../../step/memoized.ts'
+import { fastFlatMap, memoized } from '../../step/memoized.ts'
 import { mixedHash } from '../../text/fnv1a.ts'
 import type { TableObjects } from './table.ts'
 
@@ -15,16 +15,16 @@ const blockCount = 32
  * Merges a table's parts into flat lists of sets and chains. The parts' chains come first, because the main chains may
  * jump to them.
  */
-export function joined(objects: TableObjects): TableObjects {
+export function flattenTableParts(objects: TableObjects): TableObjects {
   const { parts = [] } = objects
   if (parts.length === 0) return objects
-  const all = gathered([objects, ...parts], ({ sets }) => sets)
+  const all = fastFlatMap([objects, ...parts], ({ sets }) => sets)
   const sets = [...Map.groupBy(all, ({ name }) => name).values()].flatMap(([first, ...others]) =>
     first && others.length > 0
-      ? { ...first, elements: gathered([first, ...others], ({ elements }) => elements) }
+      ? { ...first, elements: fastFlatMap([first, ...others], ({ elements }) => elements) }
       : (first ?? []),
   )
-  return { sets, chains: gathered([...parts, objects], ({ chains }) => chains) }
+  return { sets, chains: fastFlatMap([...parts, objects], ({ chains }) => chains) }
 }
 
 /** Flattens two versions of a table for comparison, omitting the parts that they share. */
@@ -33,14 +33,17 @@ export function withoutCommonParts(
   after: TableObjects,
 ): [before: TableObjects, after: TableObjects] {
   const { added, removed } = difference(before.parts ?? [], after.parts ?? [])
-  return [joined({ ...before, parts: removed }), joined({ ...after, parts: added })]
+  return [
+    flattenTableParts({ ...before, parts: removed }),
+    flattenTableParts({ ...after, parts: added }),
+  ]
 }
 
 /**
  * Returns a function that spreads items over blocks by their keys, and calls `derive` for each block. A block keeps its
  * result for as long as its items are the same objects, and `inputs` is equal. Items must be immutable.
  */
-export function inBlocks<Item extends object, Inputs, Result>(
+export function memoizeInBlocks<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,
   derive: (items: readonly Item[], inputs: Inputs, block: number) => Result,
 ): (items: readonly Item[], inputs: Inputs) => Result[] {

@@ -2,7 +2,7 @@
 
 import type { Prefix } from '../../ip/prefix.ts'
 
-export interface Table<State = unknown> {
+export interface TableDefinition<State = unknown> {
   /** The name under which the reconciler knows the table. */
   readonly name: string
   /** Appended to `starling` to form the table's name in the kernel. */
@@ -52,13 +52,13 @@ export interface TableChain {
 }
 
 export const families = [4, 6] as const
-export const ip = { 4: 'ip', 6: 'ip6' } as const
+export const nftFamilyKeyword = { 4: 'ip', 6: 'ip6' } as const
 
 /**
  * True if the interface name can be used in a rule. Neither nft nor iptables can express every name that the kernel
  * allows.
  */
-export const isNameable = (link: string): boolean => /^[A-Za-z0-9_.@-]*$/.test(link)
+export const isNameUsableInRules = (link: string): boolean => /^[A-Za-z0-9_.@-]*$/.test(link)
 
 /** Returns two sets for each list: `sources4` and `sources6`, for example. */
 export const prefixSets = (

@@ -5,10 +5,16 @@
 
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
-import { families, ip, prefixSets, type TableChain, type TableContents } from './table.ts'
+import {
+  families,
+  nftFamilyKeyword,
+  prefixSets,
+  type TableChain,
+  type TableContents,
+} from './table.ts'
 
 /** The inputs of the SNAT rules for a tunnel or WireGuard device. */
-export interface Translation {
+export interface TunnelSnat {
   /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
   readonly hosts: readonly Address[]
   /** This host's container subnets. */
@@ -26,7 +32,7 @@ export interface Translation {
   readonly probePort: number
 }
 
-export const translationSets = ({ sources, inside, hosts }: Translation): TableContents['sets'] => [
+export const tunnelSnatSets = ({ sources, inside, hosts }: TunnelSnat): TableContents['sets'] => [
   ...prefixSets({ sources, inside }),
   ...families.map((v) => ({
     name: `hosts${v}`,
@@ -35,7 +41,7 @@ export const translationSets = ({ sources, inside, hosts }: Translation): TableC
   })),
 ]
 
-export const translationChains = (translation: Translation): TableChain[] => [
+export const tunnelSnatChains = (translation: TunnelSnat): TableChain[] => [
   probeChain(translation),
   natChain(translation),
 ]
@@ -44,22 +50,23 @@ export const translationChains = (translation: Translation): TableChain[] => [
  * Translates probes to their own source address, because the first NAT rule that matches a flow wins. Another program's
  * NAT would send a probe's echo along the wrong route.
  */
-const probeChain = ({ probePort }: Translation): TableChain => ({
+const probeChain = ({ probePort }: TunnelSnat): TableChain => ({
   name: 'probes',
   base: 'type nat hook postrouting priority 90',
   rules: families.map(
-    (v) => `meta nfproto ipv${v} iif 0 udp sport ${probePort} snat ${ip[v]} to ${ip[v]} saddr`,
+    (v) =>
+      `meta nfproto ipv${v} iif 0 udp sport ${probePort} snat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} saddr`,
   ),
 })
 
-function natChain({ device, bridge, gateways, probePort }: Translation): TableChain {
+function natChain({ device, bridge, gateways, probePort }: TunnelSnat): TableChain {
   const toHosts = families.map(
     (v) =>
-      `oifname != "${device}" ${ip[v]} saddr @sources${v} ${ip[v]} daddr @hosts${v} masquerade`,
+      `oifname != "${device}" ${nftFamilyKeyword[v]} saddr @sources${v} ${nftFamilyKeyword[v]} daddr @hosts${v} masquerade`,
   )
   const foreign = gateways.flatMap(({ family, text }) => {
-    const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${ip[family]} saddr != @inside${family}`
-    const snat = `snat ${ip[family]} to`
+    const match = `oifname "${device}" iifname != { "${bridge}", "${device}" } ${nftFamilyKeyword[family]} saddr != @inside${family}`
+    const snat = `snat ${nftFamilyKeyword[family]} to`
     return [
       // Rewrite the source port too, or the packet would look like a probe.
       `${match} udp sport ${probePort} ${snat} ${family === 4 ? text : `[${text}]`}:61000-65535`,

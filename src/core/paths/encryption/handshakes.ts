@@ -1,11 +1,11 @@
 /** Checks encrypted paths that cannot be probed, using WireGuard's counters of received bytes. */
 
-import type { PeerCounter } from '../../kernel/resources.ts'
+import type { WireguardPeerCounter } from '../../kernel/resources.ts'
 import type { Context } from '../../step/context.ts'
 import type { Millis } from '../../step/rng.ts'
 import type { Path } from '../path.ts'
-import type { Paths } from '../paths.ts'
-import { isAnswer } from './wireguard-peers.ts'
+import type { PathTable } from '../paths.ts'
+import { indicatesTwoWayTraffic } from './wireguard-peers.ts'
 
 /** How long a new peer has to answer. WireGuard retries a handshake every 5 s. */
 const firstAnswerMs = 12_000
@@ -22,12 +22,12 @@ interface Seen {
   readonly at: Millis
 }
 
-export class Handshakes {
+export class WireguardHandshakeMonitor {
   readonly #context: Context
-  readonly #paths: Paths
+  readonly #paths: PathTable
   #seen = new Map<string, Seen>()
 
-  constructor(context: Context, paths: Paths) {
+  constructor(context: Context, paths: PathTable) {
     this.#context = context
     this.#paths = paths
   }
@@ -46,18 +46,18 @@ export class Handshakes {
   /**
    * True if the path is checked through WireGuard's counters. Its peer then needs a keepalive to trigger handshakes.
    */
-  isJudged(path: Path): boolean {
+  isMonitored(path: Path): boolean {
     return path.current?.kind === 'wireguard' && !this.#paths.isTestable(path)
   }
 
-  counted(counters: readonly PeerCounter[]): void {
+  counted(counters: readonly WireguardPeerCounter[]): void {
     const { now } = this.#context
     const received = new Map(counters.map(({ publicKey, bytes }) => [publicKey, bytes]))
     const before = this.#seen
     this.#seen = new Map()
     for (const path of [...this.#paths.encrypted]) {
       const key = path.record.wireguard?.publicKey ?? ''
-      const bytes = this.isJudged(path) ? received.get(key) : undefined
+      const bytes = this.isMonitored(path) ? received.get(key) : undefined
       const was = before.get(key)
       const is = bytes === undefined ? undefined : next(was, bytes, now)
       if (is) this.#seen.set(key, is)
@@ -75,8 +75,8 @@ export class Handshakes {
 function next(was: Seen | undefined, bytes: number, now: Millis): Seen {
   // The counter restarts at 0 when a peer is recreated.
   const arrived = was && bytes >= was.bytes ? bytes - was.bytes : bytes
-  if (isAnswer(arrived)) return { bytes, state: 'answers', at: now }
+  if (indicatesTwoWayTraffic(arrived)) return { bytes, state: 'answers', at: now }
   if (!was) return { bytes, state: 'new', at: now }
-  const patienceMs = was.state === 'answers' ? answerMs : firstAnswerMs
-  return now < was.at + patienceMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }
+  const timeoutMs = was.state === 'answers' ? answerMs : firstAnswerMs
+  return now < was.at + timeoutMs ? { ...was, bytes } : { bytes, state: 'silent', at: now }
 }

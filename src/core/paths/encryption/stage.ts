@@ -1,7 +1,7 @@
 /** Decides when a host may go from offering encryption to requiring it. */
 
-import type { LivenessJudge } from '../../liveness/liveness.ts'
-import { isDown } from '../../liveness/observations.ts'
+import type { LivenessTracker } from '../../liveness/liveness.ts'
+import { isNodeDown } from '../../liveness/observations.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { StagedSettings } from '../../records/staged-settings.ts'
 import type { Path } from '../path.ts'
@@ -10,7 +10,7 @@ import type { PathFinder } from '../path-finder.ts'
 interface EncryptionStageDeps {
   readonly staged: StagedSettings
   readonly own: OwnRecord
-  readonly liveness: LivenessJudge
+  readonly liveness: LivenessTracker
   readonly finder: PathFinder
   hasDevice(): boolean
 }
@@ -29,7 +29,7 @@ export function stageEncryption(deps: EncryptionStageDeps): void {
     isReadyHere: hasDevice,
     canFollow: ({ origin, wireguard }) =>
       wireguard !== undefined &&
-      (isDown(liveness.of(origin)) || !finder.paths.to(origin).some(isDoubtful)),
+      (isNodeDown(liveness.of(origin)) || !finder.paths.to(origin).some(isDoubtful)),
     takeEffect() {
       own.wireguard = { ...own.wireguard, isRequired: true }
       finder.offerChanged()

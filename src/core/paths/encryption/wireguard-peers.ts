@@ -3,7 +3,7 @@
  */
 
 import type { Prefix } from '../../ip/prefix.ts'
-import type { PeerCounter, WireguardPeer } from '../../kernel/resources.ts'
+import type { WireguardPeer, WireguardPeerCounter } from '../../kernel/resources.ts'
 import { isEqual } from '../../step/equal.ts'
 
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
@@ -18,7 +18,7 @@ export interface DevicePeer
 /**
  * A change to one peer, which is created if necessary. Each prefix in `added` moves from whichever peer had it before.
  */
-export interface PeerChange {
+export interface WireguardPeerChange {
   readonly publicKey: string
   readonly isRemoved?: true
   readonly added?: readonly Prefix[]
@@ -43,16 +43,16 @@ const throwawayKey = 'starling+throwaway+peer+000000000000000000A='
 const requestBytes = 148
 const requestsMax = 8
 
-export class PeerChanges {
+export class WireguardPeerPlanner {
   #history = new Map<string, History>()
 
   /** The changes must be applied in order. */
-  take(desired: readonly WireguardPeer[], found: readonly DevicePeer[]): PeerChange[] {
+  take(desired: readonly WireguardPeer[], found: readonly DevicePeer[]): WireguardPeerChange[] {
     const strangers = new Map(found.map((peer) => [peer.publicKey, peer]))
     const wanted = new Set(desired.flatMap(({ allowed }) => allowed.map(({ text }) => text)))
     const before = this.#history
     this.#history = new Map()
-    const changes: PeerChange[] = []
+    const changes: WireguardPeerChange[] = []
     const surplus: Prefix[] = []
     for (const peer of desired) {
       const actual = strangers.get(peer.publicKey)
@@ -74,23 +74,28 @@ export class PeerChanges {
   }
 }
 
-export function countersOf(
+export function keepalivePeerCounters(
   desired: readonly WireguardPeer[],
   found: readonly DevicePeer[],
-): PeerCounter[] {
+): WireguardPeerCounter[] {
   const received = new Map(found.map(({ publicKey, receivedBytes }) => [publicKey, receivedBytes]))
   return desired.flatMap(({ publicKey, keepaliveSeconds }) =>
     keepaliveSeconds > 0 ? { publicKey, bytes: received.get(publicKey) ?? 0 } : [],
   )
 }
 
-function updates(actual: DevicePeer, before: WireguardPeer, history: History): PeerChange[] {
+function updates(
+  actual: DevicePeer,
+  before: WireguardPeer,
+  history: History,
+): WireguardPeerChange[] {
   const { publicKey, allowed, endpoints, keepaliveSeconds, failures } = history.desired
   // If there is a new endpoint, try it first when the peer is next recreated.
   const fresh = endpoints.findIndex((one) => !before.endpoints.some((old) => isEqual(old, one)))
   if (fresh >= 0) history.renewals = fresh
   if (failures > before.failures) {
-    if (!isAnswer(actual.receivedBytes - history.receivedBytes)) return renewal(actual, history)
+    if (!indicatesTwoWayTraffic(actual.receivedBytes - history.receivedBytes))
+      return renewal(actual, history)
     history.receivedBytes = actual.receivedBytes
     history.renewals = 0
   }
@@ -107,14 +112,14 @@ function updates(actual: DevicePeer, before: WireguardPeer, history: History): P
  * True if the received bytes are more than a few handshake initiations. A peer that sends only those is not getting our
  * replies, for example because of a stale NAT mapping.
  */
-export const isAnswer = (bytes: number): boolean =>
+export const indicatesTwoWayTraffic = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**
  * Recreates the peer at its next endpoint, which forces an immediate handshake. The existing peer would use a dead
  * session for 15 s, and ignore a host whose clock was set back.
  */
-function renewal(actual: DevicePeer, history: History): PeerChange[] {
+function renewal(actual: DevicePeer, history: History): WireguardPeerChange[] {
   const { desired, renewals } = history
   history.receivedBytes = 0
   history.renewals += 1
@@ -125,6 +130,6 @@ function renewal(actual: DevicePeer, history: History): PeerChange[] {
 const creation = (
   { publicKey, allowed, keepaliveSeconds }: WireguardPeer,
   endpoint: PeerEndpoint | undefined,
-): PeerChange => ({ publicKey, added: allowed, endpoint, keepaliveSeconds })
+): WireguardPeerChange => ({ publicKey, added: allowed, endpoint, keepaliveSeconds })
 
-const removal = (publicKey: string): PeerChange => ({ publicKey, isRemoved: true })
+const removal = (publicKey: string): WireguardPeerChange => ({ publicKey, isRemoved: true })

@@ -4,11 +4,16 @@ import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { sysctlName } from '../../text/sysctl.ts'
 import type { InputLookup } from './lookup.ts'
-import { type FirewallVerdict, isUsable, type Neighbour, type RouteLookup } from './lookup.ts'
-import { type Step, step } from './step.ts'
+import {
+  type FirewallVerdict,
+  isRouteUsable,
+  type NeighbourState,
+  type RouteLookup,
+} from './lookup.ts'
+import { type TraceStep, traceStep } from './step.ts'
 import { guardSteps, natSteps, type TableFacts } from './tables.ts'
 
-export interface HostFacts {
+export interface HostPacketFacts {
   readonly from: Address
   readonly to: Address
   /** Which of the two addresses this host has. It may have both. */
@@ -26,19 +31,19 @@ export interface HostFacts {
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
   /** State of the next hop, or of `to` if it is on the link. */
-  readonly neighbour: Neighbour
+  readonly neighbour: NeighbourState
   readonly tables?: TableFacts
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
   /** Undefined if the container at `to` was not probed, or if its silence is inconclusive. */
-  readonly reply?: Reply | undefined
+  readonly reply?: ContainerReply | undefined
   /** What the agent reports about its route to `to`. Both are empty if all is well. */
   readonly routing: { readonly reason: string; readonly mend: string }
 }
 
 /** Whether a container answers an address outside its subnet. */
-export type Reply =
+export type ContainerReply =
   | { readonly type: 'answered'; readonly asker: Address }
   /** The container answers only its gateway. `missing` is the prefix to which it needs a route. */
   | {
@@ -52,20 +57,20 @@ export type Reply =
  * Returns the steps that a packet takes through this host. Stops early if the packet cannot be routed, because later
  * steps cannot be evaluated.
  */
-export function judgeHost(facts: HostFacts): Step[] {
+export function tracePacketOnHost(facts: HostPacketFacts): TraceStep[] {
   const { ends, back, ahead, from, to, tables } = facts
   if (!ends.from && !ends.to) {
     const message = `neither ${from.text} nor ${to.text} belongs to this host`
-    return [step('subnet', 'wrong', message, 'starling status there: has it converged?')]
+    return [traceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
-  const steps: Step[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
+  const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
   if (tables && !ends.from) steps.unshift(...guardSteps(facts, tables))
-  if (!isUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
+  if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
   if (isForwarded && back.ifindex === 0) {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
-    steps.push(step('input', 'unknown', message))
+    steps.push(traceStep('input', 'unknown', message))
   } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
   if (tables && !ends.to) steps.push(...natSteps(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
@@ -73,7 +78,7 @@ export function judgeHost(facts: HostFacts): Step[] {
   if (facts.reply) steps.push(replyStep(facts.to, facts.reply))
   if (facts.isPathSilent && !ends.to) {
     steps.push(
-      step(
+      traceStep(
         'path',
         'wrong',
         `probes to the host of ${to.text} get no answer`,
@@ -84,13 +89,14 @@ export function judgeHost(facts: HostFacts): Step[] {
   return steps
 }
 
-function sourceStep({ from, back }: HostFacts): Step {
-  if (back.type === 'own') return step('source', 'ok', `${from.text} is an address of this host`)
-  if (back.type === 'link' && isUsable(back)) {
-    return step('source', 'ok', `${from.text} is on ${back.interface}`)
+function sourceStep({ from, back }: HostPacketFacts): TraceStep {
+  if (back.type === 'own')
+    return traceStep('source', 'ok', `${from.text} is an address of this host`)
+  if (back.type === 'link' && isRouteUsable(back)) {
+    return traceStep('source', 'ok', `${from.text} is on ${back.interface}`)
   }
   const where = back.route === '' ? 'no route of this host leads to it' : `it has ${back.route}`
-  return step(
+  return traceStep(
     'source',
     'wrong',
     `${from.text} is on no link of this host: ${where}`,
@@ -98,19 +104,20 @@ function sourceStep({ from, back }: HostFacts): Step {
   )
 }
 
-function subnetStep({ to, subnet, ahead, lease }: HostFacts): Step {
-  if (ahead.type === 'own') return step('subnet', 'ok', `${to.text} is an address of this host`)
-  if (subnet !== '') return step('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
+function subnetStep({ to, subnet, ahead, lease }: HostPacketFacts): TraceStep {
+  if (ahead.type === 'own')
+    return traceStep('subnet', 'ok', `${to.text} is an address of this host`)
+  if (subnet !== '') return traceStep('subnet', 'ok', `${to.text} lies in its subnet ${subnet}`)
   // The subnet may belong to another node by now, while the container keeps its address.
-  if (lease !== '') return step('subnet', 'ok', lease)
-  return step('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
+  if (lease !== '') return traceStep('subnet', 'ok', lease)
+  return traceStep('subnet', 'ok', `${to.text} lies in a further prefix that it announces`)
 }
 
-function routeStep(facts: HostFacts): Step {
+function routeStep(facts: HostPacketFacts): TraceStep {
   const { ends, to, ahead, routing, isRouted, subnet } = facts
   if (ahead.type === 'none') {
     const why = routing.reason === '' ? `the kernel says ${ahead.error}` : routing.reason
-    return step(
+    return traceStep(
       'route',
       'wrong',
       `no route leads to ${to.text}: ${why}`,
@@ -121,20 +128,20 @@ function routeStep(facts: HostFacts): Step {
     const fix = ends.to
       ? 'attach a container, or set the link up: ip link, bridge link'
       : 'plug the cable in, or set the link up: ip link'
-    return step('route', 'wrong', `${ahead.route}: its link is down`, fix)
+    return traceStep('route', 'wrong', `${ahead.route}: its link is down`, fix)
   }
   if (ends.to && subnet !== '' && ahead.type === 'gateway') {
     const message = `packets for its own subnet leave this host: ${ahead.route}`
-    return step(
+    return traceStep(
       'route',
       'wrong',
       message,
       'starling resync gives the bridge its address again; starling routes shows what else is in the way',
     )
   }
-  if (ends.to || ahead.isOwned || !isRouted) return step('route', 'ok', ahead.route)
+  if (ends.to || ahead.isOwned || !isRouted) return traceStep('route', 'ok', ahead.route)
   const why = routing.reason === '' ? '' : ` (${routing.reason})`
-  return step(
+  return traceStep(
     'route',
     'wrong',
     `packets for ${to.text} do not take a route of starling, but ${ahead.route}${why}`,
@@ -142,37 +149,37 @@ function routeStep(facts: HostFacts): Step {
   )
 }
 
-function forwardingStep({ from, back, forwarding }: HostFacts): Step {
+function forwardingStep({ from, back, forwarding }: HostPacketFacts): TraceStep {
   const setting = sysctlName(`net/ipv${from.family}/conf/${back.interface}/forwarding`)
   switch (forwarding) {
     case 'on':
-      return step('forwarding', 'ok', `${back.interface} forwards`)
+      return traceStep('forwarding', 'ok', `${back.interface} forwards`)
     case 'off':
-      return step(
+      return traceStep(
         'forwarding',
         'wrong',
         `${back.interface} does not forward: ${setting} is 0`,
         `sysctl -w ${setting}=1`,
       )
     default:
-      return step('forwarding', 'unknown', `nobody can read ${setting}`)
+      return traceStep('forwarding', 'unknown', `nobody can read ${setting}`)
   }
 }
 
-function inputStep({ from, back, input }: HostFacts): Step {
-  if (input === undefined) return step('input', 'unknown', 'the kernel was not asked')
+function inputStep({ from, back, input }: HostPacketFacts): TraceStep {
+  if (input === undefined) return traceStep('input', 'unknown', 'the kernel was not asked')
   if (input.ok) {
-    return step('input', 'ok', `the kernel takes it in from ${back.interface}`)
+    return traceStep('input', 'ok', `the kernel takes it in from ${back.interface}`)
   }
   if (input.error === 'EXDEV') {
-    return step(
+    return traceStep(
       'input',
       'wrong',
       `the reverse path filter drops packets from ${from.text} that arrive on ${back.interface}`,
       `sysctl -w ${sysctlName(`net/ipv4/conf/${back.interface}/rp_filter`)}=2`,
     )
   }
-  return step(
+  return traceStep(
     'input',
     'wrong',
     `the kernel drops packets from ${from.text} that arrive on ${back.interface}: ${input.error}`,
@@ -180,12 +187,12 @@ function inputStep({ from, back, input }: HostFacts): Step {
   )
 }
 
-function firewallStep({ firewall }: HostFacts): Step {
+function firewallStep({ firewall }: HostPacketFacts): TraceStep {
   switch (firewall.verdict) {
     case 'pass':
-      return step('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
+      return traceStep('firewall', 'ok', `the firewall lets it pass: ${firewall.by}`)
     case 'drop':
-      return step(
+      return traceStep(
         'firewall',
         'wrong',
         `the firewall drops it: ${firewall.by}`,
@@ -194,20 +201,24 @@ function firewallStep({ firewall }: HostFacts): Step {
           : 'let it pass there: docs/guides/firewall.md',
       )
     default:
-      return step('firewall', 'unknown', `cannot tell what the firewall does: ${firewall.by}`)
+      return traceStep('firewall', 'unknown', `cannot tell what the firewall does: ${firewall.by}`)
   }
 }
 
-const leaseStep = ({ to, lease }: HostFacts): Step =>
+const leaseStep = ({ to, lease }: HostPacketFacts): TraceStep =>
   lease === ''
-    ? step('lease', 'unknown', `${to.text} has no lease: whatever uses it did not ask the agent`)
-    : step('lease', 'ok', lease)
+    ? traceStep(
+        'lease',
+        'unknown',
+        `${to.text} has no lease: whatever uses it did not ask the agent`,
+      )
+    : traceStep('lease', 'ok', lease)
 
-function replyStep(to: Address, reply: Reply): Step {
+function replyStep(to: Address, reply: ContainerReply): TraceStep {
   if (reply.type === 'answered')
-    return step('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
+    return traceStep('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
   const { asker, gateway, missing } = reply
-  return step(
+  return traceStep(
     'reply',
     'wrong',
     `${to.text} answers its gateway, but not ${asker.text}: its default route is missing, or is on another network and a strict rp_filter drops the packets`,
@@ -215,10 +226,10 @@ function replyStep(to: Address, reply: Reply): Step {
   )
 }
 
-function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
+function neighbourStep({ to, ahead, neighbour, ends }: HostPacketFacts): TraceStep {
   const who = (ahead.nextHop ?? to).text
   if (ahead.type === 'tunnel') {
-    return step(
+    return traceStep(
       'neighbour',
       'ok',
       `${ahead.interface} ${ahead.nextHop ? `sends it to ${who}, wrapped` : 'encrypts it'}`,
@@ -226,13 +237,13 @@ function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
   }
   switch (neighbour) {
     case 'answers':
-      return step('neighbour', 'ok', `${who} answers on ${ahead.interface}`)
+      return traceStep('neighbour', 'ok', `${who} answers on ${ahead.interface}`)
     case 'stale':
-      return step('neighbour', 'ok', `${who} answered on ${ahead.interface} some time ago`)
+      return traceStep('neighbour', 'ok', `${who} answered on ${ahead.interface} some time ago`)
     case 'none':
-      return step('neighbour', 'ok', `${ahead.interface} needs no neighbours`)
+      return traceStep('neighbour', 'ok', `${ahead.interface} needs no neighbours`)
     case 'silent':
-      return step(
+      return traceStep(
         'neighbour',
         'wrong',
         `nobody answers for ${who} on ${ahead.interface}`,
@@ -241,6 +252,6 @@ function neighbourStep({ to, ahead, neighbour, ends }: HostFacts): Step {
           : `check that ${who} is up, and on the same LAN as ${ahead.interface}`,
       )
     default:
-      return step('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
+      return traceStep('neighbour', 'unknown', `whether ${who} answers on ${ahead.interface}`)
   }
 }

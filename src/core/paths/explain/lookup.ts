@@ -29,13 +29,13 @@ export interface RouteLookup {
   readonly error: string
 }
 
-export const isUsable = ({ type, isDown }: RouteLookup): boolean => type !== 'none' && !isDown
+export const isRouteUsable = ({ type, isDown }: RouteLookup): boolean => type !== 'none' && !isDown
 
 /**
  * State of a neighbour entry. `silent`: nobody answered. `stale`: it answered some time ago. `none`: the link needs no
  * neighbours, as for the host's own addresses.
  */
-export type Neighbour = 'answers' | 'stale' | 'silent' | 'none' | 'unknown'
+export type NeighbourState = 'answers' | 'stale' | 'silent' | 'none' | 'unknown'
 
 export interface FirewallVerdict {
   readonly verdict: 'pass' | 'drop' | 'unknown'

@@ -1,23 +1,25 @@
 /** Finds the node that an address belongs to, from one node's point of view. */
 
 import type { Address } from '../../ip/address.ts'
-import { holds } from '../../ip/prefix.ts'
+import { containsAddress } from '../../ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../records/record.ts'
 import type { AgentView, RouteView } from '../../view.ts'
 
-export function ownerOf(view: AgentView, address: Address): NodeRecord | undefined {
+export function findAddressOwner(view: AgentView, address: Address): NodeRecord | undefined {
   const records = recordsIn(view)
   const of = (origin: NodeId | undefined) => records.find((record) => record.origin === origin)
   const host = records.find(({ nextHops }) => nextHops.some(({ text }) => text === address.text))
   if (host) return host
-  const kept = view.routes.find(({ kind, prefix }) => kind === 'kept' && holds(prefix, address))
+  const kept = view.routes.find(
+    ({ kind, prefix }) => kind === 'kept' && containsAddress(prefix, address),
+  )
   if (kept) return of(kept.origin)
   const isKeptHere = view.kept.some(
     ({ lease, lostTo }) => lostTo === '' && lease.address.text === address.text,
   )
   if (isKeptHere) return view.own
   const claim = view.claims.find(
-    ({ claim: { prefix }, standing }) => standing === 'winner' && holds(prefix, address),
+    ({ claim: { prefix }, standing }) => standing === 'winner' && containsAddress(prefix, address),
   )
   return claim ? of(claim.origin) : announcerOf(records, address)
 }
@@ -25,7 +27,7 @@ export function ownerOf(view: AgentView, address: Address): NodeRecord | undefin
 /** Picks the route that the kernel would use among all that contain the address. */
 export const routeTo = (routes: readonly RouteView[], address: Address): RouteView | undefined =>
   routes
-    .filter(({ prefix }) => holds(prefix, address))
+    .filter(({ prefix }) => containsAddress(prefix, address))
     .sort((a, b) => b.prefix.length - a.prefix.length)[0]
 
 /** Returns all records, starting with the latest state of this node's own record. */
@@ -38,7 +40,7 @@ export const recordsIn = ({ own, nodes, self }: AgentView): readonly NodeRecord[
 function announcerOf(records: readonly NodeRecord[], address: Address): NodeRecord | undefined {
   const found = records.flatMap((record) =>
     record.extras
-      .filter((extra) => holds(extra, address))
+      .filter((extra) => containsAddress(extra, address))
       .map(({ length }) => ({ record, length })),
   )
   return found.sort((a, b) => b.length - a.length)[0]?.record

@@ -3,7 +3,7 @@
 /** The result of one step. `unknown` means that the step could not be checked. */
 export type StepVerdict = 'ok' | 'wrong' | 'unknown'
 
-export interface Step {
+export interface TraceStep {
   readonly code:
     | 'source'
     | 'subnet'
@@ -23,12 +23,12 @@ export interface Step {
   readonly mend: string
 }
 
-export const step = (
-  code: Step['code'],
+export const traceStep = (
+  code: TraceStep['code'],
   verdict: StepVerdict,
   message: string,
   fix = '',
-): Step => ({
+): TraceStep => ({
   code,
   verdict,
   message,
@@ -36,22 +36,22 @@ export const step = (
 })
 
 /** One host's findings for one direction. */
-export interface Hop {
+export interface TraceHop {
   readonly direction: 'there' | 'back'
   readonly name: string
   /** Why this host did not answer, or empty. */
   readonly unanswered: string
-  readonly steps: readonly Omit<Step, 'code'>[]
+  readonly steps: readonly Omit<TraceStep, 'code'>[]
 }
 
-export interface Conclusion {
+export interface TraceConclusion {
   readonly verdict: StepVerdict
   readonly message: string
   readonly mend: string
 }
 
 /** Returns the first step that is wrong or, if there is none, the first that is unknown. */
-export function conclude(hops: readonly Hop[]): Conclusion {
+export function concludeTrace(hops: readonly TraceHop[]): TraceConclusion {
   const all = hops.flatMap((hop) => stepsOf(hop).map((step) => ({ hop, step })))
   const found =
     all.find(({ step }) => step.verdict === 'wrong') ??
@@ -68,5 +68,5 @@ export function conclude(hops: readonly Hop[]): Conclusion {
   return { verdict: step.verdict, message: `${hop.name}${way}: ${step.message}`, mend: step.mend }
 }
 
-const stepsOf = ({ unanswered, steps }: Hop): Hop['steps'] =>
+const stepsOf = ({ unanswered, steps }: TraceHop): TraceHop['steps'] =>
   unanswered === '' ? steps : [{ verdict: 'unknown', message: unanswered, mend: '' }]

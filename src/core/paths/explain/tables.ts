@@ -1,11 +1,11 @@
 /** Predicts what the agent's own firewall tables do with a packet. */
 
-import { type Address, isAmong } from '../../ip/address.ts'
-import { holds, type Prefix } from '../../ip/prefix.ts'
+import { type Address, includesAddress } from '../../ip/address.ts'
+import { containsAddress, type Prefix } from '../../ip/prefix.ts'
 import type { KillSwitch } from '../../kernel/tables/kill-switch.ts'
 import type { OwnTables } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
-import { type Step, step } from './step.ts'
+import { type TraceStep, traceStep } from './step.ts'
 
 export interface TableFacts extends OwnTables {
   /** True for a reply. SNAT rules apply only to the first packet of a connection. */
@@ -22,16 +22,16 @@ interface Passage {
 }
 
 /** Evaluates the tunnel's filter for a packet that arrives from another host. */
-export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step[] {
+export function guardSteps({ from, back }: Passage, { guard }: TableFacts): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
-  if (!guard) return [step('guard', 'unknown', "the agent has not written the tunnel's guard")]
+  if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
   const sender = back.nextHop.text
   const own = guard.senders.filter(({ address }) => address.text === sender)
   const packets = `packets of ${from.text} from ${sender}`
   return [
-    own.some(({ prefix }) => holds(prefix, from))
-      ? step('guard', 'ok', `the tunnel's guard admits ${packets}`)
-      : step(
+    own.some(({ prefix }) => containsAddress(prefix, from))
+      ? traceStep('guard', 'ok', `the tunnel's guard admits ${packets}`)
+      : traceStep(
           'guard',
           'wrong',
           `the tunnel's guard drops ${packets}`,
@@ -41,13 +41,13 @@ export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Step
 }
 
 /** Evaluates the NAT and plaintext-blocking rules for a packet that leaves this host. */
-export function natSteps(passage: Passage, tables: TableFacts): Step[] {
+export function natSteps(passage: Passage, tables: TableFacts): TraceStep[] {
   const { from, to, ahead } = passage
   const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
   if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
   if (killSwitch && ahead.type !== 'own' && isKilled(passage, killSwitch)) {
     return [
-      step(
+      traceStep(
         'guard',
         'wrong',
         `the kill switch drops it, because it would leave ${ahead.interface} in plaintext`,
@@ -57,11 +57,11 @@ export function natSteps(passage: Passage, tables: TableFacts): Step[] {
   }
   if (isReply || ahead.type === 'own') return []
   const masqueraded = (why: string) => [
-    step('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
+    traceStep('nat', 'ok', `it leaves ${ahead.interface} with this host's address: ${why}`),
   ]
   if (
     [guard, killSwitch].some(
-      (table) => table && isIn(table.sources, from) && isAmong(table.hosts, to),
+      (table) => table && isIn(table.sources, from) && includesAddress(table.hosts, to),
     )
   ) {
     return masqueraded(`${to.text} is a host behind the tunnel`)
@@ -71,7 +71,7 @@ export function natSteps(passage: Passage, tables: TableFacts): Step[] {
   }
   if (masquerade || !leavesCluster) return []
   return [
-    step(
+    traceStep(
       'nat',
       'unknown',
       `${to.text} is outside the cluster, and may have no route back to ${from.text}`,
@@ -85,21 +85,21 @@ function isKilled(
   { covered, spared, sources, pools, aliens, hosts }: KillSwitch,
 ): boolean {
   if (isIn(covered, to)) return !isIn(spared, to)
-  return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !isAmong(hosts, to)
+  return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !includesAddress(hosts, to)
 }
 
-function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFacts): Step[] {
+function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFacts): TraceStep[] {
   // A tunnel route without a next hop is a WireGuard route.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []
   const gateway = guard.gateways.find(({ family }) => family === from.family)
   if (gateway && !isReply) {
     return [
-      step('nat', 'ok', `it enters the tunnel with the gateway ${gateway.text} as its source`),
+      traceStep('nat', 'ok', `it enters the tunnel with the gateway ${gateway.text} as its source`),
     ]
   }
   return [
-    step(
+    traceStep(
       'guard',
       'wrong',
       `the guard at the tunnel's far end drops it: ${from.text} is in no prefix of this node`,
@@ -109,4 +109,4 @@ function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFa
 }
 
 const isIn = (prefixes: readonly Prefix[], address: Address): boolean =>
-  prefixes.some((prefix) => holds(prefix, address))
+  prefixes.some((prefix) => containsAddress(prefix, address))

@@ -4,7 +4,7 @@
  */
 
 import type { Event } from '../../event.ts'
-import { type Address, address, isAmong, isPrivate } from '../../ip/address.ts'
+import { type Address, address, includesAddress, isPrivate } from '../../ip/address.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { Peers } from '../../records/peers.ts'
 import { dialAddresses, type NodeId, type NodeRecord } from '../../records/record.ts'
@@ -15,7 +15,7 @@ import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import { endpointsOf } from '../candidates.ts'
 
-export interface DialBackWorld {
+export interface DialBackDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly own: OwnRecord
@@ -52,20 +52,20 @@ interface Dials {
 
 export class DialBacks {
   readonly #context: Context
-  readonly #world: DialBackWorld
+  readonly #deps: DialBackDeps
   readonly #timer: Timer
   readonly #dials = new Map<NodeId, Dials>()
   #mayRepeatAt: Millis = 0
 
-  constructor(context: Context, world: DialBackWorld) {
+  constructor(context: Context, deps: DialBackDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('dial-back', () => this.#repeat())
   }
 
   /** Called when a node connects, and when its record changes. */
   met(peer: NodeId): void {
-    const record = this.#world.records.record(peer)
+    const record = this.#deps.records.record(peer)
     if (!record || this.#dials.has(peer) || !this.#isUncertain(record)) return
     const dials = { answeredAt: 0, misses: 0, passes: 0 }
     this.#dials.set(peer, dials)
@@ -78,7 +78,7 @@ export class DialBacks {
 
   answered({ peer, addresses, answer }: Extract<Event, { type: 'dialled-back' }>): void {
     const dials = this.#dials.get(peer)
-    const from = this.#world.peers.ipOf(peer)
+    const from = this.#deps.peers.ipOf(peer)
     if (!dials || !from) return
     const isReached = answer.type === 'connected'
     dials.misses = isReached ? 0 : dials.misses + 1
@@ -101,7 +101,7 @@ export class DialBacks {
       ...this.#next(peer, dials),
     }))
     for (const { peer, dials, at, isHasty } of queue.sort((a, b) => (a.at < b.at ? -1 : 1))) {
-      const record = this.#world.records.record(peer)
+      const record = this.#deps.records.record(peer)
       const dueAt = isHasty ? at : Math.max(at, this.#mayRepeatAt)
       if (dueAt > now) this.#timer.dueBy(dueAt)
       else if (!record || (dials.misses === 0 && !this.#isUncertain(record)))
@@ -118,7 +118,7 @@ export class DialBacks {
    * peer's record shows that it is behind NAT.
    */
   #next(peer: NodeId, { answeredAt, misses, passes }: Dials): { at: Millis; isHasty: boolean } {
-    const isHidden = !!this.#world.records.record(peer)?.nat
+    const isHidden = !!this.#deps.records.record(peer)?.nat
     const isHasty = misses > 0 && misses < hastyMax && !isHidden
     const passedMs = isHidden ? backoffMs(passedBackoff, passes) : passedBackoff.maxMs
     const failedMs = isHasty
@@ -133,12 +133,14 @@ export class DialBacks {
   }
 
   #isUncertain(record: NodeRecord): boolean {
-    const { peers, own, isOnNetwork } = this.#world
+    const { peers, own, isOnNetwork } = this.#deps
     const from = peers.ipOf(record.origin)
     if (!from || !record.paths || record.paths.publicAddresses.length > 0) return false
     // A home router does not translate IPv6 addresses, but still blocks inbound connections.
     const mayCrossFirewall = from.family === 6 && !isPrivate(from) && !isOnNetwork(from)
-    return mayCrossFirewall || !isAmong(endpointsOf(record), from) || (!!record.nat && !own.nat)
+    return (
+      mayCrossFirewall || !includesAddress(endpointsOf(record), from) || (!!record.nat && !own.nat)
+    )
   }
 }
 

@@ -2,10 +2,10 @@
  * Determines from peers' dial-back results whether this host is hidden, that is, unreachable behind NAT or a firewall.
  */
 
-import { type Address, isAmong } from '../../ip/address.ts'
+import { type Address, includesAddress } from '../../ip/address.ts'
 import { type NodeId, recordIn } from '../../records/record.ts'
 import type { RecordChange } from '../../records/record-map.ts'
-import { presumedOutside } from '../../records/sites.ts'
+import { inferExternalAddress } from '../../records/sites.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Millis } from '../../step/rng.ts'
@@ -13,7 +13,7 @@ import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { endpointsOf } from '../candidates.ts'
 import { DialBacks } from './dial-backs.ts'
-import { type NatWorld, type Outside, SiteNumber } from './site-number.ts'
+import { type ExternalAddress, type NatDeps, SiteNumber } from './site-number.ts'
 
 /**
  * How long this host must appear reachable before it drops its NAT status. After a restart, peers that can reach it may
@@ -31,24 +31,24 @@ export class NatDetection {
   readonly dialBacks: DialBacks
   readonly site: SiteNumber
   readonly #context: Context
-  readonly #world: NatWorld
+  readonly #deps: NatDeps
   readonly #timer: Timer
   /** The external address at which each peer sees this host, or undefined if that peer can dial this host. */
   readonly #sightings = new Map<NodeId, Address | undefined>()
   #openSince: Millis | undefined
   #presumesAt = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, world: NatWorld) {
-    this.dialBacks = new DialBacks(context, world)
-    this.site = new SiteNumber(context, world)
+  constructor(context: Context, deps: NatDeps) {
+    this.dialBacks = new DialBacks(context, deps)
+    this.site = new SiteNumber(context, deps)
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('nat', () => this.#review())
   }
 
   /** Called when a node connects, and when its record changes. */
   met(peer: NodeId): void {
-    const { records, peers, own, liveness } = this.#world
+    const { records, peers, own, liveness } = this.#deps
     const { now } = this.#context
     if (peers.ipOf(peer)) this.#presumesAt = Math.min(this.#presumesAt, now + verdictMs)
     if (own.nat) this.#timer.dueIn(reviewMs)
@@ -73,7 +73,7 @@ export class NatDetection {
   }
 
   handle(peer: NodeId, { dialled, outside }: Extract<SyncMessage, { type: 'nat' }>): void {
-    const { peers, own, isOnNetwork } = this.#world
+    const { peers, own, isOnNetwork } = this.#deps
     const at = peers.ipOf(peer)
     // Ignore the result if the peer dialled an outdated address, or reports NAT although it is on our LAN.
     if (!at || dialled !== own.addresses[0] || (outside && isOnNetwork(at))) return
@@ -89,7 +89,7 @@ export class NatDetection {
   }
 
   #review(): void {
-    const before = this.#world.own.nat
+    const before = this.#deps.own.nat
     const view = this.#takeOutside()
     const isMoved = view?.outside.text !== before?.outside.text
     if (isMoved) this.#context.note({ code: 'nat-changed', outside: view?.outside.text ?? '' })
@@ -97,16 +97,16 @@ export class NatDetection {
     this.site.place(view, (peer) => !!this.#sightings.get(peer))
   }
 
-  #takeOutside(): Outside | undefined {
+  #takeOutside(): ExternalAddress | undefined {
     const { now, config } = this.#context
     if (config.publicAddresses?.length) return undefined
-    const { own, liveness } = this.#world
+    const { own, liveness } = this.#deps
     const isOpen = (node: NodeId) => !liveness.sites.isHidden(node)
     const before = own.nat && !this.#isOwn(own.nat.outside) ? own.nat : undefined
     const seen = [...this.#sightings.values()].flatMap((one) =>
       one && !this.#isOwn(one) ? one : [],
     )
-    const outside = before && isAmong(seen, before.outside) ? before.outside : seen[0]
+    const outside = before && includesAddress(seen, before.outside) ? before.outside : seen[0]
     if (outside || !before || !([...this.#sightings.keys()].some(isOpen) || this.#isOnlySite)) {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
@@ -121,20 +121,20 @@ export class NatDetection {
 
   /** True if all members are at this host's NAT site. */
   get #isOnlySite(): boolean {
-    const { records, own } = this.#world
+    const { records, own } = this.#deps
     const isHere = (node: NodeId) => records.record(node)?.nat?.site === own.nat?.site
     return this.#context.isInSync && records.members.every(isHere)
   }
 
-  #presumed(): Outside | undefined {
-    const { own, records } = this.#world
+  #presumed(): ExternalAddress | undefined {
+    const { own, records } = this.#deps
     const others = records.records().filter(({ origin }) => origin !== this.#context.config.self)
-    const outside = presumedOutside(own.underlay, others)
+    const outside = inferExternalAddress(own.underlay, others)
     return outside && this.#context.now >= this.#presumesAt ? { outside } : undefined
   }
 
   #isOwn(address: Address): boolean {
-    const { own, isOwnAddress } = this.#world
-    return isOwnAddress(address) || isAmong(endpointsOf(own.underlay), address)
+    const { own, isOwnAddress } = this.#deps
+    return isOwnAddress(address) || includesAddress(endpointsOf(own.underlay), address)
   }
 }

@@ -7,8 +7,8 @@
  * forwards. The list is published in the record, so both ends of a path derive the same relay.
  */
 
-import type { LivenessJudge } from '../../liveness/liveness.ts'
-import { isDown } from '../../liveness/observations.ts'
+import type { LivenessTracker } from '../../liveness/liveness.ts'
+import { isNodeDown } from '../../liveness/observations.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import { type NodeId, recordLimits } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'
@@ -17,13 +17,13 @@ import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { familiesOf } from '../candidates.ts'
 import type { Path } from '../path.ts'
-import type { Paths } from '../paths.ts'
+import type { PathTable } from '../paths.ts'
 
-export interface RelayWorld {
+export interface RelaySelectorDeps {
   readonly own: OwnRecord
-  readonly paths: Paths
+  readonly paths: PathTable
   readonly records: RecordMap
-  readonly liveness: LivenessJudge
+  readonly liveness: LivenessTracker
   /** Called when the list has changed. */
   changed(): void
 }
@@ -31,27 +31,27 @@ export interface RelayWorld {
 /** Delay that batches changes, because choosing relays reads all records. */
 const reviewMs = 100
 
-export class Relays {
+export class RelaySelector {
   readonly #context: Context
-  readonly #world: RelayWorld
+  readonly #deps: RelaySelectorDeps
   readonly #timer: Timer
 
-  constructor(context: Context, world: RelayWorld) {
+  constructor(context: Context, deps: RelaySelectorDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('relays', () => this.review())
   }
 
   reviewSoon(): void {
     if (
       this.#context.config.encryption &&
-      (this.#isNeeded || this.#world.own.wireguard.relays.length > 0)
+      (this.#isNeeded || this.#deps.own.wireguard.relays.length > 0)
     )
       this.#timer.dueIn(reviewMs)
   }
 
   review(): void {
-    const { own, records, changed } = this.#world
+    const { own, records, changed } = this.#deps
     if (!this.#context.config.encryption || !this.#context.isReady) return
     const relays = this.#isNeeded ? this.#choose(own.wireguard.relays) : []
     if (isEqual(relays, own.wireguard.relays)) return
@@ -64,7 +64,7 @@ export class Relays {
   }
 
   get #isNeeded(): boolean {
-    const { own, paths } = this.#world
+    const { own, paths } = this.#deps
     return !!own.nat || paths.indirect.size > 0
   }
 
@@ -73,14 +73,14 @@ export class Relays {
    * traffic does not move.
    */
   #choose(before: readonly NodeId[]): NodeId[] {
-    const { records, paths, liveness } = this.#world
+    const { records, paths, liveness } = this.#deps
     const offered = records.members.filter((node) => {
       const { wireguard, nat } = records.record(node) ?? {}
       return wireguard?.isRelay && !nat && paths.to(node).some(isLeg)
     })
     const sound = offered.filter((node) => {
       if (paths.to(node).every(({ isSilent }) => isSilent)) return false
-      return !isDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
+      return !isNodeDown(liveness.of(node)) || (before.includes(node) && this.#outlivesAgent(node))
     })
     // A doubtful relay is better than none.
     const able = sound.length > 0 ? sound : offered
@@ -96,7 +96,7 @@ export class Relays {
   }
 
   #outlivesAgent(relay: NodeId): boolean {
-    const { records, paths } = this.#world
+    const { records, paths } = this.#deps
     const hasFailed = [...paths.encrypted].some(
       ({ current, isSilent }) => isSilent && current?.kind === 'relay' && current.relay === relay,
     )

@@ -3,26 +3,31 @@
  * lowest number among them.
  */
 
-import { type Address, isAmong } from '../../ip/address.ts'
-import type { LivenessJudge } from '../../liveness/liveness.ts'
-import { isDown } from '../../liveness/observations.ts'
-import { type NatPlace, type NodeId, type NodeRecord, recordLimits } from '../../records/record.ts'
-import { areApart } from '../../records/sites.ts'
-import { Bucket } from '../../step/bucket.ts'
+import { type Address, includesAddress } from '../../ip/address.ts'
+import type { LivenessTracker } from '../../liveness/liveness.ts'
+import { isNodeDown } from '../../liveness/observations.ts'
+import {
+  type NatLocation,
+  type NodeId,
+  type NodeRecord,
+  recordLimits,
+} from '../../records/record.ts'
+import { areSeparatedByNat } from '../../records/sites.ts'
+import { TokenBucket } from '../../step/bucket.ts'
 import type { Context } from '../../step/context.ts'
 import { isEqual } from '../../step/equal.ts'
 import type { Timer } from '../../step/timer.ts'
 import { endpointsOf } from '../candidates.ts'
-import type { DialBackWorld } from './dial-backs.ts'
+import type { DialBackDeps } from './dial-backs.ts'
 
-export interface NatWorld extends DialBackWorld {
-  readonly liveness: LivenessJudge
+export interface NatDeps extends DialBackDeps {
+  readonly liveness: LivenessTracker
   isOwnAddress(address: Address): boolean
   /** Called when `own.nat` has changed. */
   moved(): void
 }
 
-export type Outside = Omit<NatPlace, 'site' | 'former'>
+export type ExternalAddress = Omit<NatLocation, 'site' | 'former'>
 
 /** How long the live hosts of a site get to adopt a new site number. */
 const followMs = 10_000
@@ -32,7 +37,7 @@ const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
 export class SiteNumber {
   readonly #context: Context
-  readonly #world: NatWorld
+  readonly #deps: NatDeps
   readonly #timer: Timer
   /** Site numbers that this host has given up since the timer last ran. */
   #left: number[] = []
@@ -40,11 +45,11 @@ export class SiteNumber {
    * Rate-limits site splits. Two hosts with the same private address may share an IPv6 neighbour, and would otherwise
    * lower the number forever.
    */
-  readonly #splits = new Bucket({ burst: 3, perMinute: 1 })
+  readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
-  constructor(context: Context, world: NatWorld) {
+  constructor(context: Context, deps: NatDeps) {
     this.#context = context
-    this.#world = world
+    this.#deps = deps
     this.#timer = context.timer('former sites', () => this.#keepFormer())
   }
 
@@ -52,8 +57,8 @@ export class SiteNumber {
    * Sets this host's external address and chooses its site number. `isBehindNat` returns true for a peer that cannot
    * dial this host.
    */
-  place(view: Outside | undefined, isBehindNat: (peer: NodeId) => boolean): void {
-    const { own, peers, records } = this.#world
+  place(view: ExternalAddress | undefined, isBehindNat: (peer: NodeId) => boolean): void {
+    const { own, peers, records } = this.#deps
     const before = own.nat?.outside.text === view?.outside.text ? own.nat : undefined
     if (!before) this.#left = []
     if (!view) return this.#settle(undefined)
@@ -72,10 +77,11 @@ export class SiteNumber {
    * each other, so no failed dial would reveal this.
    */
   met(there: NodeRecord): void {
-    const { own } = this.#world
+    const { own } = this.#deps
     if (!own.nat || own.nat.site !== there.nat?.site) return
     // The published record may still have the previous number.
-    const isApart = own.nat.outside.text !== there.nat.outside.text && areApart(own.underlay, there)
+    const isApart =
+      own.nat.outside.text !== there.nat.outside.text && areSeparatedByNat(own.underlay, there)
     if (isApart && this.#splits.use(1, this.#context.now)) this.split(there.origin)
   }
 
@@ -84,13 +90,13 @@ export class SiteNumber {
    * follow.
    */
   split(node: NodeId): void {
-    const { own, records } = this.#world
+    const { own, records } = this.#deps
     if (!own.nat || own.nat.site !== records.record(node)?.nat?.site) return
     this.#settle({ ...own.nat, site: Math.max(0, own.nat.site - this.#draw(1, numbers.step)) })
   }
 
-  #settle(nat: NatPlace | undefined): void {
-    const { own, moved } = this.#world
+  #settle(nat: NatLocation | undefined): void {
+    const { own, moved } = this.#deps
     if (isEqual(nat, own.nat)) return
     const isRenumbered = own.nat?.outside.text === nat?.outside.text && own.nat?.site !== nat?.site
     if (own.nat && isRenumbered && this.#left.length < leftMax) {
@@ -106,11 +112,11 @@ export class SiteNumber {
    * Numbers that appear in a record take priority.
    */
   #keepFormer(): void {
-    const { own, records, liveness } = this.#world
+    const { own, records, liveness } = this.#deps
     if (!own.nat) return
     const { former = [], ...nat } = own.nat
     const holders = Map.groupBy(records.records(), (record) => record.nat?.site)
-    const isDead = ({ origin }: NodeRecord) => isDown(liveness.of(origin))
+    const isDead = ({ origin }: NodeRecord) => isNodeDown(liveness.of(origin))
     const kept = [...new Set([...this.#left.splice(0), ...former])]
       .filter((site) => (holders.get(site) ?? []).every(isDead))
       .sort((a, b) => Number(holders.has(b)) - Number(holders.has(a)))
@@ -123,11 +129,11 @@ export class SiteNumber {
    * host moves. Any on-link IPv6 source counts, since it may be a temporary address.
    */
   #isDirect(record: NodeRecord): boolean {
-    const { peers, isOnNetwork } = this.#world
+    const { peers, isOnNetwork } = this.#deps
     const ip = peers.ipOf(record.origin)
     if (!ip || !peers.isResponsive(record.origin)) return false
     const addresses = [...record.nextHops, ...endpointsOf(record)]
-    return isAmong(addresses, ip) || (ip.family === 6 && isOnNetwork(ip))
+    return includesAddress(addresses, ip) || (ip.family === 6 && isOnNetwork(ip))
   }
 
   /**
@@ -135,7 +141,7 @@ export class SiteNumber {
    * to meet.
    */
   #drawNew(): number {
-    const known = this.#world.records.records().map(({ nat }) => nat?.site ?? 0)
+    const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)
     return this.#draw(1 + Math.min(Math.max(numbers.min, ...known), numbers.max), numbers.count)
   }
 

@@ -1,7 +1,7 @@
 /** Defines `starling cni`. */
 
 import type { Command } from 'commander'
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
   const cni = program
@@ -15,12 +15,14 @@ export function addCommands({ program, run }: CommandRunner): void {
         'directory of the plugins (default: where the bridge plugin is)',
       )
       .option('--conf-dir <directory>', 'directory of the networks', '/etc/cni/net.d')
-  places(shared(cni.command('install'), 'Install the plugin, and the networks that use it.'))
+  places(
+    withAgentOptions(cni.command('install'), 'Install the plugin, and the networks that use it.'),
+  )
     .option('--network <name...>', 'names of the networks', ['starling'])
     .option('--plugin-only', 'install only the plugin; needs --bin-dir, but no agent')
     .action(run(() => import('./install.ts'), 'install'))
   places(
-    shared(cni.command('uninstall'), 'Remove the plugin and the networks that use it.'),
+    withAgentOptions(cni.command('uninstall'), 'Remove the plugin and the networks that use it.'),
   ).action(run(() => import('./install.ts'), 'uninstall'))
 }
 

@@ -2,52 +2,57 @@
 
 import { resolve } from 'node:path'
 import {
+  type CommonOptions,
   exitCode,
-  fail,
-  print,
+  fetchStatus,
   printJson,
-  type Shared,
-  statusOf,
+  printResult,
+  reportFailure,
   withAgent,
 } from '../../../cli/session.ts'
-import { printable } from '../../../core/text/printable.ts'
-import { resolversIn } from '../../offers.ts'
+import { toPrintable } from '../../../core/text/printable.ts'
+import { dnsAddressesIn } from '../../offers.ts'
 import {
-  type Installed,
+  type CniDirectories,
+  type CniInstallResult,
   install as installAll,
   installPlugin,
-  type Places,
   precedingNetworks,
   uninstall as removeAll,
 } from '../installation.ts'
-import { unusualCniSocket } from '../socket-path.ts'
-import { isName, nameRule } from '../wire/netconf.ts'
+import { nonDefaultCniSocket } from '../socket-path.ts'
+import { cniNameRule, isCniName } from '../wire/netconf.ts'
 
-export type InstallOptions = Shared &
-  Places & { readonly network: readonly string[]; readonly pluginOnly?: true }
-export type UninstallOptions = Pick<Shared, 'json'> & Places
+export type InstallOptions = CommonOptions &
+  CniDirectories & { readonly network: readonly string[]; readonly pluginOnly?: true }
+export type UninstallOptions = Pick<CommonOptions, 'json'> & CniDirectories
 
 export async function install(options: InstallOptions): Promise<number> {
-  const wrong = options.network.find((name) => !isName(name) || name.length > 200)
+  const wrong = options.network.find((name) => !isCniName(name) || name.length > 200)
   if (wrong !== undefined) {
-    return fail(options, 'usage', `${JSON.stringify(wrong)} is not a network name: ${nameRule}`)
+    return reportFailure(
+      options,
+      'usage',
+      `${JSON.stringify(wrong)} is not a network name: ${cniNameRule}`,
+    )
   }
-  const cniSocket = unusualCniSocket(options.socket)
+  const cniSocket = nonDefaultCniSocket(options.socket)
   if (options.pluginOnly) {
     // `--bin-dir` is required here, because there may be no other plugins yet from which to detect the directory.
     const { binDir } = options
-    if (binDir === undefined) return fail(options, 'usage', '--plugin-only needs --bin-dir')
+    if (binDir === undefined)
+      return reportFailure(options, 'usage', '--plugin-only needs --bin-dir')
     return report(options, { binary: await installPlugin(resolve(binDir), cniSocket) })
   }
   return withAgent(options, async (agent) => {
-    const status = await statusOf(agent)
+    const status = await fetchStatus(agent)
     const { bridge, uplink } = status
     if (bridge === '') {
       const fix = 'start it without --bridge none'
-      return fail(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
+      return reportFailure(options, 'no-bridge', `the agent manages no bridge: ${fix}`)
     }
     const { binDir, confDir, network: networks } = options
-    const host = { bridge, uplink, dns: resolversIn(status) !== undefined }
+    const host = { bridge, uplink, dns: dnsAddressesIn(status) !== undefined }
     const installed = await installAll({ ...host, binDir, confDir, networks, cniSocket })
     return report(options, installed)
   })
@@ -57,18 +62,21 @@ export async function install(options: InstallOptions): Promise<number> {
 export const uninstall = async (options: UninstallOptions): Promise<number> =>
   printRemoved(options, await removeAll(options))
 
-export function printRemoved(options: Pick<Shared, 'json'>, removed: readonly string[]): number {
+export function printRemoved(
+  options: Pick<CommonOptions, 'json'>,
+  removed: readonly string[],
+): number {
   const json = {
     /** Files that were removed. */
     removed,
   }
-  const lines = removed.map((path) => `removed ${printable(path)}`)
-  return print(options, json, lines.join('\n') || 'nothing to remove')
+  const lines = removed.map((path) => `removed ${toPrintable(path)}`)
+  return printResult(options, json, lines.join('\n') || 'nothing to remove')
 }
 
 async function report(
   { json }: InstallOptions,
-  installed: Pick<Installed, 'binary'> & Partial<Installed>,
+  installed: Pick<CniInstallResult, 'binary'> & Partial<CniInstallResult>,
 ): Promise<number> {
   const { binary, conflists = [], versions = [], warnings = [] } = installed
   const [first] = [...conflists].sort()
@@ -92,9 +100,9 @@ async function report(
       warnings: all,
     })
   else {
-    for (const path of [binary, ...conflists]) console.log(`wrote ${printable(path)}`)
+    for (const path of [binary, ...conflists]) console.log(`wrote ${toPrintable(path)}`)
     if (cniVersion) console.log(`CNI ${cniVersion}: the highest version that all plugins know`)
   }
-  for (const warning of all) console.error(`starling: ${printable(warning)}`)
+  for (const warning of all) console.error(`starling: ${toPrintable(warning)}`)
   return exitCode.fine
 }

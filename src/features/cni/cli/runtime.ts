@@ -2,28 +2,35 @@
 
 import { readFile } from 'node:fs/promises'
 import {
-  type Connection,
+  type ContainerRuntime,
   type InstalledAgent,
   isInstalled,
-  type Remains,
-  type Runtime,
+  type RuntimeLeftovers,
+  type RuntimeSetup,
 } from '../../../cli/runtime.ts'
-import { reasonOf } from '../../../ports/thrown.ts'
-import type { Own } from '../feature.ts'
+import { errorMessageOf } from '../../../ports/thrown.ts'
+import type { CniSettings } from '../feature.ts'
 import {
-  inspect,
+  inspectCniInstallation,
   installedFiles,
   pluginSockets,
-  uneditedWithoutDns,
+  uneditedNetworkName,
   uninstall,
 } from '../installation.ts'
-import { unusualCniSocket } from '../socket-path.ts'
+import { nonDefaultCniSocket } from '../socket-path.ts'
 
-export const runtime: Runtime<Own> = { name: 'CNI', find, refresh, findRemains }
+export const runtime: ContainerRuntime<CniSettings> = {
+  name: 'CNI',
+  find,
+  refresh,
+  findLeftovers: findRemains,
+}
 
-async function find({ cniConfDir }: InstalledAgent<Own>['config']): Promise<Connection | false> {
+async function find({
+  cniConfDir,
+}: InstalledAgent<CniSettings>['config']): Promise<RuntimeSetup | false> {
   if (cniConfDir || !['containerd', 'crio', 'nomad', 'podman'].some(isInstalled)) return false
-  const found = await inspect({ confDir: '/etc/cni/net.d' }).catch(reasonOf)
+  const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string') return { skipped: found }
   const [first] = found.files
   if (found.lack !== undefined) return { skipped: found.lack }
@@ -42,17 +49,19 @@ async function find({ cniConfDir }: InstalledAgent<Own>['config']): Promise<Conn
  * Decides whether to reinstall. An outdated plugin does not pass labels on, and a network written before `dns` was
  * enabled has no resolver.
  */
-async function refresh(config: InstalledAgent<Own>['config']): Promise<Connection | false> {
+async function refresh(
+  config: InstalledAgent<CniSettings>['config'],
+): Promise<RuntimeSetup | false> {
   // With `cniConfDir`, the agent updates the plugin and the network itself.
   if (config.cniConfDir) return false
-  const found = await inspect({ confDir: '/etc/cni/net.d' }).catch(reasonOf)
+  const found = await inspectCniInstallation({ confDir: '/etc/cni/net.d' }).catch(errorMessageOf)
   if (typeof found === 'string' || !found.directory) return false
-  if (!owns({ config, isUsual: false }, await pluginSockets(found.directory))) return false
+  if (!ownsPlugins({ config, isUsual: false }, await pluginSockets(found.directory))) return false
   const [network] = found.ours
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.ours.map((path) => uneditedWithoutDns(path, config.bridge)),
+      found.ours.map((path) => uneditedNetworkName(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }
@@ -68,28 +77,30 @@ async function refresh(config: InstalledAgent<Own>['config']): Promise<Connectio
   )
 }
 
-async function findRemains(agent: InstalledAgent<Own>): Promise<Remains> {
+async function findRemains(agent: InstalledAgent<CniSettings>): Promise<RuntimeLeftovers> {
   const { cniConfDir: confDir = '/etc/cni/net.d', cniBinDir: binDir } = agent.config
   return {
     async remove(steps) {
       const files = (await installedFiles({ confDir, binDir })).join(' and ')
       if (files === '') return
-      if (owns(agent, await pluginSockets(binDir)))
-        await steps.take('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
-      else steps.print('CNI', `kept ${files}${ofAnother('cni')}`)
+      if (ownsPlugins(agent, await pluginSockets(binDir)))
+        await steps.perform('CNI', ['remove', files], () => uninstall({ confDir, binDir }))
+      else steps.print('CNI', `kept ${files}${uninstallAdvice('cni')}`)
     },
   }
 }
 
-export const ofAnother = (command: string): string =>
+export const uninstallAdvice = (command: string): string =>
   `; if no other agent uses that, run starling ${command} uninstall`
 
 /**
  * Whether the installed plugins belong to this agent, which they do if they call its socket. Without a plugin, the
  * networks belong to the host's main agent.
  */
-export const owns = (
+export const ownsPlugins = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,
   sockets: readonly (string | undefined)[],
 ): boolean =>
-  sockets.length === 0 ? isUsual : sockets.every((each) => each === unusualCniSocket(config.socket))
+  sockets.length === 0
+    ? isUsual
+    : sockets.every((each) => each === nonDefaultCniSocket(config.socket))

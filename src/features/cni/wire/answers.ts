@@ -3,20 +3,20 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import { holds, parseInterface } from '../../../core/ip/prefix.ts'
+import { containsAddress, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import type { AgentView } from '../../../core/view.ts'
-import { asObject, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
-import { type CallTime, type HostTime, isNewer } from './call-time.ts'
-import { Failure } from './failure.ts'
-import { type Dns, isAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
+import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
+import { type CallTime, type HostTime, isLeaseNewerThanCall } from './call-time.ts'
+import { CniFailure } from './failure.ts'
+import { type CniDns, isVersionAtLeast, type Netconf, type RouteSpec } from './netconf.ts'
 
 /** Formats the leases of one attachment as an ADD result in the requested CNI version. */
-export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns): string {
+export function formatAddResult(leases: readonly Lease[], conf: Netconf, ours?: CniDns): string {
   const { version } = conf
   const dns = merged(conf.dns, ours)
   const routes = conf.routes ?? defaultRoutes(leases)
-  const shape = isAtLeast(version, '0.3.0')
-    ? { ips: leases.map((lease) => ipOf(lease, !isAtLeast(version, '1.0.0'))), routes }
+  const shape = isVersionAtLeast(version, '0.3.0')
+    ? { ips: leases.map((lease) => ipOf(lease, !isVersionAtLeast(version, '1.0.0'))), routes }
     : Object.fromEntries(
         leases.map((lease) => [`ip${lease.address.family}`, oldIpOf(lease, routes)]),
       )
@@ -24,11 +24,11 @@ export function resultText(leases: readonly Lease[], conf: Netconf, ours?: Dns):
 }
 
 /** Returns the result of the previous plugins with the agent's resolver added. */
-export const withDnsText = (result: JsonObject, ours: Dns | undefined): string =>
+export const formatResultWithDns = (result: JsonObject, ours: CniDns | undefined): string =>
   `${JSON.stringify({ ...result, dns: merged(asObject(result.dns) ?? {}, ours) })}\n`
 
 /** Merges DNS settings. The network's own settings take precedence over the agent's. */
-const merged = (written: Dns | JsonObject, ours: Dns | undefined): object =>
+const merged = (written: CniDns | JsonObject, ours: CniDns | undefined): object =>
   written.nameservers ? written : { ...ours, ...written }
 
 const anywhere: Readonly<Record<Family, string>> = { 4: '0.0.0.0/0', 6: '::/0' }
@@ -58,16 +58,19 @@ const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet
 /** The addresses in `prevResult`, or undefined if the runtime sent none. */
 export type PreviousAddresses = readonly Address[] | undefined
 
-export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | Failure {
+export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | CniFailure {
   if (prevResult === undefined || prevResult === null) return undefined
   const ips = asObject(prevResult)?.ips ?? []
-  if (!Array.isArray(ips)) return new Failure('config', 'prevResult.ips is not a list')
+  if (!Array.isArray(ips)) return new CniFailure('config', 'prevResult.ips is not a list')
   const addresses: Address[] = []
   for (const each of ips) {
     const text = asObject(each)?.address
     const address =
-      typeof text === 'string' ? (parseInterface(text)?.address ?? parseAddress(text)) : undefined
-    if (!address) return new Failure('config', `prevResult.ips: ${quoted(each)} is not an address`)
+      typeof text === 'string'
+        ? (parseInterfaceAddress(text)?.address ?? parseAddress(text))
+        : undefined
+    if (!address)
+      return new CniFailure('config', `prevResult.ips: ${quoteValue(each)} is not an address`)
     addresses.push(address)
   }
   return addresses
@@ -77,15 +80,15 @@ export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses
  * Returns a failure if one of the addresses was lost to a container on another host, which can happen after a network
  * partition.
  */
-export function lossAmong(
+export function checkForLostAddress(
   leases: readonly Lease[],
   { kept }: Pick<AgentView, 'kept'>,
-): Failure | undefined {
+): CniFailure | undefined {
   for (const { address } of leases) {
     const { lostTo = '' } = kept.find(({ lease }) => lease.address.text === address.text) ?? {}
     if (lostTo === '') continue
     const message = `${address.text} is lost to a container of ${lostTo}: recreate this container, and it gets another address`
-    return new Failure('leaseDiffers', message)
+    return new CniFailure('leaseDiffers', message)
   }
   return undefined
 }
@@ -94,27 +97,28 @@ export function lossAmong(
  * Returns a failure if an attachment's leases differ from `prevResult`. Ignores addresses in other subnets, which
  * belong to other plugins.
  */
-export function difference(
+export function checkAgainstPrevResult(
   leases: readonly Lease[],
   previous: PreviousAddresses,
-): Failure | undefined {
+): CniFailure | undefined {
   if (leases.length === 0) {
-    return new Failure('leaseDiffers', 'no address is leased to this container and interface')
+    return new CniFailure('leaseDiffers', 'no address is leased to this container and interface')
   }
   if (!previous) return undefined
   const has = new Set(previous.map(({ text }) => text))
   const lacking = leases.find(({ address }) => !has.has(address.text))
   if (lacking) {
     const message = `${lacking.address.text} is leased to this container, and prevResult lacks it`
-    return new Failure('leaseDiffers', message)
+    return new CniFailure('leaseDiffers', message)
   }
   const leased = new Set(leases.map(({ address }) => address.text))
   const foreign = previous.find(
-    (address) => !leased.has(address.text) && leases.some(({ subnet }) => holds(subnet, address)),
+    (address) =>
+      !leased.has(address.text) && leases.some(({ subnet }) => containsAddress(subnet, address)),
   )
   return (
     foreign &&
-    new Failure(
+    new CniFailure(
       'leaseDiffers',
       `prevResult has ${foreign.text}, which is not leased to this container`,
     )
@@ -131,17 +135,17 @@ export type ValidAttachments = ReadonlySet<string> | undefined
 const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
-export function validAttachments(json: JsonObject): ValidAttachments | Failure {
+export function validAttachments(json: JsonObject): ValidAttachments | CniFailure {
   const present = keys.filter((key) => key in json)
   if (present.length === 0) return undefined
   const valid = new Set<string>()
   for (const key of present) {
     const list = json[key] ?? []
-    if (!Array.isArray(list)) return new Failure('config', `${key} is not a list`)
+    if (!Array.isArray(list)) return new CniFailure('config', `${key} is not a list`)
     for (const each of list) {
       const { containerID, ifname } = asObject(each) ?? {}
       if (typeof containerID !== 'string' || typeof ifname !== 'string') {
-        return new Failure('config', `${key}: each has a containerID and an ifname`)
+        return new CniFailure('config', `${key}: each has a containerID and an ifname`)
       }
       valid.add(keyOf(containerID, ifname))
     }
@@ -164,7 +168,7 @@ export function unusedLeases(
       lease.attachment.door === 'cni' &&
       lease.attachment.network === network &&
       !valid.has(keyOf(lease.attachment.id, lease.attachment.ifname)) &&
-      !isNewer(lease, call, now),
+      !isLeaseNewerThanCall(lease, call, now),
   )
 }
 

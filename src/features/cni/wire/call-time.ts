@@ -1,6 +1,6 @@
 /** Compares the time of a call with the time of a lease. */
 
-import type { Lease, Witness } from '../../../core/addresses/lease.ts'
+import type { Lease, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 
 /** When the plugin made a call, on the host's uptime clock, which never jumps. */
 export interface CallTime {
@@ -18,7 +18,7 @@ export interface HostTime extends CallTime {
  * True if the lease was granted after the call, or the call is from another boot, so that the call cannot refer to the
  * lease. Tolerates two clock ticks of 10 ms.
  */
-export function isNewer(lease: Lease, call: CallTime, now: HostTime): boolean {
+export function isLeaseNewerThanCall(lease: Lease, call: CallTime, now: HostTime): boolean {
   if (call.bootId !== now.bootId) return true
   const calledAtMs = now.wallMs - (now.uptimeMs - call.uptimeMs)
   return lease.sinceMs > calledAtMs + clockStepMs
@@ -27,5 +27,5 @@ export function isNewer(lease: Lease, call: CallTime, now: HostTime): boolean {
 const clockStepMs = 20
 
 /** True if these are two different namespaces, whatever their paths. */
-export const areDifferent = (a: Witness, b: Witness): boolean =>
+export const areDifferentNamespaces = (a: NamespaceIdentity, b: NamespaceIdentity): boolean =>
   a.inode !== '' && b.inode !== '' && (a.inode !== b.inode || a.bootId !== b.bootId)

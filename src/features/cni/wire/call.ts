@@ -1,8 +1,8 @@
 /** Parses one call from the plugin: its variables, and the runtime's input. */
 
-import { writtenText } from '../../../wire/files/text.ts'
+import { decodeText } from '../../../wire/files/text.ts'
 
-export interface Call {
+export interface CniCall {
   readonly entries: ReadonlyMap<string, string>
   readonly config: string
 }
@@ -11,13 +11,13 @@ export interface Call {
 export const callBytesMax = 1_310_720
 
 /** Expects `KEY=VALUE\0` for each variable, an empty entry, and the input. Returns undefined if the format is wrong. */
-export function parseCall(body: Uint8Array): Call | undefined {
+export function parseCall(body: Uint8Array): CniCall | undefined {
   const entries = new Map<string, string>()
   const decoder = new TextDecoder()
   for (let from = 0; ; ) {
     const end = body.indexOf(0, from)
     if (end < 0) return undefined
-    if (end === from) return { entries, config: writtenText(body.subarray(end + 1)) }
+    if (end === from) return { entries, config: decodeText(body.subarray(end + 1)) }
     const entry = decoder.decode(body.subarray(from, end))
     const equals = entry.indexOf('=')
     if (equals <= 0) return undefined

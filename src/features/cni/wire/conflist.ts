@@ -1,39 +1,39 @@
 /** Creates and recognizes the CNI network that attaches containers to starling's bridge. */
 
-import { objectIn, objectOf } from '../../../wire/files/foreign-json.ts'
+import { objectOrEmpty, parseObjectOrEmpty } from '../../../wire/files/foreign-json.ts'
 import { parseJson } from '../../../wire/files/json.ts'
-import { writtenText } from '../../../wire/files/text.ts'
-import { isAtLeast, isVersion, type Version, versions } from './netconf.ts'
+import { decodeText } from '../../../wire/files/text.ts'
+import { type CniVersion, cniVersions, isCniVersion, isVersionAtLeast } from './netconf.ts'
 
 export const ipamPlugin = 'starling-ipam'
 
 /** Plugins that are added if they are installed. */
-export const furtherPlugins = ['portmap', 'bandwidth'] as const
+export const optionalPlugins = ['portmap', 'bandwidth'] as const
 
-export type FurtherPlugin = (typeof furtherPlugins)[number]
+export type OptionalPlugin = (typeof optionalPlugins)[number]
 
-export interface Network {
+export interface CniNetwork {
   readonly name: string
   readonly bridge: string
   /** MTU of the interface that leads to other hosts. Undefined if unknown. */
   readonly mtu: number | undefined
-  readonly further: readonly FurtherPlugin[]
+  readonly further: readonly OptionalPlugin[]
   /** True if the agent serves DNS. */
   readonly dns?: boolean | undefined
   /** True if one of the plugins always fails on CHECK. */
   readonly failsAtCheck: boolean
   /** Versions that all plugins support, ascending. There is at least one. */
-  readonly versions: readonly Version[]
+  readonly versions: readonly CniVersion[]
 }
 
 /** Returns a network's file name. The prefix makes it sort early, because most runtimes use only the first file. */
-export const fileOf = (name: string): string => `10-${name}.conflist`
+export const conflistFileName = (name: string): string => `10-${name}.conflist`
 
-export function commonVersions(known: readonly (readonly string[])[]): readonly Version[] {
-  return versions.filter((version) => known.every((each) => each.includes(version)))
+export function commonVersions(known: readonly (readonly string[])[]): readonly CniVersion[] {
+  return cniVersions.filter((version) => known.every((each) => each.includes(version)))
 }
 
-export function conflistText(network: Network): string {
+export function formatConflist(network: CniNetwork): string {
   const { name, bridge, mtu, further } = network
   const bridgePlugin = {
     type: 'bridge',
@@ -61,23 +61,23 @@ export function conflistText(network: Network): string {
 /**
  * Returns why runtimes cannot read a file, or undefined if they can. They need JSON in UTF-8 without a byte-order mark.
  */
-export function unreadable(file: Uint8Array): string | undefined {
-  const parsed = parseJson(writtenText(file))
+export function whyUnreadable(file: Uint8Array): string | undefined {
+  const parsed = parseJson(decodeText(file))
   if ('faultAt' in parsed) return `it is not JSON: ${parsed.faultAt}`
   const strict = parseJson(new TextDecoder('utf-8', { ignoreBOM: true }).decode(file))
   return 'faultAt' in strict ? `it is not plain UTF-8: ${strict.faultAt}` : undefined
 }
 
 /** Returns the name if the text is one of our networks, otherwise undefined. */
-export function ownName(text: string): string | undefined {
-  const { name, plugins } = objectIn(text)
-  const isOurs = (plugin: unknown) => objectOf(objectOf(plugin).ipam).type === ipamPlugin
+export function ownNetworkName(text: string): string | undefined {
+  const { name, plugins } = parseObjectOrEmpty(text)
+  const isOurs = (plugin: unknown) => objectOrEmpty(objectOrEmpty(plugin).ipam).type === ipamPlugin
   return Array.isArray(plugins) && plugins.some(isOurs) && typeof name === 'string'
     ? name
     : undefined
 }
 
-const configurations: Readonly<Record<FurtherPlugin, object>> = {
+const configurations: Readonly<Record<OptionalPlugin, object>> = {
   portmap: { type: 'portmap', snat: true, capabilities: { portMappings: true } },
   bandwidth: { type: 'bandwidth', capabilities: { bandwidth: true } },
 }
@@ -86,11 +86,14 @@ const configurations: Readonly<Record<FurtherPlugin, object>> = {
  * Returns the conflist's version fields. Runtimes that support CNI 1.1.0 pick the highest entry of `cniVersions`. Older
  * runtimes reject a `cniVersion` that they do not know, so it stays below 1.1.0 if possible.
  */
-function versionsOf(common: readonly Version[]): object {
-  const plain = common.filter((version) => !isAtLeast(version, '1.1.0')).at(-1)
+function versionsOf(common: readonly CniVersion[]): object {
+  const plain = common.filter((version) => !isVersionAtLeast(version, '1.1.0')).at(-1)
   const newest = common.at(-1)
   if (plain === undefined || plain === newest) return { cniVersion: newest }
-  return { cniVersion: plain, cniVersions: common.filter((version) => isAtLeast(version, plain)) }
+  return {
+    cniVersion: plain,
+    cniVersions: common.filter((version) => isVersionAtLeast(version, plain)),
+  }
 }
 
 /**
@@ -104,7 +107,7 @@ export function crashesAtCheck(about: string): boolean {
   return major * 1e6 + minor * 1e3 + patch < 1_009_001
 }
 
-export function knownVersions(answer: string): readonly Version[] {
-  const { supportedVersions } = objectIn(answer)
-  return Array.isArray(supportedVersions) ? supportedVersions.filter(isVersion) : []
+export function parseSupportedVersions(answer: string): readonly CniVersion[] {
+  const { supportedVersions } = parseObjectOrEmpty(answer)
+  return Array.isArray(supportedVersions) ? supportedVersions.filter(isCniVersion) : []
 }

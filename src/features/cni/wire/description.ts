@@ -1,21 +1,21 @@
 /** Finds a container's description in the calls of different runtimes. */
 
-import { containerNaming, jobNaming, type Naming } from '../../../core/addresses/naming.ts'
+import { containerNaming, type DnsNaming, jobNaming } from '../../../core/addresses/naming.ts'
 import {
-  addedHostname,
-  chosenAliases,
+  explicitAliases,
   nomadWorkload,
-  projectInName,
+  parseComposeName,
+  runtimeAddedHostname,
   starlingLabels,
   type Workload,
   workloadOf,
 } from '../../../core/addresses/workload.ts'
-import { asTexts, type JsonObject, objectOf } from '../../../wire/files/foreign-json.ts'
-import type { Arguments } from './requested.ts'
+import { asStrings, type JsonObject, objectOrEmpty } from '../../../wire/files/foreign-json.ts'
+import type { CniArguments } from './requested.ts'
 
-export interface Description {
+export interface ContainerDescription {
   readonly workload: Workload
-  readonly naming: Naming | undefined
+  readonly naming: DnsNaming | undefined
   /** True if the call comes from starling's netavark plugin. */
   readonly isPodman: boolean
 }
@@ -24,9 +24,16 @@ export interface Description {
  * Extracts a container's name and labels. Nomad passes labels in CNI_ARGS, and the netavark plugin passes them as
  * network and container options.
  */
-export function descriptionIn(given: Arguments, json: JsonObject, id: string): Description {
-  const ofPodman = objectOf(objectOf(json.args).starling)
-  const options = Object.entries({ ...objectOf(ofPodman.labels), ...objectOf(ofPodman.options) })
+export function parseContainerDescription(
+  given: CniArguments,
+  json: JsonObject,
+  id: string,
+): ContainerDescription {
+  const ofPodman = objectOrEmpty(objectOrEmpty(json.args).starling)
+  const options = Object.entries({
+    ...objectOrEmpty(ofPodman.labels),
+    ...objectOrEmpty(ofPodman.options),
+  })
   const labels = starlingLabels([...given, ...options])
   const isPodman = typeof ofPodman.name === 'string'
   const job = isPodman ? undefined : jobIn(given)
@@ -42,7 +49,7 @@ export function descriptionIn(given: Arguments, json: JsonObject, id: string): D
  * Extracts the Nomad job, if any. Nomad omits a job id that contains a semicolon. The allocation id is then used as the
  * project, so that the container is still isolated.
  */
-function jobIn(given: Arguments): Workload | undefined {
+function jobIn(given: CniArguments): Workload | undefined {
   const job = given.get('NOMAD_JOB_ID') || given.get('NOMAD_ALLOC_ID')
   const namespace = given.get('NOMAD_NAMESPACE') ?? 'default'
   return job
@@ -50,16 +57,16 @@ function jobIn(given: Arguments): Workload | undefined {
     : undefined
 }
 
-function containerIn(given: Arguments, ofPodman: JsonObject, id: string): Workload {
+function containerIn(given: CniArguments, ofPodman: JsonObject, id: string): Workload {
   const { name } = ofPodman
   if (typeof name === 'string') {
-    const aliases = asTexts(ofPodman.aliases) ?? []
-    const place = projectInName(name, aliases)
+    const aliases = asStrings(ofPodman.aliases) ?? []
+    const place = parseComposeName(name, aliases)
     return workloadOf({
       name,
       ...place,
-      aliases: chosenAliases(aliases, { id, name, ...place }),
-      hostname: addedHostname(aliases, id),
+      aliases: explicitAliases(aliases, { id, name, ...place }),
+      hostname: runtimeAddedHostname(aliases, id),
     })
   }
   // podman's CNI backend passes the container's name as K8S_POD_NAME. Real Pods get no name here, because Kubernetes

@@ -17,7 +17,7 @@ const codes = {
   leaseDiffers: 100,
 } as const
 
-export class Failure {
+export class CniFailure {
   readonly kind: keyof typeof codes
   readonly message: string
 
@@ -28,7 +28,7 @@ export class Failure {
 }
 
 /** Formats a CNI error result. `version` is the network configuration's `cniVersion`. */
-export function failureText({ kind, message }: Failure, version: string): string {
+export function formatCniFailure({ kind, message }: CniFailure, version: string): string {
   return `${JSON.stringify({ cniVersion: version, code: codes[kind], msg: message })}\n`
 }
 
@@ -36,18 +36,18 @@ export function failureText({ kind, message }: Failure, version: string): string
  * Alters "not found" and "no such file" in a DEL error. go-cni treats such errors as success, and its caller then
  * forgets the container. The phrases can only come from quoted configuration.
  */
-export const withoutSwallowedWords = ({ kind, message }: Failure): Failure =>
-  new Failure(
+export const escapeIgnoredPhrases = ({ kind, message }: CniFailure): CniFailure =>
+  new CniFailure(
     kind,
     message.replace(/not found|no such file/gi, (words) => words.replace(' ', '_')),
   )
 
-const forGood: ReadonlySet<string> = new Set<LeaseRefusal>([
+const permanentErrors: ReadonlySet<string> = new Set<LeaseRefusal>([
   'address-outside',
   'address-unusable',
   'other-address',
 ])
 
 /** Converts an error from the agent to a CNI failure. Temporary errors become "try again later". */
-export const refusal = ({ code, message }: { code: string; message: string }): Failure =>
-  new Failure(forGood.has(code) ? 'config' : 'tryLater', message)
+export const toCniFailure = ({ code, message }: { code: string; message: string }): CniFailure =>
+  new CniFailure(permanentErrors.has(code) ? 'config' : 'tryLater', message)

@@ -2,21 +2,26 @@
 
 import { parseAddress } from '../../../core/ip/address.ts'
 import { parsePrefix } from '../../../core/ip/prefix.ts'
-import { asObject, asTexts, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
+import {
+  asObject,
+  asStrings,
+  type JsonObject,
+  quoteValue,
+} from '../../../wire/files/foreign-json.ts'
 import { parseJson } from '../../../wire/files/json.ts'
-import { Failure } from './failure.ts'
+import { CniFailure } from './failure.ts'
 
 export interface Netconf {
-  readonly version: Version
+  readonly version: CniVersion
   /** The network's name, or an empty string if it has none. */
   readonly network: string
-  readonly dns: Dns
+  readonly dns: CniDns
   /** Undefined for a default route per family. */
   readonly routes: readonly RouteSpec[] | undefined
   readonly json: JsonObject
 }
 
-export interface Dns {
+export interface CniDns {
   readonly nameservers?: readonly string[]
   readonly domain?: string
   readonly search?: readonly string[]
@@ -33,54 +38,57 @@ export interface RouteSpec
 }
 
 /** Returns the CNI version in which to respond, even if the rest of the configuration is invalid. */
-export function versionIn(config: string): Version {
+export function responseVersionOf(config: string): CniVersion {
   const json = jsonIn(config)
-  const version = json instanceof Failure ? undefined : versionOf(json)
-  return isVersion(version) ? version : '1.0.0'
+  const version = json instanceof CniFailure ? undefined : versionOf(json)
+  return isCniVersion(version) ? version : '1.0.0'
 }
 
-export function parseNetconf(config: string): Netconf | Failure {
+export function parseNetconf(config: string): Netconf | CniFailure {
   const json = jsonIn(config)
-  if (json instanceof Failure) return json
+  if (json instanceof CniFailure) return json
   const version = versionOf(json)
-  if (version instanceof Failure) return version
+  if (version instanceof CniFailure) return version
   const network = json.name ?? ''
-  if (typeof network !== 'string' || (network !== '' && !isName(network))) {
-    return new Failure('config', `the network's name ${quoted(network)} is invalid: ${nameRule}`)
+  if (typeof network !== 'string' || (network !== '' && !isCniName(network))) {
+    return new CniFailure(
+      'config',
+      `the network's name ${quoteValue(network)} is invalid: ${cniNameRule}`,
+    )
   }
   const ipam = json.ipam === undefined ? {} : asObject(json.ipam)
-  if (!ipam) return new Failure('config', 'ipam in the configuration is not an object')
+  if (!ipam) return new CniFailure('config', 'ipam in the configuration is not an object')
   const unsupported = unsupportedIn(ipam)
   if (unsupported) return unsupported
   const dns = dnsOf(json.dns)
-  if (dns instanceof Failure) return dns
+  if (dns instanceof CniFailure) return dns
   const routes = routesOf(ipam.routes)
-  if (routes instanceof Failure) return routes
+  if (routes instanceof CniFailure) return routes
   return { version, network, dns, routes, json }
 }
 
-export const nameRule =
+export const cniNameRule =
   'a letter or digit, then letters, digits, dots, dashes and underscores, at most 256'
 
-export const isName = (text: string): boolean =>
+export const isCniName = (text: string): boolean =>
   text.length <= 256 && /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/.test(text)
 
-function jsonIn(config: string): JsonObject | Failure {
+function jsonIn(config: string): JsonObject | CniFailure {
   const parsed = parseJson(config)
   if ('faultAt' in parsed) {
-    return new Failure('decoding', `the configuration on stdin is not JSON: ${parsed.faultAt}`)
+    return new CniFailure('decoding', `the configuration on stdin is not JSON: ${parsed.faultAt}`)
   }
   const json = asObject(parsed.value)
-  return json ?? new Failure('decoding', 'the configuration on stdin is not a JSON object')
+  return json ?? new CniFailure('decoding', 'the configuration on stdin is not a JSON object')
 }
 
-function versionOf({ cniVersion }: JsonObject): Version | Failure {
+function versionOf({ cniVersion }: JsonObject): CniVersion | CniFailure {
   // The earliest CNI configurations had no version field.
   if (cniVersion === undefined || cniVersion === '') return '0.1.0'
-  if (isVersion(cniVersion)) return cniVersion
-  return new Failure(
+  if (isCniVersion(cniVersion)) return cniVersion
+  return new CniFailure(
     'version',
-    `incompatible CNI versions: the configuration is ${quoted(cniVersion)}, starling-ipam knows ${versions.join(', ')}`,
+    `incompatible CNI versions: the configuration is ${quoteValue(cniVersion)}, starling-ipam knows ${cniVersions.join(', ')}`,
   )
 }
 
@@ -97,40 +105,44 @@ const instead = new Map<string, string>([
   ['dataDir', 'the agent keeps the leases'],
 ])
 
-function unsupportedIn(ipam: JsonObject): Failure | undefined {
+function unsupportedIn(ipam: JsonObject): CniFailure | undefined {
   const key = foreign.find((each) => ipam[each] !== undefined)
   if (!key) return undefined
   const fix = instead.get(key) ?? "addresses are those of this host's subnet"
-  const message = `ipam.${key} ${quoted(ipam[key])} is not supported by starling-ipam: ${fix}`
-  return new Failure('unsupportedField', message)
+  const message = `ipam.${key} ${quoteValue(ipam[key])} is not supported by starling-ipam: ${fix}`
+  return new CniFailure('unsupportedField', message)
 }
 
-function dnsOf(value: unknown): Dns | Failure {
+function dnsOf(value: unknown): CniDns | CniFailure {
   if (value === undefined || value === null) return {}
   const json = asObject(value)
-  const wrong = (field: string) => new Failure('config', `${field} in the configuration is wrong`)
+  const wrong = (field: string) =>
+    new CniFailure('config', `${field} in the configuration is wrong`)
   if (!json) return wrong('dns')
   const { domain } = json
   if (domain !== undefined && typeof domain !== 'string') return wrong('dns.domain')
   const lists = new Map<'nameservers' | 'search' | 'options', readonly string[]>()
   for (const field of ['nameservers', 'search', 'options'] as const) {
     if (json[field] === undefined || json[field] === null) continue
-    const texts = asTexts(json[field])
+    const texts = asStrings(json[field])
     if (!texts) return wrong(`dns.${field}`)
     lists.set(field, texts)
   }
   return { ...Object.fromEntries(lists), ...(domain === undefined ? {} : { domain }) }
 }
 
-function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
+function routesOf(value: unknown): readonly RouteSpec[] | undefined | CniFailure {
   if (value === undefined || value === null) return undefined
-  if (!Array.isArray(value)) return new Failure('config', 'ipam.routes is not a list')
+  if (!Array.isArray(value)) return new CniFailure('config', 'ipam.routes is not a list')
   const routes: RouteSpec[] = []
   for (const each of value) {
     const { dst, gw, ...others } = asObject(each) ?? {}
     const other = Object.keys(others).find((key) => !routeNumbers.some((known) => known === key))
     if (other !== undefined) {
-      return new Failure('unsupportedField', `ipam.routes: ${quoted(other)} is not supported`)
+      return new CniFailure(
+        'unsupportedField',
+        `ipam.routes: ${quoteValue(other)} is not supported`,
+      )
     }
     const isRoute = typeof dst === 'string' && parsePrefix(dst)
     const isVia = gw === undefined || (typeof gw === 'string' && parseAddress(gw))
@@ -139,7 +151,7 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
       (value) => Number.isInteger(value) && Number(value) >= 0 && Number(value) < 2 ** 32,
     )
     if (!isRoute || !isVia || !areNumbers) {
-      return new Failure('config', `ipam.routes: ${quoted(each)} is not a valid route`)
+      return new CniFailure('config', `ipam.routes: ${quoteValue(each)} is not a valid route`)
     }
     routes.push({ dst, ...(gw === undefined ? {} : { gw: gw as string }), ...others })
   }
@@ -147,12 +159,12 @@ function routesOf(value: unknown): readonly RouteSpec[] | undefined | Failure {
 }
 
 /** The supported versions of the CNI specification, oldest first. */
-export const versions = ['0.1.0', '0.2.0', '0.3.0', '0.3.1', '0.4.0', '1.0.0', '1.1.0'] as const
+export const cniVersions = ['0.1.0', '0.2.0', '0.3.0', '0.3.1', '0.4.0', '1.0.0', '1.1.0'] as const
 
-export type Version = (typeof versions)[number]
+export type CniVersion = (typeof cniVersions)[number]
 
-export const isVersion = (text: unknown): text is Version =>
-  versions.some((version) => version === text)
+export const isCniVersion = (text: unknown): text is CniVersion =>
+  cniVersions.some((version) => version === text)
 
-export const isAtLeast = (version: Version, least: Version): boolean =>
-  versions.indexOf(version) >= versions.indexOf(least)
+export const isVersionAtLeast = (version: CniVersion, least: CniVersion): boolean =>
+  cniVersions.indexOf(version) >= cniVersions.indexOf(least)

@@ -1,36 +1,36 @@
 /** Parses and validates a CNI call, without consulting the agent's state. */
 
-import type { Attachment, Witness } from '../../../core/addresses/lease.ts'
+import type { Attachment, NamespaceIdentity } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { asObject, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
+import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
 import {
   type PreviousAddresses,
   previousAddresses,
   type ValidAttachments,
   validAttachments,
 } from './answers.ts'
-import type { Call } from './call.ts'
+import type { CniCall } from './call.ts'
 import type { CallTime } from './call-time.ts'
-import { type Description, descriptionIn } from './description.ts'
-import { Failure, withoutSwallowedWords } from './failure.ts'
-import { isAtLeast, isName, type Netconf, nameRule, parseNetconf } from './netconf.ts'
+import { type ContainerDescription, parseContainerDescription } from './description.ts'
+import { CniFailure, escapeIgnoredPhrases } from './failure.ts'
+import { cniNameRule, isCniName, isVersionAtLeast, type Netconf, parseNetconf } from './netconf.ts'
 import {
   type AddressRequest,
-  type Arguments,
-  nameIn,
+  type CniArguments,
   parseArguments,
   requestedAddresses,
+  stableNameOf,
 } from './requested.ts'
 
-export interface AddRequest extends Description {
+export interface AddRequest extends ContainerDescription {
   readonly type: 'add'
   readonly conf: Netconf
   readonly attachment: Attachment
   readonly name: string
   /** The container's MAC address, or an empty string if the plugin could not read it. */
   readonly mac: string
-  readonly asked: readonly AddressRequest[]
-  readonly witness: Witness
+  readonly requested: readonly AddressRequest[]
+  readonly witness: NamespaceIdentity
 }
 
 /**
@@ -62,7 +62,7 @@ export interface GcRequest {
   readonly valid: ValidAttachments
 }
 
-export type Request =
+export type CniRequest =
   | AddRequest
   | DnsRequest
   | DelRequest
@@ -70,13 +70,13 @@ export type Request =
   | GcRequest
   | { readonly type: 'status' }
 
-export function parseRequest(call: Call): Request | Failure {
+export function parseRequest(call: CniCall): CniRequest | CniFailure {
   const command = call.entries.get('CNI_COMMAND') ?? ''
   const parsed = parse(command, call)
-  return command === 'DEL' && parsed instanceof Failure ? withoutSwallowedWords(parsed) : parsed
+  return command === 'DEL' && parsed instanceof CniFailure ? escapeIgnoredPhrases(parsed) : parsed
 }
 
-export function callTimeOf({ entries }: Call): CallTime {
+export function callTimeOf({ entries }: CniCall): CallTime {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',
@@ -88,31 +88,31 @@ export function callTimeOf({ entries }: Call): CallTime {
 /** The version of the plugin's own protocol. */
 const protocol = '1'
 
-function parse(command: string, call: Call): Request | Failure {
+function parse(command: string, call: CniCall): CniRequest | CniFailure {
   if (call.entries.get('STARLING_PROTOCOL') !== protocol) {
     const message = 'the plugin starling-ipam has a different version from the agent'
-    return new Failure('environment', `${message}: starling cni install replaces it`)
+    return new CniFailure('environment', `${message}: starling cni install replaces it`)
   }
   const needed = variables.get(command)
   if (!needed) {
-    return new Failure('environment', `unknown CNI_COMMAND ${quoted(command)}`)
+    return new CniFailure('environment', `unknown CNI_COMMAND ${quoteValue(command)}`)
   }
   const missing = needed.filter((name) => !call.entries.get(name))
   if (missing.length > 0) {
-    return new Failure('environment', `${command} needs ${missing.join(', ')}`)
+    return new CniFailure('environment', `${command} needs ${missing.join(', ')}`)
   }
   const conf = parseNetconf(call.config)
-  if (conf instanceof Failure) return conf
+  if (conf instanceof CniFailure) return conf
   const least =
     command === 'CHECK' ? '0.4.0' : ['GC', 'STATUS'].includes(command) ? '1.1.0' : '0.1.0'
-  if (!isAtLeast(conf.version, least)) {
-    return new Failure('version', `config version ${conf.version} does not allow ${command}`)
+  if (!isVersionAtLeast(conf.version, least)) {
+    return new CniFailure('version', `config version ${conf.version} does not allow ${command}`)
   }
   if (command === 'STATUS') return { type: 'status' }
-  if (conf.network === '') return new Failure('config', 'the configuration has no name')
+  if (conf.network === '') return new CniFailure('config', 'the configuration has no name')
   if (command === 'GC') return gc(conf)
   const attachment = attachmentOf(call, conf)
-  if (attachment instanceof Failure) return attachment
+  if (attachment instanceof CniFailure) return attachment
   switch (command) {
     case 'ADD':
       return conf.json.addsDns === true ? dns(conf, attachment) : add(call, conf, attachment)
@@ -127,10 +127,10 @@ function parse(command: string, call: Call): Request | Failure {
  * Returns the addresses in a DEL's `prevResult`. Returns none if the namespace is gone, because they may belong to
  * another container by now. Invalid data is ignored, so that DEL never fails on it.
  */
-function addressesOf({ entries }: Call, { json }: Netconf): readonly Address[] {
+function addressesOf({ entries }: CniCall, { json }: Netconf): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []
   const previous = previousAddresses(json)
-  return previous instanceof Failure ? [] : (previous ?? [])
+  return previous instanceof CniFailure ? [] : (previous ?? [])
 }
 
 const variables: ReadonlyMap<string, readonly string[]> = new Map([
@@ -141,15 +141,18 @@ const variables: ReadonlyMap<string, readonly string[]> = new Map([
   ['STATUS', ['CNI_PATH']],
 ])
 
-function attachmentOf({ entries }: Call, { network }: Netconf): Attachment | Failure {
+function attachmentOf({ entries }: CniCall, { network }: Netconf): Attachment | CniFailure {
   const id = entries.get('CNI_CONTAINERID') ?? ''
   const ifname = entries.get('CNI_IFNAME') ?? ''
-  if (!isName(id)) {
-    return new Failure('environment', `CNI_CONTAINERID ${quoted(id)} is invalid: ${nameRule}`)
+  if (!isCniName(id)) {
+    return new CniFailure(
+      'environment',
+      `CNI_CONTAINERID ${quoteValue(id)} is invalid: ${cniNameRule}`,
+    )
   }
   if (!isInterface(ifname)) {
-    const message = `CNI_IFNAME ${quoted(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
-    return new Failure('environment', message)
+    const message = `CNI_IFNAME ${quoteValue(ifname)} is invalid: use 1 to 15 characters without /, : and blanks`
+    return new CniFailure('environment', message)
   }
   return { door: 'cni', network, id, ifname }
 }
@@ -161,23 +164,23 @@ const isInterface = (text: string): boolean =>
   text !== '.' &&
   text !== '..'
 
-function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Failure {
-  const given: Arguments = parseArguments(call.entries.get('CNI_ARGS') ?? '')
-  const asked = requestedAddresses(conf.json, given)
-  if (asked instanceof Failure) return asked
-  const families = asked.map(({ address }) => address.family)
-  if (!isAtLeast(conf.version, '0.3.0') && new Set(families).size < families.length) {
+function add(call: CniCall, conf: Netconf, attachment: Attachment): AddRequest | CniFailure {
+  const given: CniArguments = parseArguments(call.entries.get('CNI_ARGS') ?? '')
+  const requested = requestedAddresses(conf.json, given)
+  if (requested instanceof CniFailure) return requested
+  const families = requested.map(({ address }) => address.family)
+  if (!isVersionAtLeast(conf.version, '0.3.0') && new Set(families).size < families.length) {
     const message = `cniVersion ${conf.version} has room for one address of each family`
-    return new Failure('config', message)
+    return new CniFailure('config', message)
   }
   return {
     type: 'add',
     conf,
     attachment,
-    name: nameIn(given, attachment.ifname),
-    ...descriptionIn(given, conf.json, attachment.id),
+    name: stableNameOf(given, attachment.ifname),
+    ...parseContainerDescription(given, conf.json, attachment.id),
     mac: /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.entries.get('STARLING_MAC') ?? '')?.[0] ?? '',
-    asked,
+    requested,
     witness: {
       bootId: call.entries.get('STARLING_BOOT_ID') ?? '',
       path: call.entries.get('CNI_NETNS') ?? '',
@@ -186,18 +189,18 @@ function add(call: Call, conf: Netconf, attachment: Attachment): AddRequest | Fa
   }
 }
 
-function dns({ json }: Netconf, attachment: Attachment): DnsRequest | Failure {
+function dns({ json }: Netconf, attachment: Attachment): DnsRequest | CniFailure {
   const result = asObject(json.prevResult)
   if (result) return { type: 'dns', attachment, result }
-  return new Failure('config', 'addsDns needs prevResult: put this plugin after bridge')
+  return new CniFailure('config', 'addsDns needs prevResult: put this plugin after bridge')
 }
 
-function check(conf: Netconf, attachment: Attachment): CheckRequest | Failure {
+function check(conf: Netconf, attachment: Attachment): CheckRequest | CniFailure {
   const previous = previousAddresses(conf.json)
-  return previous instanceof Failure ? previous : { type: 'check', attachment, previous }
+  return previous instanceof CniFailure ? previous : { type: 'check', attachment, previous }
 }
 
-function gc(conf: Netconf): GcRequest | Failure {
+function gc(conf: Netconf): GcRequest | CniFailure {
   const valid = validAttachments(conf.json)
-  return valid instanceof Failure ? valid : { type: 'gc', network: conf.network, valid }
+  return valid instanceof CniFailure ? valid : { type: 'gc', network: conf.network, valid }
 }

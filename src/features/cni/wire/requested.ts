@@ -1,9 +1,14 @@
 /** Finds the addresses that a container requests, in all supported ways. */
 
-import { type Address, bitsOf, parseAddress } from '../../../core/ip/address.ts'
-import { holds, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
-import { asObject, asTexts, type JsonObject, quoted } from '../../../wire/files/foreign-json.ts'
-import { Failure } from './failure.ts'
+import { type Address, addressBits, parseAddress } from '../../../core/ip/address.ts'
+import { containsAddress, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
+import {
+  asObject,
+  asStrings,
+  type JsonObject,
+  quoteValue,
+} from '../../../wire/files/foreign-json.ts'
+import { CniFailure } from './failure.ts'
 
 export interface AddressRequest {
   readonly address: Address
@@ -14,12 +19,12 @@ export interface AddressRequest {
 const annotation = 'starling/ips'
 const annotations = 'io.kubernetes.cri.pod-annotations'
 
-const askedMax = 16
+const requestedMax = 16
 
 export function requestedAddresses(
   json: JsonObject,
-  given: Arguments,
-): readonly AddressRequest[] | Failure {
+  given: CniArguments,
+): readonly AddressRequest[] | CniFailure {
   const runtime = asObject(json.runtimeConfig)
   const args = asObject(asObject(json.args)?.cni)
   const sources: readonly (readonly [string, unknown])[] = [
@@ -31,22 +36,22 @@ export function requestedAddresses(
   const found = new Map<string, AddressRequest>()
   for (const [source, value] of sources) {
     const wrong = (what: unknown) =>
-      new Failure(
+      new CniFailure(
         source.startsWith('CNI_ARGS') ? 'environment' : 'config',
-        `${source}: ${quoted(what)} is not an address`,
+        `${source}: ${quoteValue(what)} is not an address`,
       )
     const texts = textsIn(value)
     if (!texts) return wrong(value)
     for (const text of texts) {
-      const asked = parseRequested(text)
-      if (!asked) return wrong(text)
-      found.set(asked.address.text, { ...found.get(asked.address.text), ...asked })
+      const requested = parseRequested(text)
+      if (!requested) return wrong(text)
+      found.set(requested.address.text, { ...found.get(requested.address.text), ...requested })
     }
   }
-  if (found.size > askedMax) {
-    return new Failure(
+  if (found.size > requestedMax) {
+    return new CniFailure(
       'config',
-      `${found.size} addresses are asked for, and ${askedMax} is the limit`,
+      `${found.size} addresses are asked for, and ${requestedMax} is the limit`,
     )
   }
   return [...found.values()]
@@ -55,16 +60,16 @@ export function requestedAddresses(
 /**
  * Returns a failure if a requested address has a prefix length other than its subnet's or a host length (/32, /128).
  */
-export function wrongLength(
-  asked: readonly AddressRequest[],
+export function checkPrefixLengths(
+  requested: readonly AddressRequest[],
   subnets: readonly Prefix[],
-): Failure | undefined {
-  for (const { address, length } of asked) {
-    const subnet = subnets.find((each) => holds(each, address))
-    if (length === undefined || length === bitsOf(address.family)) continue
+): CniFailure | undefined {
+  for (const { address, length } of requested) {
+    const subnet = subnets.find((each) => containsAddress(each, address))
+    if (length === undefined || length === addressBits(address.family)) continue
     // An address outside all subnets is rejected later, with a more fitting error.
     if (!subnet || subnet.length === length) continue
-    return new Failure(
+    return new CniFailure(
       'config',
       `${address.text}/${length} is asked for, and the subnet is ${subnet.text}: write /${subnet.length} or no length`,
     )
@@ -74,7 +79,7 @@ export function wrongLength(
 
 function textsIn(value: unknown): readonly string[] | undefined {
   if (value === undefined || value === null) return []
-  const texts = typeof value === 'string' ? value.split(',') : asTexts(value)
+  const texts = typeof value === 'string' ? value.split(',') : asStrings(value)
   return texts?.map((text) => text.trim()).filter((text) => text !== '')
 }
 
@@ -83,14 +88,14 @@ function parseRequested(text: string): AddressRequest | undefined {
     const address = parseAddress(text)
     return address && { address, length: undefined }
   }
-  const parsed = parseInterface(text)
+  const parsed = parseInterfaceAddress(text)
   return parsed && { address: parsed.address, length: parsed.prefix.length }
 }
 
-export type Arguments = ReadonlyMap<string, string>
+export type CniArguments = ReadonlyMap<string, string>
 
 /** Parses `KEY=VALUE` pairs separated by semicolons. Ignores everything else. */
-export function parseArguments(text: string): Arguments {
+export function parseArguments(text: string): CniArguments {
   const found = new Map<string, string>()
   for (const each of text.split(';')) {
     const equals = each.indexOf('=')
@@ -103,7 +108,7 @@ export function parseArguments(text: string): Arguments {
  * Returns a name that stays the same when the container is recreated: the Pod in Kubernetes and podman, the group in
  * Nomad, or an empty string. Interfaces other than eth0 get a suffix, so that they cannot swap addresses.
  */
-export function nameIn(given: Arguments, ifname: string): string {
+export function stableNameOf(given: CniArguments, ifname: string): string {
   const parts =
     [
       ['K8S_POD_NAMESPACE', 'K8S_POD_NAME'],

@@ -1,37 +1,37 @@
 /** Checks that routed packets can reach Docker's containers. */
 
-import { savedTable } from '../../../adapters/firewall/flavours.ts'
+import { parseIptablesTable } from '../../../adapters/firewall/flavours.ts'
 import {
-  type Check,
-  type Facts,
-  type Findings,
-  fail,
-  judged,
-  ok,
-  warn,
+  type CheckFindings,
+  type DoctorCheck,
+  type DoctorFacts,
+  evaluateFact,
+  failureFinding,
+  okFinding,
+  warningFinding,
 } from '../../../cli/doctor/check.ts'
-import { ofFirewall } from '../../../cli/doctor/firewall-checks.ts'
+import { asFirewallChecks } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
-import { counted, listed } from '../../../core/text/listed.ts'
-import { dockerdInstance, rootless, rootlessSocket } from '../dockerd.ts'
+import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
+import { dockerdInstance, rootlessDockerMessage, rootlessSocket } from '../dockerd.ts'
 
-export interface DockerFacts extends Facts {
+export interface DockerCheckFacts extends DoctorFacts {
   /** The socket of a rootless dockerd, if the host runs no other. */
   readonly rootlessDocker: string | undefined
 }
 
-export const gather = async (): Promise<Omit<DockerFacts, keyof Facts>> => ({
+export const gather = async (): Promise<Omit<DockerCheckFacts, keyof DoctorFacts>> => ({
   rootlessDocker: (await dockerdInstance()) === '' ? await rootlessSocket() : undefined,
 })
 
-const firewallChecks = ofFirewall([
+const firewallChecks = asFirewallChecks([
   {
     code: 'docker-raw',
     wrong:
       'Docker 28.2 and later drops packets to containers that arrive on another interface than their bridge.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: (facts) =>
-      judgeDrops(facts, "to containers' addresses", 'raw', ({ chain, rule }) => {
+    evaluate: (facts) =>
+      checkDropRules(facts, "to containers' addresses", 'raw', ({ chain, rule }) => {
         const to = parsePrefix(/(?:^| )-d (\S+)/.exec(rule)?.[1] ?? '')
         const isOurs = to !== undefined && subnetsOf(facts).some((subnet) => contains(subnet, to))
         return chain === 'PREROUTING' && (isOurs || rule.includes(`! -i ${facts.setup.bridge} `))
@@ -41,8 +41,8 @@ const firewallChecks = ofFirewall([
     code: 'docker-filter',
     wrong: 'Docker 28 and later drops packets to ports that it does not publish.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: (facts) =>
-      judgeDrops(facts, 'to ports that it does not publish', 'filter', ({ chain, rule }) => {
+    evaluate: (facts) =>
+      checkDropRules(facts, 'to ports that it does not publish', 'filter', ({ chain, rule }) => {
         const { bridge } = facts.setup
         const isInbound = rule.includes(`-o ${bridge} `) && rule.includes(`! -i ${bridge} `)
         return /^DOCKER/.test(chain) && chain !== 'DOCKER-USER' && isInbound
@@ -52,11 +52,11 @@ const firewallChecks = ofFirewall([
     code: 'docker-nft',
     wrong: 'Docker with `--firewall-backend=nftables` drops packets to containers.',
     fix: 'Create the network with `starling docker network NAME`, which sets gateway_mode_ipv4=nat-unprotected.',
-    judge: judgeNft,
+    evaluate: checkNftChains,
   },
 ])
 
-export const checks: readonly Check<DockerFacts>[] = [
+export const checks: readonly DoctorCheck<DockerCheckFacts>[] = [
   ...firewallChecks,
   {
     code: 'docker-rootless',
@@ -64,8 +64,13 @@ export const checks: readonly Check<DockerFacts>[] = [
     wrong:
       "The only Docker that runs is rootless, so its containers are outside the host's network.",
     fix: 'Use a Docker that runs as root.',
-    judge: ({ rootlessDocker }) =>
-      rootlessDocker ? warn(`${rootless.cause} (${rootlessDocker})`, rootless.fix) : [],
+    evaluate: ({ rootlessDocker }) =>
+      rootlessDocker
+        ? warningFinding(
+            `${rootlessDockerMessage.cause} (${rootlessDocker})`,
+            rootlessDockerMessage.fix,
+          )
+        : [],
   },
 ]
 
@@ -73,8 +78,8 @@ export const checks: readonly Check<DockerFacts>[] = [
  * Inspects Docker's nftables chains by name. Docker jumps to them through verdict maps, which the rule evaluator cannot
  * follow.
  */
-function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
-  return judged(forwarding, "Docker's tables of nftables", (bases) => {
+function checkNftChains({ forwarding, setup: { bridge } }: DoctorFacts): CheckFindings {
+  return evaluateFact(forwarding, "Docker's tables of nftables", (bases) => {
     const dropping = bases
       .filter(({ table }) => table === 'docker-bridges')
       .flatMap(({ family, others }) => {
@@ -89,31 +94,35 @@ function judgeNft({ forwarding, setup: { bridge } }: Facts): Findings {
           drops(`filter-forward-in__${bridge}`),
         ].flat()
       })
-    if (dropping.length === 0) return ok("Docker's nftables rules drop nothing for the bridge")
-    return fail(`Docker drops packets to containers: ${listed([...new Set(dropping)])}`, anewFix)
+    if (dropping.length === 0)
+      return okFinding("Docker's nftables rules drop nothing for the bridge")
+    return failureFinding(
+      `Docker drops packets to containers: ${formatShortList([...new Set(dropping)])}`,
+      anewFix,
+    )
   })
 }
 
 const anewFix =
   'create the network again: docker network rm NAME; starling docker network NAME (it sets gateway_mode_ipv4=nat-unprotected)'
 
-const subnetsOf = ({ agent }: Facts): Prefix[] =>
+const subnetsOf = ({ agent }: DoctorFacts): Prefix[] =>
   (agent?.status.claims ?? []).flatMap(({ prefix }) => parsePrefix(prefix) ?? [])
 
 /** Fails if `table` has a DROP rule that `concerns` selects. */
-function judgeDrops(
-  { iptables }: Facts,
+function checkDropRules(
+  { iptables }: DoctorFacts,
   what: string,
   table: string,
   concerns: (found: Record<'chain' | 'rule', string>) => boolean,
-): Findings {
-  return judged(iptables, "Docker's rules", (all) => {
+): CheckFindings {
+  return evaluateFact(iptables, "Docker's rules", (all) => {
     const found = all
-      .flatMap(({ saved }) => [...savedTable(saved, table).rules])
+      .flatMap(({ saved }) => [...parseIptablesTable(saved, table).rules])
       .flatMap(([chain, rules]) => rules.map((rule) => ({ chain, rule: rule.trim() })))
       .filter((each) => each.rule.endsWith('-j DROP') && concerns(each))
-    if (found.length === 0) return ok(`Docker drops no packets ${what}`)
-    const rules = counted(found.length, 'rule')
-    return fail(`Docker drops packets ${what} (${rules}: ${found[0]?.rule})`, anewFix)
+    if (found.length === 0) return okFinding(`Docker drops no packets ${what}`)
+    const rules = formatCountedNoun(found.length, 'rule')
+    return failureFinding(`Docker drops packets ${what} (${rules}: ${found[0]?.rule})`, anewFix)
   })
 }

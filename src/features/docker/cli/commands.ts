@@ -1,14 +1,17 @@
 /** Defines `starling docker`. */
 
 import { Option } from 'commander'
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
   const docker = program
     .command('docker')
     .description("Connect Docker's containers to the cluster.")
     .helpGroup('Containers:')
-  shared(docker.command('network'), "Create the Docker network on this host's bridge and subnet.")
+  withAgentOptions(
+    docker.command('network'),
+    "Create the Docker network on this host's bridge and subnet.",
+  )
     .argument('<name>')
     .option('--print', 'print the docker command instead of running it')
     .addOption(

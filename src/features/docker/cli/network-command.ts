@@ -2,35 +2,40 @@
 
 import {
   checkNetwork,
-  type Place,
-  type Property,
+  type NetworkParameters,
+  type NetworkProperty,
   printNetwork,
-  withPlace,
+  withNetworkParameters,
 } from '../../../cli/network-place.ts'
-import { fail, type Shared } from '../../../cli/session.ts'
-import { rootless } from '../dockerd.ts'
-import { type Engine, EngineError, engineAt, type Network } from '../engine.ts'
+import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
+import { rootlessDockerMessage } from '../dockerd.ts'
+import {
+  createDockerClient,
+  type DockerEngine,
+  DockerEngineError,
+  type DockerNetwork,
+} from '../engine.ts'
 
 export const ipamDriver = 'starling'
 
-export interface DockerOptions extends Shared {
+export interface DockerOptions extends CommonOptions {
   readonly dockerHost: string
   /** Only prints the command. */
   readonly print?: true
 }
 
 export const network = (name: string, options: DockerOptions): Promise<number> =>
-  withPlace(name, options, (place) => onBridge(place, options))
+  withNetworkParameters(name, options, (place) => onBridge(place, options))
 
-async function onBridge(place: Place, options: DockerOptions): Promise<number> {
-  const engine = engineAt(options.dockerHost)
+async function onBridge(place: NetworkParameters, options: DockerOptions): Promise<number> {
+  const engine = createDockerClient(options.dockerHost)
   const version = await (options.print ? versionOrRecent(engine) : engine.version())
   if (!place.subnets.some((subnet) => !subnet.includes(':')) && !canLackIPv4(version)) {
     const message = `this host has no IPv4 subnet, which Docker ${version} needs: use Docker 28 or later, or give all agents an IPv4 --pool`
-    return fail(options, 'no-ipv4', message)
+    return reportFailure(options, 'no-ipv4', message)
   }
   const wanted = wantedNetwork({ ...place, version })
-  if (options.print) return printNetwork(options, place, createCommand(wanted), 'printed')
+  if (options.print) return printNetwork(options, place, formatCreateCommand(wanted), 'printed')
   return make(engine, wanted, place, options)
 }
 
@@ -38,11 +43,11 @@ async function onBridge(place: Place, options: DockerOptions): Promise<number> {
  * Returns Docker's version, or assumes 28 if dockerd is unreachable, as from the agent's container. Versions before 27
  * ignore the options that 28 needs.
  */
-async function versionOrRecent(engine: Engine): Promise<string> {
+async function versionOrRecent(engine: DockerEngine): Promise<string> {
   try {
     return await engine.version()
   } catch (thrown) {
-    if (!(thrown instanceof EngineError) || thrown.code !== 'docker-unreachable') throw thrown
+    if (!(thrown instanceof DockerEngineError) || thrown.code !== 'docker-unreachable') throw thrown
     console.error(
       "starling: Docker's version is unknown here: for Docker 27, leave out the gateway_mode options",
     )
@@ -51,32 +56,40 @@ async function versionOrRecent(engine: Engine): Promise<string> {
 }
 
 async function make(
-  engine: Engine,
-  wanted: Network,
-  place: Place,
+  engine: DockerEngine,
+  wanted: DockerNetwork,
+  place: NetworkParameters,
   options: DockerOptions,
 ): Promise<number> {
   const { name } = wanted
   if (await engine.isRootless())
-    return fail(options, 'docker-refused', `${rootless.cause}: ${rootless.fix}`)
+    return reportFailure(
+      options,
+      'docker-refused',
+      `${rootlessDockerMessage.cause}: ${rootlessDockerMessage.fix}`,
+    )
   const networks = await engine.networks()
   const existing = networks.find((each) => each.name === name)
   if (existing) {
-    checkNetwork('docker', place, compared(existing, wanted))
-    return printNetwork(options, place, createCommand(wanted), 'existed')
+    checkNetwork('docker', place, compareNetworks(existing, wanted))
+    return printNetwork(options, place, formatCreateCommand(wanted), 'existed')
   }
   const user = networks.find((each) => sharesPlace(each, wanted))?.name
   if (user !== undefined) {
     const message = `network ${user} already has this host's bridge or subnet, and Docker allows only one: use it (docker run --network ${user}), or docker network rm ${user}`
-    return fail(options, 'bridge-in-use', message)
+    return reportFailure(options, 'bridge-in-use', message)
   }
   try {
     await engine.create(wanted)
   } catch (thrown) {
-    if (!(thrown instanceof EngineError) || thrown.code !== 'docker-refused') throw thrown
-    return fail(options, thrown.code, `Docker refuses network ${name}: ${refusal(thrown.message)}`)
+    if (!(thrown instanceof DockerEngineError) || thrown.code !== 'docker-refused') throw thrown
+    return reportFailure(
+      options,
+      thrown.code,
+      `Docker refuses network ${name}: ${refusal(thrown.message)}`,
+    )
   }
-  return printNetwork(options, place, createCommand(wanted), 'created')
+  return printNetwork(options, place, formatCreateCommand(wanted), 'created')
 }
 
 /** Adds advice to the Docker error messages that we recognize. */
@@ -99,7 +112,9 @@ const mtuOption = 'com.docker.network.driver.mtu'
 const dockerMtu = 1_500
 
 /** Returns the Docker network that this host needs. `version` is dockerd's version. */
-export function wantedNetwork(facts: Place & { readonly version: string }): Network {
+export function wantedNetwork(
+  facts: NetworkParameters & { readonly version: string },
+): DockerNetwork {
   const { name, bridge, subnets, version, mtu = dockerMtu } = facts
   const families = ([4, 6] as const).filter((family) =>
     subnets.some((subnet) => subnet.includes(':') === (family === 6)),
@@ -129,7 +144,7 @@ export function wantedNetwork(facts: Place & { readonly version: string }): Netw
 /** From version 28, Docker supports networks without IPv4. */
 const canLackIPv4 = (version: string): boolean => majorOf(version) >= 28
 
-export function createCommand(network: Network): string {
+export function formatCreateCommand(network: DockerNetwork): string {
   const { name, driver, subnets, families, options } = network
   return [
     'docker network create',
@@ -143,13 +158,14 @@ export function createCommand(network: Network): string {
   ].join(' ')
 }
 
-const sharesPlace = (one: Network, other: Network): boolean =>
+const sharesPlace = (one: DockerNetwork, other: DockerNetwork): boolean =>
   one.options.get(bridgeName) === other.options.get(bridgeName) ||
   one.subnets.some((subnet) => other.subnets.includes(subnet))
 
 /** Pairs each property of an existing network with its required value. Additional options are ignored. */
-export function compared(is: Network, wanted: Network): Property[] {
-  const familiesOf = ({ families }: Network) => listText(families.map((family) => `IPv${family}`))
+export function compareNetworks(is: DockerNetwork, wanted: DockerNetwork): NetworkProperty[] {
+  const familiesOf = ({ families }: DockerNetwork) =>
+    listText(families.map((family) => `IPv${family}`))
   return [
     ['driver', is.driver, wanted.driver],
     ['IPAM driver', is.ipamDriver, wanted.ipamDriver],
@@ -162,7 +178,7 @@ export function compared(is: Network, wanted: Network): Property[] {
   ]
 }
 
-const mtuIn = ({ options }: Network): number => Number(options.get(mtuOption) ?? dockerMtu)
+const mtuIn = ({ options }: DockerNetwork): number => Number(options.get(mtuOption) ?? dockerMtu)
 
 const listText = (texts: readonly string[]): string => [...texts].sort().join(' and ')
 

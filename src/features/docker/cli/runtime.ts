@@ -4,42 +4,54 @@ import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { basename } from 'node:path'
 import {
-  type Connection,
+  type ContainerRuntime,
+  defaultNetworkName,
   type InstalledAgent,
   isInstalled,
-  type Remains,
-  type Runtime,
-  usualNetwork,
+  type RuntimeLeftovers,
+  type RuntimeSetup,
 } from '../../../cli/runtime.ts'
-import { listed } from '../../../core/text/listed.ts'
+import { formatShortList } from '../../../core/text/listed.ts'
 import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starling.ts'
-import { resolversIn } from '../../offers.ts'
-import { daemonJson, globalDns, networkMemo, rootless, rootlessSocket } from '../dockerd.ts'
-import { type Engine, EngineError, engineAt } from '../engine.ts'
-import type { Own } from '../feature.ts'
+import { dnsAddressesIn } from '../../offers.ts'
+import {
+  daemonJson,
+  findGlobalDnsKeys,
+  networkNameFile,
+  rootlessDockerMessage,
+  rootlessSocket,
+} from '../dockerd.ts'
+import { createDockerClient, type DockerEngine, DockerEngineError } from '../engine.ts'
+import type { DockerSettings } from '../feature.ts'
 import { ipamDriver } from './network-command.ts'
 
-export const runtime: Runtime<Own> = { name: 'Docker', find, advice, reword, findRemains }
+export const runtime: ContainerRuntime<DockerSettings> = {
+  name: 'Docker',
+  find,
+  advice,
+  reword,
+  findLeftovers: findRemains,
+}
 
-type Config = InstalledAgent<Own>['config']
+type Config = InstalledAgent<DockerSettings>['config']
 
-async function find({ dockerPlugin }: Config): Promise<Connection | false> {
+async function find({ dockerPlugin }: Config): Promise<RuntimeSetup | false> {
   const host = process.env.DOCKER_HOST || 'unix:///var/run/docker.sock'
-  const refusal = { skipped: `${rootless.cause}; ${rootless.fix}` }
+  const refusal = { skipped: `${rootlessDockerMessage.cause}; ${rootlessDockerMessage.fix}` }
   // Search for a rootless Docker's socket, because sudo drops the DOCKER_HOST that points to it.
   const ofUser = (await rootlessSocket()) !== undefined && refusal
   // podman can answer at Docker's socket, but has no IPAM drivers.
   if (isInstalled('podman') && !isInstalled('dockerd')) return ofUser
   try {
-    const engine = engineAt(host)
+    const engine = createDockerClient(host)
     if (await engine.isRootless()) return refusal
     const networks = await engine.networks()
     if (!dockerPlugin) return { skipped: 'the setting dockerPlugin is off' }
     // Reuse an existing network's name, because Docker allows only one network per bridge.
     const own = networks.find((each) => each.ipamDriver === ipamDriver)
-    return { command: ['docker', 'network', own?.name ?? usualNetwork] }
+    return { command: ['docker', 'network', own?.name ?? defaultNetworkName] }
   } catch (thrown) {
-    if (!(thrown instanceof EngineError)) throw thrown
+    if (!(thrown instanceof DockerEngineError)) throw thrown
     const skipped = 'dockerd does not answer; start it, and run starling up again'
     return ofUser || (isInstalled('dockerd') && { skipped })
   }
@@ -47,7 +59,7 @@ async function find({ dockerPlugin }: Config): Promise<Connection | false> {
 
 /** Tells the operator to pass `--dns`, because an IPAM driver cannot configure a resolver in Docker. */
 function advice(status: StatusResponse): string[] {
-  const [address] = resolversIn(status) ?? []
+  const [address] = dnsAddressesIn(status) ?? []
   if (!address) return []
   return [
     `Docker's containers find each other by name with --dns ${address}.`,
@@ -62,19 +74,23 @@ async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
   const id = /^docker network rm (\w+)/.exec(problem.mend)?.[1]
   if (!id) return problem
   const host = process.env.DOCKER_HOST ?? 'unix:///var/run/docker.sock'
-  const name = await engineAt(host, 1_000)
+  const name = await createDockerClient(host, 1_000)
     .nameOf(id)
     .catch(() => id)
   const message = `${problem.message} (Docker network ${name})`
   return { ...problem, message, mend: problem.mend.replace(id, name) }
 }
 
-async function findRemains({ config, isUsual, status }: InstalledAgent<Own>): Promise<Remains> {
+async function findRemains({
+  config,
+  isUsual,
+  status,
+}: InstalledAgent<DockerSettings>): Promise<RuntimeLeftovers> {
   const socket = config.dockerSocket ?? '/run/docker.sock'
-  const engine = engineAt(process.env.DOCKER_HOST || `unix://${socket}`)
+  const engine = createDockerClient(process.env.DOCKER_HOST || `unix://${socket}`)
   const networks = isUsual || config.dockerPlugin ? await ownNetworks(engine, config) : []
   const attached = await Promise.all(networks.map(engine.attached))
-  const keys = await globalDns(status?.claims.map(({ gateway }) => gateway) ?? [])
+  const keys = await findGlobalDnsKeys(status?.claims.map(({ gateway }) => gateway) ?? [])
   return {
     users: attached.flat().map(({ name }) => name),
     obstacle:
@@ -84,24 +100,28 @@ async function findRemains({ config, isUsual, status }: InstalledAgent<Own>): Pr
     async removeBeforeLeave(steps) {
       for (const name of networks) {
         const stopped = await Promise.all((await engine.stopped(name)).map(engine.container))
-        await steps.take('Docker', ['remove', `network ${name}`], () => engine.remove(name))
-        const names = listed(stopped.map((each) => each.name))
+        await steps.perform('Docker', ['remove', `network ${name}`], () => engine.remove(name))
+        const names = formatShortList(stopped.map((each) => each.name))
         if (names)
           steps.print('warning', `stopped containers cannot start without that network: ${names}`)
       }
-      if (!steps.isDry) await rm(networkMemo(config.stateDir), { force: true })
+      if (!steps.isDry) await rm(networkNameFile(config.stateDir), { force: true })
     },
   }
 }
 
-async function ownNetworks(engine: Engine, { dockerPlugin, stateDir }: Config): Promise<string[]> {
+async function ownNetworks(
+  engine: DockerEngine,
+  { dockerPlugin, stateDir }: Config,
+): Promise<string[]> {
   const driver = basename(dockerPlugin ?? 'starling', '.sock')
   try {
     const networks = await engine.networks()
     return networks.flatMap(({ name, ipamDriver }) => (ipamDriver === driver ? name : []))
   } catch (thrown) {
     // Fail if Docker is unreachable but had our network. Once restarted, it would recreate the bridge.
-    if (!(thrown instanceof EngineError) || existsSync(networkMemo(stateDir))) throw thrown
+    if (!(thrown instanceof DockerEngineError) || existsSync(networkNameFile(stateDir)))
+      throw thrown
     return []
   }
 }

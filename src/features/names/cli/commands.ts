@@ -1,10 +1,10 @@
 /** Defines `starling names`, and what other commands show of names. */
 
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
-  shared(program.command('names'), "List the names of the cluster's containers.")
+  withAgentOptions(program.command('names'), "List the names of the cluster's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'names'))
 }

@@ -1,18 +1,18 @@
 /** Implements `starling names`, and finds containers by those names. */
 
-import type { Named, Search } from '../../../cli/feature.ts'
-import { type Column, table } from '../../../cli/layout.ts'
-import { listText } from '../../../cli/lists.ts'
-import { actionMs, ask, type Shared } from '../../../cli/session.ts'
-import { listed } from '../../../core/text/listed.ts'
+import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
+import { formatTable, type TableColumn } from '../../../cli/layout.ts'
+import { formatTableOrEmpty } from '../../../cli/lists.ts'
+import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
+import { formatShortList } from '../../../core/text/listed.ts'
 import type { NameMessage } from '../proto/starling.ts'
 
-export const names = (shared: Shared): Promise<number> =>
-  ask(shared, 'Names', {}, ({ names: all }) =>
-    listText(table(all, nameColumns), 'no container has a name'),
+export const names = (shared: CommonOptions): Promise<number> =>
+  callAndPrint(shared, 'Names', {}, ({ names: all }) =>
+    formatTableOrEmpty(formatTable(all, nameColumns), 'no container has a name'),
   )
 
-const nameColumns: readonly Column<NameMessage>[] = [
+const nameColumns: readonly TableColumn<NameMessage>[] = [
   { title: 'NAME', text: (each) => each.name },
   { title: 'ADDRESSES', text: ({ addresses }) => addresses.join(' ') },
   { title: 'NODE', text: ({ nodeName }) => nodeName, shorten: { to: 12, keep: 'start' } },
@@ -23,8 +23,8 @@ export async function findContainer({
   status: { dns },
   name: written,
   miss,
-}: Search): Promise<Named | undefined> {
-  const unknown = (message: string): Named => ({ code: 'unknown-node', message })
+}: NameSearch): Promise<NameSearchResult | undefined> {
+  const unknown = (message: string): NameSearchResult => ({ code: 'unknown-node', message })
   if (written.includes('/')) return undefined
   if (!dns)
     return (
@@ -35,14 +35,14 @@ export async function findContainer({
     )
   const full = written.toLowerCase().replace(/\.$/, '')
   const name = full.endsWith(`.${dns.domain}`) ? full.slice(0, -dns.domain.length - 1) : full
-  const { names } = await agent.call('Names', {}, actionMs)
+  const { names } = await agent.call('Names', {}, actionTimeoutMs)
   const [first, ...others] = names.filter((each) => each.name === name)
   if (first && others.length === 0) return { addresses: first.addresses }
   if (first) {
     const replicas = [first, ...others].map(
       ({ addresses, nodeName }) => `${addresses[0]} on ${nodeName}`,
     )
-    const message = `${replicas.length} containers are named ${name}, so give the address of one: ${listed(replicas)}`
+    const message = `${replicas.length} containers are named ${name}, so give the address of one: ${formatShortList(replicas)}`
     return { code: 'ambiguous-name', message }
   }
   // Suggest the full names, because users know a container by the short name that it has inside its project.
@@ -51,7 +51,7 @@ export async function findContainer({
   )
   const fix =
     longer.size > 0
-      ? `add the project, as in ${listed([...longer])}`
+      ? `add the project, as in ${formatShortList([...longer])}`
       : 'starling peers and starling names list them'
   return unknown(`no node or container is named ${written}: ${fix}`)
 }

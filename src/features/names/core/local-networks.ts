@@ -5,12 +5,12 @@
 
 import type { InterfacesView } from '../../../core/host/feature-kernel.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { holds, prefix } from '../../../core/ip/prefix.ts'
-import type { Inbound } from '../../../core/kernel/resources.ts'
+import { containsAddress, prefix } from '../../../core/ip/prefix.ts'
+import type { InboundTraffic } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export type ClientNetwork = Pick<Inbound, 'bridge' | 'from'>
+export type ClientNetwork = Pick<InboundTraffic, 'bridge' | 'from'>
 
 /**
  * Matches the bridges of container runtimes. A DNS query follows the container's default route, so it may arrive on any
@@ -20,14 +20,18 @@ const runtimeBridge = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|podman\d+|nerdc
 
 /** True for the host's own addresses, and for addresses on a container runtime's bridge. */
 export const isLocalClient = (host: InterfacesView, client: Address): boolean =>
-  host.has(client) || networksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
+  host.has(client) ||
+  clientNetworksOf(host, [client]).some(({ bridge }) => runtimeBridge.test(bridge))
 
 /** Returns the host's networks that contain one of the clients. */
-export function networksOf(host: InterfacesView, clients: readonly Address[]): ClientNetwork[] {
+export function clientNetworksOf(
+  host: InterfacesView,
+  clients: readonly Address[],
+): ClientNetwork[] {
   return host.routableAddresses().flatMap((held) => {
     const link = host.link(held.ifindex)
     const from = networkOf(held)
-    const isUsed = link?.up && clients.some((client) => holds(from, client))
+    const isUsed = link?.up && clients.some((client) => containsAddress(from, client))
     return isUsed ? { bridge: link.name, from } : []
   })
 }

@@ -4,13 +4,13 @@
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { isName, nameLengthMax } from '../../../core/addresses/naming.ts'
+import { isDnsName, nameLengthMax } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { plainKind } from '../../../core/lists/list-kind.ts'
+import { plainListKind } from '../../../core/lists/list-kind.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export const namesKind = plainKind({ name: 'names', bytesMax: 12_288 })
+export const nameListKind = plainListKind({ name: 'names', bytesMax: 12_288 })
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]
@@ -32,7 +32,7 @@ export const nameLines = memoized((leases: readonly Lease[]): string[] => {
 /**
  * Returns a page's index keys: each name and its suffixes, such as `.shop` for `db.shop`. The names are not validated.
  */
-export function wordsIn(page: string): string[] {
+export function indexKeysOf(page: string): string[] {
   const words: string[] = []
   for (const line of page.split('\n')) {
     for (const name of line.split(' ', wordsMax + 1).slice(1)) {
@@ -72,17 +72,17 @@ export function linesWith(list: string, word: string): string[] {
 const isBorder = (character = ' '): boolean => ' ,\n'.includes(character)
 
 /** Parses a line. Ignores unrecognized words, which later versions may add. */
-export const containerOn = (line: string): NamedContainer => ({
-  addresses: addressesOn(line),
+export const parseNameLine = (line: string): NamedContainer => ({
+  addresses: addressesInLine(line),
   names: line
     .split(' ', wordsMax + 1)
     .slice(1)
-    .filter(isName),
+    .filter(isDnsName),
 })
 
 // The next two functions run on every lookup, so they avoid `split`, which would dominate its cost.
 
-export function addressesOn(line: string): Address[] {
+export function addressesInLine(line: string): Address[] {
   const end = endOf(line, ' ', 0)
   const addresses: Address[] = []
   for (let at = 0, count = 0; at < end && count < wordsMax; count += 1) {

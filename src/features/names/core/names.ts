@@ -1,31 +1,31 @@
 /** Publishes the names of this host's containers, and looks up those of the cluster. */
 
-import { type ContainerLeases, oldestFirst } from '../../../core/addresses/lease.ts'
+import { type ContainerLeases, containersOldestFirst } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
-import { holds } from '../../../core/ip/prefix.ts'
+import { containsAddress } from '../../../core/ip/prefix.ts'
 import type { OwnList } from '../../../core/lists/own-list.ts'
 import { allLines } from '../../../core/lists/pages.ts'
 import { WordIndex } from '../../../core/lists/word-index.ts'
-import { isGone } from '../../../core/liveness/observations.ts'
+import { isHostGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
-import { gathered } from '../../../core/step/memoized.ts'
+import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { NameQuery, NamesView, NameView } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
-  addressesOn,
-  containerOn,
+  addressesInLine,
   hasName,
+  indexKeysOf,
   linesWith,
   nameLines,
-  namesKind,
+  nameListKind,
   parentKey,
-  wordsIn,
+  parseNameLine,
 } from './name-list.ts'
-import { Redirect } from './redirect.ts'
+import { DnsRedirector } from './redirect.ts'
 
 /** The most containers that one lookup examines. */
 const containersMax = 128
@@ -38,9 +38,9 @@ class Names implements FeaturePart, NamesView {
   readonly view = { names: this }
   readonly #context: Context
   readonly #base: Base
-  readonly #redirect: Redirect
+  readonly #redirect: DnsRedirector
   readonly #list: OwnList
-  readonly #index = new WordIndex(wordsIn)
+  readonly #index = new WordIndex(indexKeysOf)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
   #revision = 0
@@ -49,9 +49,9 @@ class Names implements FeaturePart, NamesView {
   constructor(context: Context, base: Base) {
     this.#context = context
     this.#base = base
-    this.#redirect = new Redirect(context, base.kernel)
-    this.#list = base.lists.own(namesKind)
-    base.lists.follow(namesKind, ({ node, after }) => {
+    this.#redirect = new DnsRedirector(context, base.kernel)
+    this.#list = base.lists.own(nameListKind)
+    base.lists.follow(nameListKind, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
@@ -94,22 +94,22 @@ class Names implements FeaturePart, NamesView {
     return isLocalClient(this.#base.kernel.interfaces, address)
   }
 
-  resolve(asked: NameQuery, turn: number): Address[] {
-    for (const name of scoped(asked)) {
-      const ofService = asked.services?.answerFor(name, turn)?.addresses ?? []
+  resolve(query: NameQuery, turn: number): Address[] {
+    for (const name of candidateNames(query)) {
+      const ofService = query.services?.answerFor(name, turn)?.addresses ?? []
       const found = ofService.length > 0 ? [...ofService] : this.#find(name, turn)
       if (found) return found
     }
     return []
   }
 
-  hasBelow(asked: NameQuery): boolean {
-    for (const name of scoped(asked)) {
+  hasBelow(query: NameQuery): boolean {
+    for (const name of candidateNames(query)) {
       for (const place of this.#index.placesOf(parentKey(name))) {
         const page = this.#index.at(place)
         if (!page || this.#isGone(page.node)) continue
         for (const line of linesWith(page.text, `.${name}`))
-          if (this.#routedTo(page.node, addressesOn(line)).length > 0) return true
+          if (this.#routedTo(page.node, addressesInLine(line)).length > 0) return true
       }
     }
     return false
@@ -120,21 +120,21 @@ class Names implements FeaturePart, NamesView {
     if (node === undefined || this.#isGone(node)) return undefined
     const { pages } = this.#index.listOf(node)
     for (const line of pages.flatMap((page) => linesWith(page, address.text))) {
-      const { addresses, names } = containerOn(line)
+      const { addresses, names } = parseNameLine(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
     return undefined
   }
 
   ownerOf(address: Address): NodeId | undefined {
-    const pool = this.#context.config.pools.find(({ prefix }) => holds(prefix, address))
+    const pool = this.#context.config.pools.find(({ prefix }) => containsAddress(prefix, address))
     return pool && this.#base.cluster.ownerOf(address, this.#holderOf(pool, address), this.#isGone)
   }
 
   *all(): Generator<NameView> {
     for (const node of [...this.#index.nodes]) {
       if (this.#isGone(node)) continue
-      for (const container of allLines(this.#index.listOf(node)).map(containerOn)) {
+      for (const container of allLines(this.#index.listOf(node)).map(parseNameLine)) {
         const addresses = this.#routedTo(node, container.addresses)
         if (addresses.length > 0) yield { ...container, addresses, node }
       }
@@ -158,7 +158,7 @@ class Names implements FeaturePart, NamesView {
         const isNamed = hasName(line, name)
         isKnown ||= isNamed
         if (this.#isGone(page.node)) break
-        if (isNamed) found.push(...this.#routedTo(page.node, addressesOn(line)))
+        if (isNamed) found.push(...this.#routedTo(page.node, addressesInLine(line)))
         containers += 1
         if (containers === containersMax) return found
       }
@@ -184,11 +184,13 @@ class Names implements FeaturePart, NamesView {
   }
 
   /** Whether a node's host is gone. A stopped agent does not count, because its containers keep running. */
-  readonly #isGone = (node: NodeId): boolean => isGone(this.#base.liveness.of(node))
+  readonly #isGone = (node: NodeId): boolean => isHostGone(this.#base.liveness.of(node))
 
   #listOwnNames(): void {
     // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
-    const { added } = this.#list.set(gathered(oldestFirst(this.#base.ipam.containers), nameLines))
+    const { added } = this.#list.set(
+      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), nameLines),
+    )
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')
     this.#index.update(this.#context.config.self, this.#list.current)
@@ -197,7 +199,7 @@ class Names implements FeaturePart, NamesView {
 }
 
 /** Returns the full names to try, in order: in the client's project, in each parent project, and unqualified. */
-function scoped({ name, project }: NameQuery): string[] {
+function candidateNames({ name, project }: NameQuery): string[] {
   if (project === '') return [name]
   const labels = project.split('.')
   return [...labels.map((_, skipped) => [name, ...labels.slice(skipped)].join('.')), name]

@@ -8,11 +8,11 @@ import type { FeatureKernel } from '../../../core/host/feature-kernel.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { Inbound } from '../../../core/kernel/resources.ts'
+import type { InboundTraffic } from '../../../core/kernel/resources.ts'
 import type { HostAddress } from '../../../core/kernel/route.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { type ClientNetwork, networksOf } from './local-networks.ts'
+import { type ClientNetwork, clientNetworksOf } from './local-networks.ts'
 import { dnsTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -27,7 +27,7 @@ type RedirectEvent =
   /** Containers' addresses on other networks, from which they may also query the agent. */
   | { readonly type: 'dns-clients-changed'; readonly addresses: readonly Address[] }
 
-export class Redirect {
+export class DnsRedirector {
   /** True if the rules are known to be missing, so that no query reaches the agent. */
   isMissing = false
   readonly #bridge: string
@@ -56,18 +56,21 @@ export class Redirect {
     })
     kernel.surveyInboundTraffic({
       flows: () => this.#queries(),
-      judged: (blockage) => context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
+      reportBlockage: (blockage) =>
+        context.report('dns', blockage && { code: 'dns-dropped', ...blockage }),
     })
   }
 
   handle(event: FeatureEvent): void {
     if (event.type === 'resolvers-changed') this.#fallbacks = event.fallbacks
     if (event.type === 'dns-clients-changed')
-      this.#clientNetworks = memoized(() => networksOf(this.#kernel.interfaces, event.addresses))
+      this.#clientNetworks = memoized(() =>
+        clientNetworksOf(this.#kernel.interfaces, event.addresses),
+      )
     this.#kernel.wake()
   }
 
-  #queries(): Inbound[] {
+  #queries(): InboundTraffic[] {
     const others = this.#clientNetworks(this.#kernel.interfaces.routableAddresses())
     return this.#kernel.subnets.flatMap((subnet) =>
       [{ bridge: this.#bridge, from: subnet }, ...others]

@@ -9,10 +9,10 @@ import { nameserver } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,
-  ip,
-  type Table,
+  nftFamilyKeyword,
   type TableChain,
   type TableContents,
+  type TableDefinition,
 } from '../../../core/kernel/tables/table.ts'
 
 /** The port on which the agent listens, which leaves port 53 free for other programs. */
@@ -47,7 +47,7 @@ export interface DnsRedirect {
   readonly fallbacks: readonly Address[]
 }
 
-export const dnsTable: Table<DnsRedirect> = {
+export const dnsTable: TableDefinition<DnsRedirect> = {
   name: 'dnsRedirect',
   suffix: '-dns',
   part: 'dns',
@@ -86,7 +86,8 @@ const switchChains: readonly TableChain[] = [
   {
     name: 'switch',
     rules: families.map(
-      (v) => `meta nfproto != @alive ${ip[v]} daddr @nameservers${v} ct original zone set ${zone}`,
+      (v) =>
+        `meta nfproto != @alive ${nftFamilyKeyword[v]} daddr @nameservers${v} ct original zone set ${zone}`,
     ),
   },
   {
@@ -105,8 +106,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
     const [gateway, fallback] = [gateways, fallbacks].map((all) =>
       all.find(({ family }) => family === v),
     )
-    const to = `${ip[v]} daddr`
-    const dnat = `dnat ${ip[v]} to`
+    const to = `${nftFamilyKeyword[v]} daddr`
+    const dnat = `dnat ${nftFamilyKeyword[v]} to`
     return [
       fallback && `ct original zone ${zone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
       gateway && `${to} ${nameserver[v].text} ${dnat} ${gateway.text}`,
@@ -130,7 +131,7 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
       // Masquerade, because the fallback resolver may have no route to the containers.
       rules: families.map(
         (v) =>
-          `ct original zone ${zone} oif != "lo" ct original ${ip[v]} daddr @nameservers${v} masquerade`,
+          `ct original zone ${zone} oif != "lo" ct original ${nftFamilyKeyword[v]} daddr @nameservers${v} masquerade`,
       ),
     },
   ]
@@ -148,7 +149,7 @@ const portChains: readonly TableChain[] = [
       'th dport != 53 return',
       ...eachProtocol(
         (protocol, v) =>
-          `${protocol} dport 53 ${ip[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
+          `${protocol} dport 53 ${nftFamilyKeyword[v]} daddr @gateways${v} meta nfproto @alive ${protocol} dport set ${dnsListenPort}`,
       ),
     ],
   },
@@ -158,7 +159,7 @@ const portChains: readonly TableChain[] = [
       // The agent's heartbeat refreshes the `alive` set.
       ...families.map(
         (v) =>
-          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${ip[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
+          `udp sport ${dnsListenPort} udp dport ${dnsListenPort} ${nftFamilyKeyword[v]} daddr @gateways${v} update @alive { meta nfproto } drop`,
       ),
       // Drop "connection refused" resets. Only a reset in reply to a SYN has sequence number 0.
       ...families.map((v) =>
@@ -166,7 +167,7 @@ const portChains: readonly TableChain[] = [
       ),
       ...eachProtocol(
         (protocol, v) =>
-          `${protocol} sport ${dnsListenPort} ${ip[v]} saddr @gateways${v} ${protocol} sport set 53`,
+          `${protocol} sport ${dnsListenPort} ${nftFamilyKeyword[v]} saddr @gateways${v} ${protocol} sport set 53`,
       ),
     ],
   },
@@ -196,7 +197,7 @@ const outputChain: TableChain = {
  * immediately rather than retry.
  */
 function silencing(refusal: string, v: 4 | 6): string {
-  return `${refusal} ${ip[v]} saddr @gateways${v} drop`
+  return `${refusal} ${nftFamilyKeyword[v]} saddr @gateways${v} drop`
 }
 
 function eachProtocol(rule: (protocol: 'udp' | 'tcp', family: 4 | 6) => string): string[] {

@@ -1,10 +1,10 @@
 /** Computes the state of each cell in the map of a pool. */
 
-import { bitsOf } from '../../../core/ip/address.ts'
+import { addressBits } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
 import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../messages.ts'
 import type { PoolMessage } from '../pool-map.ts'
-import type { Shown } from './snapshot.ts'
+import type { ClientSnapshot } from './snapshot.ts'
 
 /** The cell states, most severe first. A cell that covers several subnets shows the first state that applies. */
 export const cellStates = [
@@ -21,7 +21,7 @@ export const cellStates = [
 ] as const
 export type CellState = (typeof cellStates)[number]
 
-export interface Cell {
+export interface PoolCell {
   readonly state: CellState
   /** The claims in this cell, winning claim first. */
   readonly claims: readonly PlacedClaim[]
@@ -36,11 +36,11 @@ export function cellsOf(
     pools,
     lists,
     former,
-  }: Pick<Shown, 'former'> & {
+  }: Pick<ClientSnapshot, 'former'> & {
     readonly pools: readonly PoolMessage[]
     readonly lists: Pick<SnapshotLists, 'nodes' | 'claims' | 'excluded'>
   },
-): readonly Cell[] {
+): readonly PoolCell[] {
   const message = pools[pool]
   if (!message) return []
   const claims = placed(lists.claims, pool)
@@ -59,22 +59,22 @@ export function cellsOf(
 }
 
 export function cellPrefix({ family, first, cellLength }: PoolMessage, at: number): string {
-  const size = BigInt(bitsOf(family) - cellLength)
+  const size = BigInt(addressBits(family) - cellLength)
   return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
 }
 
 /** Describes a cell, such as `172.16.4.0/22, confirmed, node-7`. */
-export function cellText(message: PoolMessage, at: number, cell: Cell): string {
+export function describeCell(message: PoolMessage, at: number, cell: PoolCell): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
-  const parts = [cellPrefix(message, at), stateWords[state]]
+  const parts = [cellPrefix(message, at), cellStateLabels[state]]
   if (claim) parts.push(claim.name, claims.length > 1 ? `and ${claims.length - 1} more` : '')
   else if (excluded) parts.push(`by ${excluded.by.join(', ')}`)
   else if (former !== '') parts.push(`of ${former}`)
   return parts.filter((part) => part !== '').join(', ')
 }
 
-export const stateWords: Readonly<Record<CellState, string>> = {
+export const cellStateLabels: Readonly<Record<CellState, string>> = {
   own: 'this node',
   confirmed: 'confirmed',
   tentative: 'tentative',

@@ -1,8 +1,8 @@
 /** The list of events, latest first. */
 
 import { useSignal } from '@preact/signals'
-import { events, missed, type ShownEvent } from './follow.ts'
-import { counted, timeText } from './words.ts'
+import { events, missedEventCount, type ShownEvent } from './follow.ts'
+import { formatCount, formatLocalTime } from './words.ts'
 
 export function Events() {
   const heldAt = useSignal<number | undefined>(undefined)
@@ -20,8 +20,9 @@ export function Events() {
         <p>
           {heldAt.value === undefined
             ? 'as they happen'
-            : `held, ${counted(latest - until, 'new event')}`}
-          {missed.value > 0 && `; ${counted(missed.value, 'event')} went by too fast to show`}
+            : `held, ${formatCount(latest - until, 'new event')}`}
+          {missedEventCount.value > 0 &&
+            `; ${formatCount(missedEventCount.value, 'event')} went by too fast to show`}
         </p>
         <label>
           <input
@@ -67,7 +68,7 @@ function Event({
   return (
     <p class={`event ${level}`}>
       <time class="mono" dateTime={time}>
-        {timeText(time)}
+        {formatLocalTime(time)}
       </time>
       <b>{level}</b>
       <span>

@@ -5,9 +5,9 @@
 
 import { signal } from '@preact/signals'
 import type { ExplainPrefixResponse, ExplainResponse } from '../../../wire/proto/starling.ts'
-import { shown } from './follow.ts'
+import { shownSnapshot } from './follow.ts'
 
-export type Explained =
+export type ExplanationState =
   | { readonly kind: 'nothing' }
   | { readonly kind: 'asking'; readonly of: string }
   | { readonly kind: 'problem'; readonly of: string; readonly problem: string }
@@ -22,7 +22,7 @@ interface Answered<Kind, Answer> {
   readonly answer: Answer
 }
 
-export const explained = signal<Explained>({ kind: 'nothing' })
+export const currentExplanation = signal<ExplanationState>({ kind: 'nothing' })
 
 export function explain(of: string): void {
   const wanted = `#${encodeURIComponent(of)}`
@@ -37,7 +37,7 @@ export function followAddressBar(): void {
   }
   addEventListener('hashchange', refresh)
   // Nodes are only known once the snapshot has arrived.
-  const stop = shown.subscribe(({ head }) => {
+  const stop = shownSnapshot.subscribe(({ head }) => {
     if (!head) return
     queueMicrotask(() => stop())
     refresh()
@@ -47,17 +47,17 @@ export function followAddressBar(): void {
 async function ask(of: string): Promise<void> {
   const nodes = nodesNamed(of)
   if (nodes.length > 0) {
-    explained.value = { kind: 'node', of, nodes }
+    currentExplanation.value = { kind: 'node', of, nodes }
     return
   }
-  const asking: Explained = { kind: 'asking', of }
-  explained.value = asking
+  const asking: ExplanationState = { kind: 'asking', of }
+  currentExplanation.value = asking
   const answer = await answerTo(of)
   // The viewer may have chosen something else meanwhile.
-  if (explained.value === asking) explained.value = answer
+  if (currentExplanation.value === asking) currentExplanation.value = answer
 }
 
-async function answerTo(of: string): Promise<Explained> {
+async function answerTo(of: string): Promise<ExplanationState> {
   try {
     const response = await fetch(`api/explain?of=${encodeURIComponent(of)}`)
     const answer = (await response.json()) as { problem?: string }
@@ -73,7 +73,7 @@ async function answerTo(of: string): Promise<Explained> {
 
 /** Searches by id, then by name. Several nodes may have the same name. */
 function nodesNamed(of: string): readonly string[] {
-  const { nodes } = shown.peek().lists
+  const { nodes } = shownSnapshot.peek().lists
   if (nodes.has(of)) return [of]
   return [...nodes.values()].filter(({ name }) => name === of).map(({ node }) => node)
 }

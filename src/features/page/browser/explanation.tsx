@@ -2,13 +2,23 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import { claimFacts, dialText, livenessText } from '../../../messages/status/facts.ts'
-import { lookupText, routeStateText, wantedText } from '../../../messages/status/route.ts'
+import { describeClaim, formatLiveness, formatMultiaddr } from '../../../messages/status/facts.ts'
+import {
+  formatRouteLookup,
+  formatRouteState,
+  formatWantedRoute,
+} from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
-import { type Explained, explain, explained } from './explained.ts'
+import { currentExplanation, type ExplanationState, explain } from './explained.ts'
 import { nodes, routes } from './follow.ts'
-import { Ask, State } from './lists.tsx'
-import { addressText, counted, holderText, kernelText, timeText } from './words.ts'
+import { ExplainLink, PeerState } from './lists.tsx'
+import {
+  describeAddress,
+  formatCount,
+  formatHolder,
+  formatKernelColumn,
+  formatLocalTime,
+} from './words.ts'
 
 export function Search() {
   return (
@@ -38,7 +48,7 @@ export function Search() {
 }
 
 export function Explanation() {
-  const { value } = explained
+  const { value } = currentExplanation
   const section = useRef<HTMLElement>(null)
   useEffect(() => {
     // Scroll to the result, because the click may have been far away on the page.
@@ -56,7 +66,7 @@ export function Explanation() {
             <span class="mono">{value.of}</span>
           )}
         </h2>
-        {'at' in value && <p>{`as of ${timeText(value.at)}`}</p>}
+        {'at' in value && <p>{`as of ${formatLocalTime(value.at)}`}</p>}
       </div>
       {/** Screen readers announce only this sentence, not the details below. */}
       <p role="status" class="answer">
@@ -67,7 +77,7 @@ export function Explanation() {
   )
 }
 
-function sentence(value: Explained): string {
+function sentence(value: ExplanationState): string {
   switch (value.kind) {
     case 'nothing':
       return 'Search for an address, a prefix or a node, or choose a subnet on the map.'
@@ -76,7 +86,7 @@ function sentence(value: Explained): string {
     case 'problem':
       return value.problem
     case 'address':
-      return addressText(value.answer)
+      return describeAddress(value.answer)
     case 'prefix':
       return prefixText(value.answer)
     case 'node':
@@ -88,7 +98,7 @@ function sentence(value: Explained): string {
 
 function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefixResponse): string {
   const [winner] = claims
-  if (claims.length > 1) return `${counted(claims.length, 'claim')} lie in ${prefix}.`
+  if (claims.length > 1) return `${formatCount(claims.length, 'claim')} lie in ${prefix}.`
   if (winner) {
     const where = winner.prefix === prefix ? `${prefix} is` : `${prefix} lies in ${winner.prefix},`
     return `${where} claimed by ${winner.name}${winner.own ? ', this node' : ''}, ${winner.state}${missedText(winner)}.`
@@ -102,7 +112,7 @@ function prefixText({ prefix, claims, announcers, excludedBy }: api.ExplainPrefi
 /** Returns a suffix such as `; host down` if the claim's node is not alive. */
 function missedText({ node, own }: api.ClaimMessage): string {
   const liveness = own ? 'alive' : (nodes.value.get(node)?.liveness ?? 'alive')
-  return liveness === 'alive' ? '' : `; ${livenessText(liveness)}`
+  return liveness === 'alive' ? '' : `; ${formatLiveness(liveness)}`
 }
 
 function nodeText(ids: readonly string[]): string {
@@ -111,11 +121,11 @@ function nodeText(ids: readonly string[]): string {
   if (!peer) return 'It has left.'
   if (peers.length > 1) return `${peers.length} nodes are called ${peer.name}.`
   const has = peer.subnets.length === 0 ? 'has no subnet' : `has ${peer.subnets.join(' and ')}`
-  const is = peer.self ? 'this node' : livenessText(peer.liveness)
+  const is = peer.self ? 'this node' : formatLiveness(peer.liveness)
   return `${peer.name} is ${is} and ${has}.`
 }
 
-function Facts({ value }: { readonly value: Explained }) {
+function Facts({ value }: { readonly value: ExplanationState }) {
   switch (value.kind) {
     case 'address':
       return value.answer.translation ? null : <AddressFacts answer={value.answer} />
@@ -161,18 +171,20 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
     <dl>
       {lease && (
         <Fact term="Lease">
-          {holderText(lease)}, interface {lease.interface || '–'}
+          {formatHolder(lease)}, interface {lease.interface || '–'}
           {lease.standing === 'lost' && `, lost to a container of ${lease.lostTo}`}
         </Fact>
       )}
-      {last && <Fact term="Last">{`${holderText(last)} until ${timeText(released)}`}</Fact>}
+      {last && (
+        <Fact term="Last">{`${formatHolder(last)} until ${formatLocalTime(released)}`}</Fact>
+      )}
       {claims.map((claim) => (
         <ClaimFact key={`${claim.prefix} ${claim.node}`} claim={claim} />
       ))}
       {announcers.map(announcerFact)}
       {owner && (
         <Fact term="Node">
-          <Ask of={owner.node}>{owner.name}</Ask>: <State peer={owner} />
+          <ExplainLink of={owner.node}>{owner.name}</ExplainLink>: <PeerState peer={owner} />
         </Fact>
       )}
       {route ? (
@@ -182,14 +194,14 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
           {claims[0]?.own ? 'on the bridge of this host' : 'no route of starling leads to it'}
         </Fact>
       )}
-      {kernel && <Fact term="Kernel">{lookupText(kernel, address)}</Fact>}
+      {kernel && <Fact term="Kernel">{formatRouteLookup(kernel, address)}</Fact>}
     </dl>
   )
 }
 
 const announcerFact = ({ prefix, name, node }: api.AnnouncerMessage) => (
   <Fact key={`${prefix} ${node}`} term="Announced">
-    <span class="mono">{prefix}</span> by <Ask of={node}>{name}</Ask>
+    <span class="mono">{prefix}</span> by <ExplainLink of={node}>{name}</ExplainLink>
   </Fact>
 )
 
@@ -197,8 +209,8 @@ function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
   const { prefix, node, name, own, standing } = claim
   return (
     <Fact term={standing === 'winner' ? 'Subnet' : 'Also'}>
-      <Ask of={prefix} /> of <Ask of={node}>{name || node}</Ask>
-      {own && ' (this node)'}, {claimFacts(claim, timeText)}
+      <ExplainLink of={prefix} /> of <ExplainLink of={node}>{name || node}</ExplainLink>
+      {own && ' (this node)'}, {describeClaim(claim, formatLocalTime)}
     </Fact>
   )
 }
@@ -206,11 +218,11 @@ function ClaimFact({ claim }: { readonly claim: api.ClaimMessage }) {
 function RouteFact({ route }: { readonly route: api.RouteMessage }) {
   return (
     <Fact term="Route">
-      <span class="mono">{`${route.prefix} ${wantedText(route) || '–'}`}</span>
-      {`, ${routeStateText(route.state)}`}
+      <span class="mono">{`${route.prefix} ${formatWantedRoute(route) || '–'}`}</span>
+      {`, ${formatRouteState(route.state)}`}
       {route.kernel && route.state !== 'installed' && (
         <>
-          ; kernel: <span class="mono">{kernelText(route)}</span>
+          ; kernel: <span class="mono">{formatKernelColumn(route)}</span>
         </>
       )}
       {route.reason !== '' && `: ${route.reason}`}
@@ -225,11 +237,11 @@ function NodeFacts({ peer }: { readonly peer: api.PeerMessage }) {
     <dl>
       <Fact term="Name">{peer.name}</Fact>
       <Fact term="State">
-        <State peer={peer} />
+        <PeerState peer={peer} />
       </Fact>
       {peer.subnets.map((subnet) => (
         <Fact key={subnet} term="Subnet">
-          <Ask of={subnet} />
+          <ExplainLink of={subnet} />
         </Fact>
       ))}
       {peer.announced.length > 0 && (
@@ -242,7 +254,7 @@ function NodeFacts({ peer }: { readonly peer: api.PeerMessage }) {
       </Fact>
       {peer.address !== '' && (
         <Fact term="Connected">
-          <span class="mono">{dialText(peer.address)}</span>
+          <span class="mono">{formatMultiaddr(peer.address)}</span>
         </Fact>
       )}
       {own.map((route) => (

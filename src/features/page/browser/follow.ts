@@ -3,29 +3,35 @@
 import { computed, signal } from '@preact/signals'
 import type { SnapshotEvent } from '../messages.ts'
 import type { PoolMessage } from '../pool-map.ts'
-import { type Change, changed, type Events, nothing, type Shown } from './snapshot.ts'
+import {
+  applySnapshotChange,
+  type ClientSnapshot,
+  type EventBatch,
+  emptySnapshot,
+  type SnapshotChange,
+} from './snapshot.ts'
 
-export const shown = signal<Shown>(nothing)
+export const shownSnapshot = signal<ClientSnapshot>(emptySnapshot)
 /** Separate signals, so that a change only updates what depends on it. */
-export const head = computed(() => shown.value.head)
-export const nodes = computed(() => shown.value.lists.nodes)
-export const claims = computed(() => shown.value.lists.claims)
-export const excluded = computed(() => shown.value.lists.excluded)
-export const routes = computed(() => shown.value.lists.routes)
-export const leases = computed(() => shown.value.lists.leases)
-export const names = computed(() => shown.value.lists.names)
-export const services = computed(() => shown.value.lists.services)
-export const former = computed(() => shown.value.former)
-const poolsText = computed(() => JSON.stringify(head.value?.pools ?? []))
+export const snapshotHeader = computed(() => shownSnapshot.value.head)
+export const nodes = computed(() => shownSnapshot.value.lists.nodes)
+export const claims = computed(() => shownSnapshot.value.lists.claims)
+export const excludedPrefixes = computed(() => shownSnapshot.value.lists.excluded)
+export const routes = computed(() => shownSnapshot.value.lists.routes)
+export const leases = computed(() => shownSnapshot.value.lists.leases)
+export const names = computed(() => shownSnapshot.value.lists.names)
+export const services = computed(() => shownSnapshot.value.lists.services)
+export const formerHolders = computed(() => shownSnapshot.value.former)
+const poolsText = computed(() => JSON.stringify(snapshotHeader.value?.pools ?? []))
 export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMessage[])
 
-export type Link =
+export type StreamState =
   | { readonly state: 'connecting' }
   | { readonly state: 'live' }
   /** `at`: when the agent's last message arrived. */
   | { readonly state: 'lost'; readonly at: number }
   | { readonly state: 'refused'; readonly problem: string }
-export const link = signal<Link>({ state: 'connecting' })
+export const streamState = signal<StreamState>({ state: 'connecting' })
 
 export interface ShownEvent extends SnapshotEvent {
   readonly number: number
@@ -33,7 +39,7 @@ export interface ShownEvent extends SnapshotEvent {
 /** The latest comes last. */
 export const events = signal<readonly ShownEvent[]>([])
 /** How many events were dropped because too many occurred at once. */
-export const missed = signal(0)
+export const missedEventCount = signal(0)
 
 /** The agent's wall clock, updated every few seconds. Durations are relative to it. */
 export const agentNow = signal(Date.now())
@@ -42,7 +48,7 @@ let aheadMs = 0
 let receivedAt = Date.now()
 let count = 0
 
-export function follow(): void {
+export function followAgent(): void {
   connect()
   setInterval(() => {
     agentNow.value = Date.now() + aheadMs
@@ -61,7 +67,7 @@ function connect(): void {
     setTimeout(connect, afterMs)
   }
   const lost = (): void => {
-    if (link.value.state !== 'refused') link.value = { state: 'lost', at: receivedAt }
+    if (streamState.value.state !== 'refused') streamState.value = { state: 'lost', at: receivedAt }
     again(retryMs)
   }
   const begunAt = Date.now()
@@ -71,7 +77,7 @@ function connect(): void {
   source.addEventListener('error', lost)
   source.addEventListener('refused', ({ data }: MessageEvent<string>) => {
     const { problem } = JSON.parse(data) as { problem: string }
-    link.value = { state: 'refused', problem }
+    streamState.value = { state: 'refused', problem }
     again(refusedMs)
   })
   const on = <T>(name: string, take: (data: T) => void): void => {
@@ -84,22 +90,25 @@ function connect(): void {
     aheadMs = nowMs - Date.now()
     agentNow.value = nowMs
   })
-  on<Change>('snapshot', (all) => {
-    shown.value = { ...changed(nothing, all), former: former.value }
-    link.value = { state: 'live' }
+  on<SnapshotChange>('snapshot', (all) => {
+    shownSnapshot.value = {
+      ...applySnapshotChange(emptySnapshot, all),
+      former: formerHolders.value,
+    }
+    streamState.value = { state: 'live' }
     // The agent sends the recent events again.
     events.value = []
   })
-  on<Change>('change', (change) => {
-    shown.value = changed(shown.value, change)
+  on<SnapshotChange>('change', (change) => {
+    shownSnapshot.value = applySnapshotChange(shownSnapshot.value, change)
   })
-  on<Events>('events', (data) => {
+  on<EventBatch>('events', (data) => {
     const more = data.events.map((event) => {
       count += 1
       return { ...event, number: count }
     })
     events.value = [...events.value, ...more].slice(-eventsMax)
-    missed.value += data.missed
+    missedEventCount.value += data.missed
   })
 }
 

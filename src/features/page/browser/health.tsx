@@ -3,8 +3,8 @@
 import { signal } from '@preact/signals'
 import { clusterVerdictOf, hostStateOf } from '../../../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../../../wire/proto/starling.ts'
-import { Ask } from './lists.tsx'
-import { type Column, Table } from './table.tsx'
+import { ExplainLink } from './lists.tsx'
+import { type PageColumn, Table } from './table.tsx'
 
 /** The refresh interval. Each refresh queries every host, so it is skipped while the page is hidden. */
 const refreshMs = 10_000
@@ -47,8 +47,12 @@ export function Health() {
   )
 }
 
-const columns: readonly Column<HostHealthMessage>[] = [
-  { title: 'Host', class: 'name', cell: ({ name, node }) => <Ask of={node}>{name}</Ask> },
+const columns: readonly PageColumn<HostHealthMessage>[] = [
+  {
+    title: 'Host',
+    class: 'name',
+    cell: ({ name, node }) => <ExplainLink of={node}>{name}</ExplainLink>,
+  },
   {
     title: 'State',
     cell: ({ state }) => {

@@ -1,26 +1,47 @@
 /** The page's tables of nodes, routes, names, claims and leases. Rows with problems come first. */
 
 import { computed, type Signal, useSignal } from '@preact/signals'
-import { pathText } from '../../../core/text/path.ts'
-import { durationText, livenessText } from '../../../messages/status/facts.ts'
-import { answerText, pathStateText, rttText } from '../../../messages/status/path.ts'
-import { missedCounts, peerText } from '../../../messages/status/peer.ts'
-import { routeStateText, wantedText } from '../../../messages/status/route.ts'
+import { describePath } from '../../../core/text/path.ts'
+import { formatDuration, formatLiveness } from '../../../messages/status/facts.ts'
+import { formatLastReply, formatPathState, formatRtt } from '../../../messages/status/path.ts'
+import { formatPeerState, unresponsiveNodeCounts } from '../../../messages/status/peer.ts'
+import { formatRouteState, formatWantedRoute } from '../../../messages/status/route.ts'
 import type {
   LeaseMessage,
   PathMessage,
   PeerMessage,
   RouteMessage,
 } from '../../../wire/proto/starling.ts'
-import type { NamedMessage, PlacedClaim } from '../messages.ts'
+import type { NamedContainerRow, PlacedClaim } from '../messages.ts'
 import { explain } from './explained.ts'
-import { agentNow, claims, excluded, head, leases, names, nodes, routes } from './follow.ts'
+import {
+  agentNow,
+  claims,
+  excludedPrefixes,
+  leases,
+  names,
+  nodes,
+  routes,
+  snapshotHeader,
+} from './follow.ts'
 import { tintOf } from './paint.ts'
-import { type Column, Table } from './table.tsx'
-import { counted, grouped, holderText, kernelText, timeText } from './words.ts'
+import { type PageColumn, Table } from './table.tsx'
+import {
+  formatCount,
+  formatHolder,
+  formatKernelColumn,
+  formatLocalTime,
+  groupDigits,
+} from './words.ts'
 
 /** A link that opens the explanation of an address, prefix or node. */
-export function Ask({ of, children = of }: { readonly of: string; readonly children?: string }) {
+export function ExplainLink({
+  of,
+  children = of,
+}: {
+  readonly of: string
+  readonly children?: string
+}) {
   return (
     <a
       href={`#${encodeURIComponent(of)}`}
@@ -36,7 +57,8 @@ export function Ask({ of, children = of }: { readonly of: string; readonly child
 
 const nodeRows = computed(() =>
   [...nodes.value.values()].sort(
-    (a, b) => rank(a) - rank(b) || Number(b.self) - Number(a.self) || byText(a.name, b.name),
+    (a, b) =>
+      rank(a) - rank(b) || Number(b.self) - Number(a.self) || compareNatural(a.name, b.name),
   ),
 )
 
@@ -47,7 +69,7 @@ const rank = (peer: PeerMessage): number => {
 }
 
 /** Sorts node-9 before node-10. */
-export const byText = new Intl.Collator('en', { numeric: true }).compare
+export const compareNatural = new Intl.Collator('en', { numeric: true }).compare
 
 export function Nodes() {
   const filter = useSignal('')
@@ -56,17 +78,17 @@ export function Nodes() {
     ({ name, subnets, node }) =>
       wanted === '' || [name, node, ...subnets].some((text) => text.toLowerCase().includes(wanted)),
   )
-  const { missed, nodes: total = 0, peersConnected = 0 } = head.value ?? {}
-  const down = missed ? missedCounts(missed) : []
+  const { missed, nodes: total = 0, peersConnected = 0 } = snapshotHeader.value ?? {}
+  const down = missed ? unresponsiveNodeCounts(missed) : []
   return (
     <section aria-labelledby="nodes">
       <div class="head">
         <h2 id="nodes">Nodes</h2>
         <p>
           {[
-            counted(total, 'node'),
-            `${grouped(peersConnected)} connected`,
-            ...down.map(([count, words]) => `${grouped(count)} ${words}`),
+            formatCount(total, 'node'),
+            `${groupDigits(peersConnected)} connected`,
+            ...down.map(([count, words]) => `${groupDigits(count)} ${words}`),
           ].join(', ')}
         </p>
         <Filter label="Filter nodes" text={filter} />
@@ -74,7 +96,7 @@ export function Nodes() {
       <Table
         label="Nodes"
         rows={rows}
-        total={wanted === '' ? (head.value?.totals.nodes ?? 0) : rows.length}
+        total={wanted === '' ? (snapshotHeader.value?.totals.nodes ?? 0) : rows.length}
         columns={nodeColumns}
         keyOf={({ node }) => node}
         none="No node matches."
@@ -96,23 +118,23 @@ export function Filter({ label, text }: { readonly label: string; readonly text:
   )
 }
 
-const nodeColumns: readonly Column<PeerMessage>[] = [
+const nodeColumns: readonly PageColumn<PeerMessage>[] = [
   {
     title: 'Node',
     class: 'name',
     cell: ({ name, node }) => (
       <>
         <i class="swatch" style={{ background: `var(--tint-${tintOf(node)})` }} />{' '}
-        <Ask of={node}>{name}</Ask>
+        <ExplainLink of={node}>{name}</ExplainLink>
       </>
     ),
   },
-  { title: 'State', cell: (peer) => <State peer={peer} /> },
+  { title: 'State', cell: (peer) => <PeerState peer={peer} /> },
   { title: 'Path', cell: (peer) => <Paths peer={peer} /> },
   {
     title: 'Subnet',
     class: 'mono wide',
-    cell: ({ subnets }) => subnets.map((each) => <Ask key={each} of={each} />),
+    cell: ({ subnets }) => subnets.map((each) => <ExplainLink key={each} of={each} />),
   },
   { title: 'Version', class: 'wide', cell: ({ software }) => software },
 ]
@@ -121,15 +143,15 @@ function Paths({ peer: { paths, nextHops } }: { readonly peer: PeerMessage }) {
   if (paths.length === 0) return <small>{`at ${nextHops.join(' ')}`}</small>
   return paths.map((path) => (
     <div key={path.family}>
-      {`${paths.length > 1 ? `IPv${path.family} ` : ''}${pathText(path)}, `}
+      {`${paths.length > 1 ? `IPv${path.family} ` : ''}${describePath(path)}, `}
       <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
-        {pathStateText(path)}
+        {formatPathState(path)}
       </span>
     </div>
   ))
 }
 
-export function State({ peer }: { readonly peer: PeerMessage }) {
+export function PeerState({ peer }: { readonly peer: PeerMessage }) {
   const tone =
     peer.self || peer.liveness === 'alive'
       ? peer.digest === 'different'
@@ -140,7 +162,7 @@ export function State({ peer }: { readonly peer: PeerMessage }) {
         : 'bad'
   return (
     <span class={`state ${tone}`}>
-      {peerText(peer)}
+      {formatPeerState(peer)}
       {!peer.self && peer.liveness !== 'alive' && <Missed peer={peer} />}
     </span>
   )
@@ -150,7 +172,7 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
   const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', …' : '')
   return (
     <>
-      {` ${durationText(agentNow.value - Date.parse(since))}`}
+      {` ${formatDuration(agentNow.value - Date.parse(since))}`}
       {by !== '' && <small class="by">{` by ${by}`}</small>}
     </>
   )
@@ -171,14 +193,14 @@ export function Routes() {
       <div class="head">
         <h2 id="routes">Routes</h2>
         <p>
-          {`${counted(head.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${grouped(head.value?.routes.installed ?? 0)} in the kernel (FIB), `}
-          {differing === 0 ? 'none differs' : `${grouped(differing)} to look at`}
+          {`${formatCount(snapshotHeader.value?.routes.wanted ?? 0, 'route')} wanted (RIB), ${groupDigits(snapshotHeader.value?.routes.installed ?? 0)} in the kernel (FIB), `}
+          {differing === 0 ? 'none differs' : `${groupDigits(differing)} to look at`}
         </p>
       </div>
       <Table
         label="Routes, those that differ first"
         rows={rows}
-        total={head.value?.totals.routes ?? 0}
+        total={snapshotHeader.value?.totals.routes ?? 0}
         columns={routeColumns}
         keyOf={({ prefix, node, kind, kernel }) => `${prefix} ${node} ${kind} ${kernel?.metric}`}
         none="No routes: no other node announces any."
@@ -187,17 +209,18 @@ export function Routes() {
   )
 }
 
-const ownerColumn: Column<Record<'name' | 'node', string>> = {
+const ownerColumn: PageColumn<Record<'name' | 'node', string>> = {
   title: 'Node',
   class: 'name',
-  cell: ({ name, node }) => (node === '' ? '–' : <Ask of={node}>{name || node}</Ask>),
+  cell: ({ name, node }) =>
+    node === '' ? '–' : <ExplainLink of={node}>{name || node}</ExplainLink>,
 }
 
-const routeColumns: readonly Column<RouteMessage>[] = [
-  { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <Ask of={prefix} /> },
+const routeColumns: readonly PageColumn<RouteMessage>[] = [
+  { title: 'Prefix', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
-  { title: 'Wanted (RIB)', class: 'mono', cell: (route) => wantedText(route) || '–' },
-  { title: 'Kernel (FIB)', class: 'mono', cell: kernelText },
+  { title: 'Wanted (RIB)', class: 'mono', cell: (route) => formatWantedRoute(route) || '–' },
+  { title: 'Kernel (FIB)', class: 'mono', cell: formatKernelColumn },
   { title: 'Path', class: 'path', cell: ({ path }) => (path ? <Path path={path} /> : '–') },
   {
     title: 'State',
@@ -205,7 +228,7 @@ const routeColumns: readonly Column<RouteMessage>[] = [
       <span
         class={`state ${state === 'installed' ? 'quiet' : state === 'missing' ? 'warn' : 'bad'}`}
       >
-        {routeStateText(state)}
+        {formatRouteState(state)}
         {reason !== '' && <small>{` ${reason}${fix === '' ? '' : ` → ${fix}`}`}</small>}
       </span>
     ),
@@ -213,17 +236,17 @@ const routeColumns: readonly Column<RouteMessage>[] = [
 ]
 
 function Path({ path }: { readonly path: PathMessage }) {
-  const facts = [`MTU ${path.mtu}`, rttText(path), answerText(path, agentNow.value)]
+  const facts = [`MTU ${path.mtu}`, formatRtt(path), formatLastReply(path, agentNow.value)]
   return (
     <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
-      {pathStateText(path)}
+      {formatPathState(path)}
       <small>{` ${facts.filter(Boolean).join(', ')}`}</small>
     </span>
   )
 }
 
 const nameRows = computed(() =>
-  [...names.value.values()].sort((a, b) => byText(a.names[0] ?? '', b.names[0] ?? '')),
+  [...names.value.values()].sort((a, b) => compareNatural(a.names[0] ?? '', b.names[0] ?? '')),
 )
 
 const nodeNameOf = (node: string): string => nodes.value.get(node)?.name ?? node
@@ -242,8 +265,9 @@ export function Names({ domain }: { readonly domain: string }) {
       <div class="head">
         <h2 id="names">Names</h2>
         <p>
-          {`${counted(all.length, 'container')} in ${domain}`}
-          {head.value?.hasMoreNames && '; the cluster has more, and starling names lists all'}
+          {`${formatCount(all.length, 'container')} in ${domain}`}
+          {snapshotHeader.value?.hasMoreNames &&
+            '; the cluster has more, and starling names lists all'}
         </p>
         <Filter label="Filter names" text={filter} />
       </div>
@@ -258,14 +282,18 @@ export function Names({ domain }: { readonly domain: string }) {
   )
 }
 
-const nameColumns: readonly Column<NamedMessage>[] = [
+const nameColumns: readonly PageColumn<NamedContainerRow>[] = [
   { title: 'Names', cell: (row) => row.names.join(', ') },
   {
     title: 'Address',
     class: 'mono',
-    cell: ({ addresses }) => addresses.map((each) => <Ask key={each} of={each} />),
+    cell: ({ addresses }) => addresses.map((each) => <ExplainLink key={each} of={each} />),
   },
-  { title: 'Node', class: 'name', cell: ({ node }) => <Ask of={node}>{nodeNameOf(node)}</Ask> },
+  {
+    title: 'Node',
+    class: 'name',
+    cell: ({ node }) => <ExplainLink of={node}>{nodeNameOf(node)}</ExplainLink>,
+  },
 ]
 
 export function Leases() {
@@ -274,19 +302,19 @@ export function Leases() {
     <section aria-labelledby="leases">
       <div class="head">
         <h2 id="leases">Leases of this host</h2>
-        {head.value?.subnets.map(({ prefix, used, resting, withheld, free, size }) => (
+        {snapshotHeader.value?.subnets.map(({ prefix, used, resting, withheld, free, size }) => (
           <p key={prefix}>
             <span class="mono">{prefix}</span>
-            {`: ${grouped(used)} used, ${grouped(resting)} resting, `}
-            {withheld > 0 && `${grouped(withheld)} left to other hosts, `}
-            {`${grouped(free)} free of ${grouped(size)}`}
+            {`: ${groupDigits(used)} used, ${groupDigits(resting)} resting, `}
+            {withheld > 0 && `${groupDigits(withheld)} left to other hosts, `}
+            {`${groupDigits(free)} free of ${groupDigits(size)}`}
           </p>
         ))}
       </div>
       <Table
         label="Leases of this host"
         rows={rows}
-        total={head.value?.totals.leases ?? 0}
+        total={snapshotHeader.value?.totals.leases ?? 0}
         columns={leaseColumns}
         keyOf={({ address }) => address}
         none="Nobody holds an address of this host."
@@ -295,11 +323,11 @@ export function Leases() {
   )
 }
 
-const leaseColumns: readonly Column<LeaseMessage>[] = [
-  { title: 'Address', class: 'mono', cell: ({ address }) => <Ask of={address} /> },
-  { title: 'Holder', cell: holderText },
+const leaseColumns: readonly PageColumn<LeaseMessage>[] = [
+  { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
+  { title: 'Holder', cell: formatHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
-  { title: 'Since', cell: ({ since }) => timeText(since) },
+  { title: 'Since', cell: ({ since }) => formatLocalTime(since) },
   {
     title: 'Standing',
     class: 'wide',
@@ -311,20 +339,20 @@ const leaseColumns: readonly Column<LeaseMessage>[] = [
 export function Claims() {
   return (
     <details>
-      <summary>{`The map as a table: ${counted(claims.value.size, 'claim')}, ${counted(excluded.value.size, 'excluded prefix', 'excluded prefixes')}`}</summary>
+      <summary>{`The map as a table: ${formatCount(claims.value.size, 'claim')}, ${formatCount(excludedPrefixes.value.size, 'excluded prefix', 'excluded prefixes')}`}</summary>
       <Table
         label="Claims"
         rows={[...claims.value.values()]}
-        total={head.value?.totals.claims ?? 0}
+        total={snapshotHeader.value?.totals.claims ?? 0}
         columns={claimColumns}
         keyOf={({ prefix, node }) => `${prefix} ${node}`}
         none="Nobody claims a subnet."
       />
       <Table
         label="Excluded prefixes"
-        rows={[...excluded.value.values()]}
+        rows={[...excludedPrefixes.value.values()]}
         columns={[
-          { title: 'Excluded', class: 'mono', cell: ({ prefix }) => <Ask of={prefix} /> },
+          { title: 'Excluded', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
           {
             title: 'Used by the hosts of',
             cell: ({ by, nodes: count }) =>
@@ -338,8 +366,8 @@ export function Claims() {
   )
 }
 
-const claimColumns: readonly Column<PlacedClaim>[] = [
-  { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <Ask of={prefix} /> },
+const claimColumns: readonly PageColumn<PlacedClaim>[] = [
+  { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   {
     title: 'State',
@@ -349,12 +377,15 @@ const claimColumns: readonly Column<PlacedClaim>[] = [
         own ? 'this node' : '',
         state,
         standing === 'winner' ? '' : standing,
-        liveness === 'alive' ? '' : livenessText(liveness),
+        liveness === 'alive' ? '' : formatLiveness(liveness),
       ]
         .filter((word) => word !== '')
         .join(', ')
     },
   },
-  { title: 'Since', cell: ({ confirmedAt }) => (confirmedAt === '' ? '–' : timeText(confirmedAt)) },
+  {
+    title: 'Since',
+    cell: ({ confirmedAt }) => (confirmedAt === '' ? '–' : formatLocalTime(confirmedAt)),
+  },
   { title: 'Fence', class: 'wide', cell: ({ fence }) => fence },
 ]

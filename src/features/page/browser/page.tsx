@@ -2,22 +2,22 @@
 
 import { effect } from '@preact/signals'
 import { render } from 'preact'
-import { durationText } from '../../../messages/status/facts.ts'
+import { formatDuration } from '../../../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../../../messages/status/problems.ts'
-import { type Verdict, verdictOf } from '../../../messages/status/verdict.ts'
-import type { HeadMessage } from '../messages.ts'
+import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
+import type { SnapshotHeader } from '../messages.ts'
 import { Events } from './events.tsx'
 import { followAddressBar } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
-import { agentNow, follow, head, link } from './follow.ts'
+import { agentNow, followAgent, snapshotHeader, streamState } from './follow.ts'
 import { followHealth, Health } from './health.tsx'
 import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { Services } from './services.tsx'
-import { counted, grouped, timeText } from './words.ts'
+import { formatCount, formatLocalTime, groupDigits } from './words.ts'
 
 const problemsMax = 50
-const marks: Readonly<Record<Verdict['tone'], string>> = { good: '✓', warn: '!', bad: '✕' }
+const marks: Readonly<Record<StatusSummary['tone'], string>> = { good: '✓', warn: '!', bad: '✕' }
 
 function Page() {
   return (
@@ -27,17 +27,21 @@ function Page() {
       </button>
       <header>
         <h1>
-          starling <span>{head.value?.name}</span>
+          starling <span>{snapshotHeader.value?.name}</span>
         </h1>
         <p class="where">
-          {head.value &&
-            `cluster ${head.value.cluster}, ${head.value.uplink || 'no uplink'} ${head.value.nextHops.join(' ')}`}
+          {snapshotHeader.value &&
+            `cluster ${snapshotHeader.value.cluster}, ${snapshotHeader.value.uplink || 'no uplink'} ${snapshotHeader.value.nextHops.join(' ')}`}
         </p>
         <Search />
       </header>
       <main>
         <LinkState />
-        {head.value ? <All head={head.value} /> : <p class="hint">Waiting for the agent …</p>}
+        {snapshotHeader.value ? (
+          <All head={snapshotHeader.value} />
+        ) : (
+          <p class="hint">Waiting for the agent …</p>
+        )}
       </main>
     </>
   )
@@ -49,10 +53,10 @@ function skip(): void {
 }
 
 function LinkState() {
-  const { value } = link
+  const { value } = streamState
   const text =
     value.state === 'lost'
-      ? `No word from the agent since ${timeText(value.at)}: the page shows the state at that time, and keeps trying.`
+      ? `No word from the agent since ${formatLocalTime(value.at)}: the page shows the state at that time, and keeps trying.`
       : value.state === 'refused'
         ? value.problem
         : ''
@@ -63,7 +67,7 @@ function LinkState() {
   )
 }
 
-function All({ head: known }: { readonly head: HeadMessage }) {
+function All({ head: known }: { readonly head: SnapshotHeader }) {
   return (
     <>
       <State head={known} />
@@ -78,7 +82,7 @@ function All({ head: known }: { readonly head: HeadMessage }) {
                 {known.pools
                   .map(
                     ({ prefix, subnets, subnetLength }) =>
-                      `${prefix} in ${grouped(subnets)} subnets of /${subnetLength}`,
+                      `${prefix} in ${groupDigits(subnets)} subnets of /${subnetLength}`,
                   )
                   .join('; ')}
               </p>
@@ -103,8 +107,8 @@ function All({ head: known }: { readonly head: HeadMessage }) {
   )
 }
 
-function State({ head: known }: { readonly head: HeadMessage }) {
-  const { tone, word, text } = verdictOf(known)
+function State({ head: known }: { readonly head: SnapshotHeader }) {
+  const { tone, word, text } = summarizeStatus(known)
   const problems = nestedProblems(known.problems, problemsMax)
   const more = known.problemsTotal - problems.length
   return (
@@ -124,7 +128,7 @@ function State({ head: known }: { readonly head: HeadMessage }) {
         <Problems problems={problems} />
       </div>
       {more > 0 && (
-        <p class="hint">{`and ${grouped(more)} more: starling status --json shows all`}</p>
+        <p class="hint">{`and ${groupDigits(more)} more: starling status --json shows all`}</p>
       )}
     </section>
   )
@@ -156,11 +160,11 @@ function Problems({ problems }: { readonly problems: readonly NestedProblem[] })
   )
 }
 
-function Foot({ head: known }: { readonly head: HeadMessage }) {
+function Foot({ head: known }: { readonly head: SnapshotHeader }) {
   return (
     <footer>
       <p>
-        {`starling ${known.software}, ${known.phase}, up ${durationText(agentNow.value - known.bootedAtMs)}, incarnation ${known.incarnation}, ${counted(known.tombstones, 'tombstone')}, digest `}
+        {`starling ${known.software}, ${known.phase}, up ${formatDuration(agentNow.value - known.bootedAtMs)}, incarnation ${known.incarnation}, ${formatCount(known.tombstones, 'tombstone')}, digest `}
         <span class="mono">{known.digest.slice(0, 16)}</span>
       </p>
       {known.inabilities.map(({ code, message, mend: fix }) => (
@@ -173,13 +177,13 @@ function Foot({ head: known }: { readonly head: HeadMessage }) {
 }
 
 effect(() => {
-  const known = head.value
-  if (known) document.title = `${marks[verdictOf(known).tone]} ${known.name} · starling`
+  const known = snapshotHeader.value
+  if (known) document.title = `${marks[summarizeStatus(known).tone]} ${known.name} · starling`
 })
 effect(() => {
-  document.body.classList.toggle('stale', link.value.state === 'lost')
+  document.body.classList.toggle('stale', streamState.value.state === 'lost')
 })
 render(<Page />, document.body)
-follow()
+followAgent()
 followAddressBar()
 followHealth()

@@ -4,26 +4,26 @@ import { useComputed, useSignal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'
 import type { PoolMessage } from '../pool-map.ts'
 import {
-  type Cell,
   type CellState,
   cellPrefix,
+  cellStateLabels,
   cellStates,
   cellsOf,
-  cellText,
-  stateWords,
+  describeCell,
+  type PoolCell,
 } from './cells.ts'
 import { explain } from './explained.ts'
-import { claims, excluded, former, nodes, pools } from './follow.ts'
+import { claims, excludedPrefixes, formerHolders, nodes, pools } from './follow.ts'
 import { extentOf, indexAt, type Point, pointAt } from './hilbert.ts'
 import { paintCell, paletteOf, tintOf } from './paint.ts'
-import { grouped } from './words.ts'
+import { groupDigits } from './words.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMessage }) {
   const cells = useComputed(() =>
     cellsOf(index, {
       pools: pools.value,
-      lists: { nodes: nodes.value, claims: claims.value, excluded: excluded.value },
-      former: former.value,
+      lists: { nodes: nodes.value, claims: claims.value, excluded: excludedPrefixes.value },
+      former: formerHolders.value,
     }),
   ).value
   const cursor = useSignal<number | undefined>(undefined)
@@ -37,7 +37,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   }, [pool.first, pool.cellBits, pool.cellLength])
   const describe = (at: number): string => {
     const cell = cells[at]
-    return cell ? cellText(pool, at, cell) : ''
+    return cell ? describeCell(pool, at, cell) : ''
   }
 
   const onKeyDown = (event: KeyboardEvent): void => {
@@ -65,7 +65,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     return isInside ? indexAt({ x, y }, pool.cellBits) : undefined
   }
 
-  const label = `Map of ${pool.prefix}, ${grouped(2 ** pool.cellBits)} cells`
+  const label = `Map of ${pool.prefix}, ${groupDigits(2 ** pool.cellBits)} cells`
   return (
     <div class="pool">
       <div
@@ -119,7 +119,7 @@ function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: 
 const isClaimed = (state: CellState): boolean => state !== 'free' && state !== 'excluded'
 
 /** The map's legend. Free and excluded cells are not counted, because the map may show only part of the pool. */
-function Legend({ cells }: { readonly cells: readonly Cell[] }) {
+function Legend({ cells }: { readonly cells: readonly PoolCell[] }) {
   const counts = new Map<CellState, number>()
   for (const { state } of cells) counts.set(state, (counts.get(state) ?? 0) + 1)
   return (
@@ -129,7 +129,8 @@ function Legend({ cells }: { readonly cells: readonly Cell[] }) {
         .map((state) => (
           <li key={state}>
             <Sample state={state} />
-            {stateWords[state]} {isClaimed(state) && <b>{grouped(counts.get(state) ?? 0)}</b>}
+            {cellStateLabels[state]}{' '}
+            {isClaimed(state) && <b>{groupDigits(counts.get(state) ?? 0)}</b>}
           </li>
         ))}
     </ul>
@@ -152,7 +153,7 @@ function Sample({ state }: { readonly state: CellState }) {
   return <canvas ref={canvas} class="sample" />
 }
 
-function useCanvas(cells: readonly Cell[], bits: number) {
+function useCanvas(cells: readonly PoolCell[], bits: number) {
   const canvas = useRef<HTMLCanvasElement>(null)
   const paint = useRef(() => {})
   paint.current = () => {
@@ -181,7 +182,7 @@ function useCanvas(cells: readonly Cell[], bits: number) {
 
 function paintAll(
   context: CanvasRenderingContext2D,
-  cells: readonly Cell[],
+  cells: readonly PoolCell[],
   { bits, side }: { bits: number; side: number },
 ): void {
   const palette = paletteOf(context.canvas)
@@ -224,7 +225,7 @@ function scopeText(pool: PoolMessage): string {
   return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`
 }
 
-const firstTaken = (cells: readonly Cell[]): number =>
+const firstTaken = (cells: readonly PoolCell[]): number =>
   Math.max(
     0,
     cells.findIndex(({ state }) => state === 'own'),
@@ -233,7 +234,7 @@ const firstTaken = (cells: readonly Cell[]): number =>
 /** Returns undefined if the key does not move the selection. */
 function moved(
   key: string,
-  { at, cells, bits }: { at: number; cells: readonly Cell[]; bits: number },
+  { at, cells, bits }: { at: number; cells: readonly PoolCell[]; bits: number },
 ): number | undefined {
   const { columns, rows } = extentOf(bits)
   const { x, y } = pointAt(at, bits)
@@ -245,7 +246,7 @@ function moved(
       },
       bits,
     )
-  const isTaken = ({ state }: Cell): boolean => isClaimed(state)
+  const isTaken = ({ state }: PoolCell): boolean => isClaimed(state)
   switch (key) {
     case 'ArrowLeft':
       return to({ x: x - 1, y })

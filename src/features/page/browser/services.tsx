@@ -2,24 +2,24 @@
 
 import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
-import { head, services } from './follow.ts'
-import { Ask, byText, Filter } from './lists.tsx'
-import { type Column, Table } from './table.tsx'
-import { counted } from './words.ts'
+import { services, snapshotHeader } from './follow.ts'
+import { compareNatural, ExplainLink, Filter } from './lists.tsx'
+import { type PageColumn, Table } from './table.tsx'
+import { formatCount } from './words.ts'
 
 const readyIn = ({ containers }: ServiceRow): number =>
   containers.filter(({ ready }) => ready).length
 
 const sorted = computed(() =>
   [...services.value.values()].sort(
-    (a, b) => Math.sign(readyIn(a)) - Math.sign(readyIn(b)) || byText(a.name, b.name),
+    (a, b) => Math.sign(readyIn(a)) - Math.sign(readyIn(b)) || compareNatural(a.name, b.name),
   ),
 )
 
 export function Services() {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
-  const total = head.value?.totals.services ?? 0
+  const total = snapshotHeader.value?.totals.services ?? 0
   const rows = sorted.value.filter(({ name, addresses }) =>
     [name, ...addresses].some((text) => text.toLowerCase().includes(wanted)),
   )
@@ -27,7 +27,7 @@ export function Services() {
     <section aria-labelledby="services">
       <div class="head">
         <h2 id="services">Services</h2>
-        <p>{counted(total, 'service')}</p>
+        <p>{formatCount(total, 'service')}</p>
         <Filter label="Filter services" text={filter} />
       </div>
       <Table
@@ -42,12 +42,12 @@ export function Services() {
   )
 }
 
-const columns: readonly Column<ServiceRow>[] = [
+const columns: readonly PageColumn<ServiceRow>[] = [
   { title: 'Service', class: 'name', cell: ({ name }) => name },
   {
     title: 'Address',
     class: 'mono',
-    cell: ({ addresses }) => addresses.map((each) => <Ask key={each} of={each} />),
+    cell: ({ addresses }) => addresses.map((each) => <ExplainLink key={each} of={each} />),
   },
   { title: 'Ready', cell: (row) => `${readyIn(row)} of ${row.containers.length}` },
   {

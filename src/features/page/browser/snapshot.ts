@@ -1,18 +1,18 @@
 /** Applies messages from the agent to the page's copy of the snapshot. */
 
-import type { HeadMessage, SnapshotEvent, SnapshotLists } from '../messages.ts'
+import type { SnapshotEvent, SnapshotHeader, SnapshotLists } from '../messages.ts'
 
-export interface Shown {
+export interface ClientSnapshot {
   /** Undefined until the first message. */
-  readonly head: HeadMessage | undefined
+  readonly head: SnapshotHeader | undefined
   readonly lists: SnapshotLists
   /** Names of the nodes whose claims ended while the page was open, by prefix. */
   readonly former: ReadonlyMap<string, string>
 }
 
 /** Contains new or changed rows, and the keys of removed ones. */
-export interface Change {
-  readonly head?: HeadMessage
+export interface SnapshotChange {
+  readonly head?: SnapshotHeader
   readonly lists: {
     readonly [name in keyof SnapshotLists]?: {
       readonly set: readonly (readonly [string, ValueOf<SnapshotLists[name]>])[]
@@ -23,12 +23,12 @@ export interface Change {
 
 type ValueOf<M> = M extends ReadonlyMap<string, infer V> ? V : never
 
-export interface Events {
+export interface EventBatch {
   readonly events: readonly SnapshotEvent[]
   readonly missed: number
 }
 
-export const nothing: Shown = {
+export const emptySnapshot: ClientSnapshot = {
   head: undefined,
   lists: {
     nodes: new Map(),
@@ -43,7 +43,10 @@ export const nothing: Shown = {
 }
 
 /** Applies a change to the snapshot. Unchanged lists keep their identity. */
-export function changed(before: Shown, { head = before.head, lists }: Change): Shown {
+export function applySnapshotChange(
+  before: ClientSnapshot,
+  { head = before.head, lists }: SnapshotChange,
+): ClientSnapshot {
   const { nodes, claims, excluded, routes, leases, names, services } = before.lists
   const after: SnapshotLists = {
     nodes: merged(nodes, lists.nodes),
@@ -69,7 +72,7 @@ function merged<V>(
 }
 
 function formerAfter(
-  { former, lists }: Shown,
+  { former, lists }: ClientSnapshot,
   gone: readonly string[],
   after: SnapshotLists,
 ): ReadonlyMap<string, string> {

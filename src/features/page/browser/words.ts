@@ -1,11 +1,11 @@
 /** Formats times, numbers, leases and addresses for the page. */
 
-import { namesText } from '../../../messages/status/facts.ts'
-import { kernelRouteText } from '../../../messages/status/route.ts'
+import { formatLeaseNames } from '../../../messages/status/facts.ts'
+import { formatKernelRoute } from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
 
 /** Formats the local time, with the date if it is not today. */
-export function timeText(time: string | number): string {
+export function formatLocalTime(time: string | number): string {
   const at = new Date(time)
   if (Number.isNaN(at.getTime())) return String(time)
   const clock = at.toLocaleTimeString('en-GB')
@@ -16,25 +16,25 @@ export function timeText(time: string | number): string {
 
 const two = (part: number): string => String(part).padStart(2, '0')
 
-export const counted = (count: number, one: string, many = `${one}s`): string =>
-  `${grouped(count)} ${count === 1 ? one : many}`
+export const formatCount = (count: number, one: string, many = `${one}s`): string =>
+  `${groupDigits(count)} ${count === 1 ? one : many}`
 
-export const grouped = (count: number | string): string => BigInt(count).toLocaleString('en')
+export const groupDigits = (count: number | string): string => BigInt(count).toLocaleString('en')
 
-export const kernelText = ({ kernel }: api.RouteMessage): string =>
-  kernel ? kernelRouteText(kernel) : '–'
+export const formatKernelColumn = ({ kernel }: api.RouteMessage): string =>
+  kernel ? formatKernelRoute(kernel) : '–'
 
 /** Returns the name of the container, or how its runtime identifies it. */
-export const holderText = (lease: api.LeaseMessage): string =>
-  `${namesText(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
+export const formatHolder = (lease: api.LeaseMessage): string =>
+  `${formatLeaseNames(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
 
-export function addressText(answer: api.ExplainResponse): string {
+export function describeAddress(answer: api.ExplainResponse): string {
   const { address, state, lease, unanswered, claims, route } = answer
   const node = (route?.kind === 'kept' ? route.name : claims[0]?.name) ?? 'its node'
   switch (state) {
     case 'leased':
       return lease
-        ? `${address} is held by ${holderText(lease)} on ${node} since ${timeText(lease.since)}.`
+        ? `${address} is held by ${formatHolder(lease)} on ${node} since ${formatLocalTime(lease.since)}.`
         : `${address} is leased.`
     case 'translated':
       return `${address} is ${answer.translation}.`
@@ -43,7 +43,7 @@ export function addressText(answer: api.ExplainResponse): string {
     case 'free':
       return `${address} is free, in the subnet of ${node}.`
     case 'resting':
-      return `${address} is free, and was released at ${timeText(answer.released)}.`
+      return `${address} is free, and was released at ${formatLocalTime(answer.released)}.`
     case 'network':
     case 'gateway':
     case 'broadcast':

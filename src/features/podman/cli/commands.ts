@@ -1,7 +1,7 @@
 /** Defines `starling podman`. */
 
 import type { Command } from 'commander'
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 
 export const podmanPluginDir = '/usr/local/libexec/netavark'
 
@@ -12,7 +12,7 @@ export function addCommands({ program, run }: CommandRunner): void {
     .description("Connect podman's containers to the cluster.")
     .helpGroup('Containers:')
   const add = (name: string, about: string): Command =>
-    shared(podman.command(name), about).option(
+    withAgentOptions(podman.command(name), about).option(
       '--plugin-dir <directory>',
       "directory of netavark's plugins",
       podmanPluginDir,

@@ -3,28 +3,28 @@
 import { resolve } from 'node:path'
 import {
   checkNetwork,
-  type Place,
-  type Property,
+  type NetworkParameters,
+  type NetworkProperty,
   printNetwork,
-  withPlace,
+  withNetworkParameters,
 } from '../../../cli/network-place.ts'
-import { fail, print, type Shared } from '../../../cli/session.ts'
-import { printable } from '../../../core/text/printable.ts'
+import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
+import { toPrintable } from '../../../core/text/printable.ts'
 import { printRemoved } from '../../cni/cli/install.ts'
-import { installPlugin, removePlugin, survey } from '../../cni/installation.ts'
-import { unusualCniSocket } from '../../cni/socket-path.ts'
+import { findStandardPlugins, installPlugin, removePlugin } from '../../cni/installation.ts'
+import { nonDefaultCniSocket } from '../../cni/socket-path.ts'
 import {
-  createCommand,
   createNetwork,
-  driver,
+  formatPodmanCommand,
   listNetworks,
-  type Network,
   networkBackend,
   ownNetworks,
   PodmanError,
+  type PodmanNetwork,
+  podmanDriver,
 } from '../networks.ts'
 
-export interface PluginOptions extends Shared {
+export interface PluginOptions extends CommonOptions {
   readonly pluginDir: string
 }
 
@@ -35,9 +35,9 @@ export interface NetworkOptions extends PluginOptions {
 }
 
 export const network = (name: string, options: NetworkOptions): Promise<number> =>
-  withPlace(name, options, async (place) => {
+  withNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
-    if (options.print) return printNetwork(options, place, createCommand(wanted), 'printed')
+    if (options.print) return printNetwork(options, place, formatPodmanCommand(wanted), 'printed')
     return make(wanted, place, options)
   })
 
@@ -47,16 +47,16 @@ export async function install(options: PluginOptions): Promise<number> {
     /** Path of the plugin. */
     binary,
   }
-  return print(options, json, `wrote ${printable(binary)}`)
+  return printResult(options, json, `wrote ${toPrintable(binary)}`)
 }
 
 export async function uninstall(options: PluginOptions): Promise<number> {
   // Keep the plugin while networks use it. Without it, podman could not release their containers' addresses and ports.
   const names = (await ownNetworks()).join(' ')
   if (names === '')
-    return printRemoved(options, await removePlugin(resolve(options.pluginDir), driver))
+    return printRemoved(options, await removePlugin(resolve(options.pluginDir), podmanDriver))
   const message = `podman still needs the plugin: first run podman network rm ${names}`
-  return fail(options, 'podman-refused', message)
+  return reportFailure(options, 'podman-refused', message)
 }
 
 const usualMtu = 1_500
@@ -65,46 +65,50 @@ const usualMtu = 1_500
 const lacksPlugin = /(unsupported|find) driver|not found in plugin directories/
 
 const installDriver = ({ pluginDir, socket }: PluginOptions): Promise<string> =>
-  installPlugin(resolve(pluginDir), unusualCniSocket(socket), driver)
+  installPlugin(resolve(pluginDir), nonDefaultCniSocket(socket), podmanDriver)
 
 /** Returns the podman network to create. It names no subnet, so it remains valid if the host's subnet changes. */
 function wantedNetwork(
-  { name, bridge, mtu = usualMtu }: Place,
+  { name, bridge, mtu = usualMtu }: NetworkParameters,
   { binDir }: NetworkOptions,
-): Network {
+): PodmanNetwork {
   const options = new Map([['bridge', bridge]])
   if (mtu !== usualMtu) options.set('mtu', `${mtu}`)
   if (binDir !== undefined) options.set('cni_path', resolve(binDir))
-  return { name, driver, options }
+  return { name, driver: podmanDriver, options }
 }
 
-async function make(wanted: Network, place: Place, options: NetworkOptions): Promise<number> {
+async function make(
+  wanted: PodmanNetwork,
+  place: NetworkParameters,
+  options: NetworkOptions,
+): Promise<number> {
   const { name } = place
   if ((await networkBackend()) === 'cni')
-    return fail(
+    return reportFailure(
       options,
       'podman-refused',
       'this podman uses CNI, not netavark: run starling cni install',
     )
   const existing = (await listNetworks()).find((each) => each.name === name)
   if (existing) checkNetwork('podman', place, compared(existing, wanted))
-  const { further } = await survey((existing ?? wanted).options.get('cni_path'))
+  const { further } = await findStandardPlugins((existing ?? wanted).options.get('cni_path'))
   if (!further.includes('portmap'))
     console.error('starling: there is no CNI plugin portmap: containers get no published ports')
   await installDriver(options)
-  if (existing) return printNetwork(options, place, createCommand(wanted), 'existed')
+  if (existing) return printNetwork(options, place, formatPodmanCommand(wanted), 'existed')
   try {
     await createNetwork(wanted)
   } catch (thrown) {
     if (!(thrown instanceof PodmanError) || !lacksPlugin.test(thrown.message)) throw thrown
     const message = `podman does not find the plugin in ${options.pluginDir}: use podman 5 or later, with that directory in netavark_plugin_dirs of containers.conf`
-    return fail(options, thrown.code, message)
+    return reportFailure(options, thrown.code, message)
   }
-  return printNetwork(options, place, createCommand(wanted), 'created')
+  return printNetwork(options, place, formatPodmanCommand(wanted), 'created')
 }
 
-const compared = (is: Network, wanted: Network): Property[] => [
-  ['driver', is.driver, driver],
+const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkProperty[] => [
+  ['driver', is.driver, podmanDriver],
   // A smaller MTU than possible also works.
   ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),
   ...[...wanted.options]
@@ -112,4 +116,4 @@ const compared = (is: Network, wanted: Network): Property[] => [
     .map(([key, value]) => [`option ${key}`, is.options.get(key), value] as const),
 ]
 
-const mtuIn = ({ options }: Network): number => Number(options.get('mtu') ?? usualMtu)
+const mtuIn = ({ options }: PodmanNetwork): number => Number(options.get('mtu') ?? usualMtu)

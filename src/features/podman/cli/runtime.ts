@@ -3,44 +3,49 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import {
-  type Connection,
+  type ContainerRuntime,
+  defaultNetworkName,
   type InstalledAgent,
   isInstalled,
-  type Remains,
-  type Runtime,
-  usualNetwork,
+  type RuntimeLeftovers,
+  type RuntimeSetup,
 } from '../../../cli/runtime.ts'
-import { ofAnother, owns } from '../../cni/cli/runtime.ts'
+import { ownsPlugins, uninstallAdvice } from '../../cni/cli/runtime.ts'
 import { comparePlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
-import { containersOn, driver, ownNetworks, removeNetwork } from '../networks.ts'
+import { containersOn, ownNetworks, podmanDriver, removeNetwork } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
-export const runtime: Runtime = {
+export const runtime: ContainerRuntime = {
   name: 'podman',
-  find: async () => isInstalled('podman') && { command: ['podman', 'network', usualNetwork] },
+  find: async () => isInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
   refresh,
-  findRemains,
+  findLeftovers: findRemains,
 }
 
-async function refresh(config: InstalledAgent['config']): Promise<Connection | false> {
-  const isOwn = owns({ config, isUsual: false }, await pluginSockets(podmanPluginDir, driver))
-  const isOld = isOwn && (await comparePlugin(join(podmanPluginDir, driver))) === 'other'
+async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup | false> {
+  const isOwn = ownsPlugins(
+    { config, isUsual: false },
+    await pluginSockets(podmanPluginDir, podmanDriver),
+  )
+  const isOld = isOwn && (await comparePlugin(join(podmanPluginDir, podmanDriver))) === 'other'
   return isOld && { command: ['podman', 'install'] }
 }
 
-async function findRemains(agent: InstalledAgent): Promise<Remains> {
-  const isOwn = owns(agent, await pluginSockets(podmanPluginDir, driver))
+async function findRemains(agent: InstalledAgent): Promise<RuntimeLeftovers> {
+  const isOwn = ownsPlugins(agent, await pluginSockets(podmanPluginDir, podmanDriver))
   const networks = isOwn ? await ownNetworks() : []
   return {
     users: (await Promise.all(networks.map(containersOn))).flat(),
     async remove(steps) {
       for (const name of networks)
-        await steps.take('podman', ['remove', `network ${name}`], () => removeNetwork(name))
-      const plugin = join(podmanPluginDir, driver)
+        await steps.perform('podman', ['remove', `network ${name}`], () => removeNetwork(name))
+      const plugin = join(podmanPluginDir, podmanDriver)
       if (!existsSync(plugin)) return
       if (isOwn)
-        await steps.take('podman', ['remove', plugin], () => removePlugin(podmanPluginDir, driver))
-      else steps.print('podman', `kept ${plugin}${ofAnother('podman')}`)
+        await steps.perform('podman', ['remove', plugin], () =>
+          removePlugin(podmanPluginDir, podmanDriver),
+        )
+      else steps.print('podman', `kept ${plugin}${uninstallAdvice('podman')}`)
     },
   }
 }

@@ -1,9 +1,9 @@
 /** Tells `starling doctor` which kernel modules network policy needs. */
 
-import type { Need, Setup } from '../../../cli/doctor/check.ts'
+import type { DoctorSettings, ModuleRequirement } from '../../../cli/doctor/check.ts'
 import { natModules } from '../../../cli/doctor/kernel-check.ts'
 
-const need: Need = {
+const need: ModuleRequirement = {
   modules: [
     ...(['br_netfilter', 'nf_conntrack_netlink', ...natModules] as const),
     ...(['nft_nat', 'nft_ct', 'nft_fib_inet', 'nft_meta_bridge'] as const),
@@ -11,5 +11,5 @@ const need: Need = {
   loss: 'no container starts that should be isolated',
 }
 
-export const needs = ({ written }: Setup): Need[] =>
+export const needs = ({ written }: DoctorSettings): ModuleRequirement[] =>
   (written.get('isolate') ?? 'off') === 'off' ? [] : [need]

@@ -1,10 +1,10 @@
 /** Defines `starling policy`, and what other commands show of it. */
 
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
-  shared(program.command('policy'), "List who may reach this host's containers.")
+  withAgentOptions(program.command('policy'), "List who may reach this host's containers.")
     .helpGroup('See:')
     .action(run(() => import('./list.ts'), 'policy'))
 }

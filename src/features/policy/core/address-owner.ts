@@ -2,11 +2,11 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { isGone } from '../../../core/liveness/observations.ts'
+import { isHostGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
-export function ownerOf({ cluster, liveness }: Base, address: Address): NodeId | undefined {
+export function routedNodeOf({ cluster, liveness }: Base, address: Address): NodeId | undefined {
   const subnet = cluster.subnetOf(address)
   const holder = subnet && cluster.holder(subnet)?.origin
-  return cluster.ownerOf(address, holder, (each) => isGone(liveness.of(each)))
+  return cluster.ownerOf(address, holder, (each) => isHostGone(liveness.of(each)))
 }

@@ -3,19 +3,25 @@
  * product, and rules common to several containers go in shared chains.
  */
 
-import { rangeText } from '../../../core/addresses/label-text.ts'
+import { formatPortRange } from '../../../core/addresses/label-text.ts'
 import { address, type Family } from '../../../core/ip/address.ts'
-import { ip } from '../../../core/kernel/tables/table.ts'
-import { type Block, type Interval, intervalsOf, isSingle, merged } from './blocks.ts'
+import { nftFamilyKeyword } from '../../../core/kernel/tables/table.ts'
+import {
+  type Interval,
+  type IpBlock,
+  intervalsOf,
+  isSingleAddress,
+  mergeIntervals,
+} from './blocks.ts'
 import type { NodeGateway } from './gateways.ts'
-import type { Peer, Port, Rule } from './isolation.ts'
+import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
 import { type SetContents, type SharedObjects, setContents } from './shared-objects.ts'
 
-export const client = (v: Family): string => `ct original ${ip[v]} saddr`
-export const server = (v: Family): string => `ct reply ${ip[v]} saddr`
+export const clientAddressExpr = (v: Family): string => `ct original ${nftFamilyKeyword[v]} saddr`
+export const serverAddressExpr = (v: Family): string => `ct reply ${nftFamilyKeyword[v]} saddr`
 const serverPort = 'ct reply proto-src'
 
-export interface Scope {
+export interface RuleScope {
   readonly v: Family
   /** The expression for the peer's address. */
   readonly peer: string
@@ -25,12 +31,15 @@ export interface Scope {
   readonly pool: string
 }
 
-export const gatewaySet = (v: Family): string => `gateways${v}`
-export const hostSet = (v: Family): string => `host${v}`
+export const gatewaySetName = (v: Family): string => `gateways${v}`
+export const hostSetName = (v: Family): string => `host${v}`
 
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
-export function admittingRules(containers: readonly (readonly Rule[])[], scope: Scope): string[][] {
-  const linesByRule = new Map<Rule, readonly string[]>()
+export function admittingRules(
+  containers: readonly (readonly AllowRule[])[],
+  scope: RuleScope,
+): string[][] {
+  const linesByRule = new Map<AllowRule, readonly string[]>()
   const usersByLine = new Map<string, number[]>()
   for (const [user, rules] of containers.entries()) {
     for (const rule of rules) {
@@ -54,7 +63,7 @@ export function admittingRules(containers: readonly (readonly Rule[])[], scope: 
   return chains
 }
 
-function linesOf({ peers, ports }: Rule, scope: Scope): string[] {
+function linesOf({ peers, ports }: AllowRule, scope: RuleScope): string[] {
   const accepting = peers
     .flatMap((peer) => peerMatches(peer, scope))
     .map((match) => `${match} accept`.trim())
@@ -64,25 +73,28 @@ function linesOf({ peers, ports }: Rule, scope: Scope): string[] {
   return portMatches(ports, scope).map((match) => `${match} ${then}`)
 }
 
-function peerMatches(peer: Peer, scope: Scope): string[] {
+function peerMatches(peer: PolicyPeer, scope: RuleScope): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
   // Match published ports only. DNAT from any other pool address belongs to a service, which grants no access.
-  const called = `ct status dnat ct original ${ip[scope.v]} daddr`
-  return [`${called} != ${scope.pool}`, `${called} @${hostSet(scope.v)}`]
+  const called = `ct status dnat ct original ${nftFamilyKeyword[scope.v]} daddr`
+  return [`${called} != ${scope.pool}`, `${called} @${hostSetName(scope.v)}`]
 }
 
-function blockMatches(blocks: readonly Block[], { v, peer, gateways, shared }: Scope): string[] {
+function blockMatches(
+  blocks: readonly IpBlock[],
+  { v, peer, gateways, shared }: RuleScope,
+): string[] {
   const networks = networksOf(blocks, v)
   const { contents } = networks
   const [first, second] = contents.elements
   if (!first) return []
   const inside = `${peer} ${second ? `@${shared.set('networks', contents)}` : first}`
-  const { admitted, isAnyWrong } = judgeGateways(networks, gateways)
+  const { admitted, isAnyWrong } = evaluateGateways(networks, gateways)
   if (!isAnyWrong) return [inside]
   const set = admitted.elements.length > 0 && shared.set('hosts', admitted)
-  return [`${inside} ${peer} != @${gatewaySet(v)}`, ...(set ? [`${peer} @${set}`] : [])]
+  return [`${inside} ${peer} != @${gatewaySetName(v)}`, ...(set ? [`${peer} @${set}`] : [])]
 }
 
 interface Networks {
@@ -91,10 +103,10 @@ interface Networks {
   /** The addresses that are listed as single-address blocks. */
   readonly singles: ReadonlySet<bigint>
   readonly contents: SetContents
-  judged?: Judged
+  evaluation?: GatewayEvaluation
 }
 
-interface Judged {
+interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: SetContents
   /**
@@ -109,14 +121,14 @@ interface Judged {
  */
 const knownNetworks = { 4: new WeakMap<object, Networks>(), 6: new WeakMap<object, Networks>() }
 
-function networksOf(blocks: readonly Block[], v: Family): Networks {
+function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
   const known = knownNetworks[v].get(blocks)
   if (known) return known
   const intervals = intervalsOf(blocks, v)
   const elements = intervals.map(({ first, last }) =>
     [...new Set([first, last])].map((value) => address(v, value).text).join('-'),
   )
-  const singles = blocks.filter((block) => block.prefix.family === v && isSingle(block))
+  const singles = blocks.filter((block) => block.prefix.family === v && isSingleAddress(block))
   const networks = {
     v,
     intervals,
@@ -127,8 +139,8 @@ function networksOf(blocks: readonly Block[], v: Family): Networks {
   return networks
 }
 
-function judgeGateways(networks: Networks, gateways: readonly NodeGateway[]): Judged {
-  if (networks.judged?.gateways === gateways) return networks.judged
+function evaluateGateways(networks: Networks, gateways: readonly NodeGateway[]): GatewayEvaluation {
+  if (networks.evaluation?.gateways === gateways) return networks.evaluation
   const { v, intervals, singles } = networks
   const admitted: string[] = []
   let isAnyWrong = false
@@ -139,8 +151,8 @@ function judgeGateways(networks: Networks, gateways: readonly NodeGateway[]): Ju
     isAnyWrong ||= isAdmitted !== isWithin(intervals, gateway.value)
   }
   const contents = setContents(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
-  networks.judged = { gateways, admitted: contents, isAnyWrong }
-  return networks.judged
+  networks.evaluation = { gateways, admitted: contents, isAnyWrong }
+  return networks.evaluation
 }
 
 function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolean {
@@ -159,10 +171,10 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
  * Returns the port matches. Uses named sets, because nft prints an anonymous port set in a form that it cannot parse
  * again.
  */
-function portMatches(ports: readonly Port[], { v, shared }: Scope): string[] {
+function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleScope): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')
   const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {
-    const texts = merged(all).map(rangeText)
+    const texts = mergeIntervals(all).map(formatPortRange)
     const set =
       texts.length > 1 &&
       shared.set('ports', setContents('type inet_service; flags interval', texts))
@@ -172,7 +184,7 @@ function portMatches(ports: readonly Port[], { v, shared }: Scope): string[] {
     .filter((port) => port.kind === 'named')
     .map(
       ({ protocol, group }) =>
-        `meta l4proto ${protocol} ${server(v)} . ${serverPort} @${group.name}_${v}`,
+        `meta l4proto ${protocol} ${serverAddressExpr(v)} . ${serverPort} @${group.name}_${v}`,
     )
   return [...numbered, ...named]
 }

@@ -4,9 +4,9 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
-import { holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
+import { containsAddress, outermostPrefixes, type Prefix } from '../../../core/ip/prefix.ts'
 
-export interface Block {
+export interface IpBlock {
   readonly prefix: Prefix
   /** Ranges that are excluded from this block only. Another block may still include them. */
   readonly except: readonly Prefix[]
@@ -22,34 +22,37 @@ export interface Interval<T> {
  * Whether any block admits `peer`. If `peer` is a gateway, `node` is its host's address, which is matched in its place.
  * A block of exactly the gateway address matches too.
  */
-export const blocksAdmit = (blocks: readonly Block[], peer: Address, node = peer): boolean =>
+export const blocksAdmit = (blocks: readonly IpBlock[], peer: Address, node = peer): boolean =>
   blocks.some(
     (block) =>
-      (holds(block.prefix, node) && !block.except.some((each) => holds(each, node))) ||
-      (isSingle(block) && holds(block.prefix, peer)),
+      (containsAddress(block.prefix, node) &&
+        !block.except.some((each) => containsAddress(each, node))) ||
+      (isSingleAddress(block) && containsAddress(block.prefix, peer)),
   )
 
-export const isSingle = ({ prefix, except }: Block): boolean =>
+export const isSingleAddress = ({ prefix, except }: IpBlock): boolean =>
   prefix.first === prefix.last && except.length === 0
 
 /** Returns the addresses of the blocks in ascending order, without overlaps. */
-export function intervalsOf(blocks: readonly Block[], family: Family): Interval<bigint>[] {
+export function intervalsOf(blocks: readonly IpBlock[], family: Family): Interval<bigint>[] {
   const parts: Interval<bigint>[] = []
   for (const { prefix, except } of blocks) {
     if (prefix.family !== family) continue
     let { first } = prefix
-    for (const hole of outermost(except)) {
+    for (const hole of outermostPrefixes(except)) {
       if (hole.family !== family || hole.last < first || hole.first > prefix.last) continue
       if (first < hole.first) parts.push({ first, last: hole.first - 1n })
       first = hole.last + 1n
     }
     if (first <= prefix.last) parts.push({ first, last: prefix.last })
   }
-  return merged(parts)
+  return mergeIntervals(parts)
 }
 
 /** Merges overlapping intervals, which the kernel would reject. */
-export function merged<T extends bigint | number>(all: readonly Interval<T>[]): Interval<T>[] {
+export function mergeIntervals<T extends bigint | number>(
+  all: readonly Interval<T>[],
+): Interval<T>[] {
   const result: Interval<T>[] = []
   for (const next of all.toSorted(
     (a, b) => Number(a.first > b.first) - Number(a.first < b.first),
@@ -62,7 +65,7 @@ export function merged<T extends bigint | number>(all: readonly Interval<T>[]): 
   return result
 }
 
-export function blockText({ prefix, except }: Block): string {
+export function formatBlock({ prefix, except }: IpBlock): string {
   const holes = except.map(({ text }) => text).join(' ')
   return `${prefix.text}${holes && ` except ${holes}`}`
 }

@@ -6,29 +6,35 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { contains, outermost } from '../../../core/ip/prefix.ts'
-import { inBlocks } from '../../../core/kernel/tables/parts.ts'
+import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
+import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
 import {
   families,
-  ip,
-  isNameable,
+  isNameUsableInRules,
+  nftFamilyKeyword,
   prefixSets,
   type TableChain,
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { admittingRules, client, gatewaySet, hostSet, server } from './admitting-rules.ts'
-import { framesOf, leasedSets, portRulesOf } from './frame-rules.ts'
-import type { NodeGateway } from './gateways.ts'
-import type { Group } from './groups.ts'
 import {
-  type Container,
-  checked,
-  type Layout,
-  linkControl,
-  neighbourDiscovery,
-  sidesOf,
-  textsIn,
+  admittingRules,
+  clientAddressExpr,
+  gatewaySetName,
+  hostSetName,
+  serverAddressExpr,
+} from './admitting-rules.ts'
+import { buildFrameRules, leasedSets, portRulesOf } from './frame-rules.ts'
+import type { NodeGateway } from './gateways.ts'
+import type { AddressGroup } from './groups.ts'
+import {
+  linkControlMatch,
+  neighbourDiscoveryMatch,
+  otherAddressMappings,
+  type PolicyContainer,
+  type PolicyLayout,
+  sourceCheckedMark,
+  stringsOfFamily,
 } from './layout.ts'
 import { SharedObjects } from './shared-objects.ts'
 
@@ -36,24 +42,25 @@ export const directions = ['ingress', 'egress'] as const
 export type DirectionName = (typeof directions)[number]
 
 const ends = {
-  ingress: { own: server, peer: client, header: 'daddr' },
-  egress: { own: client, peer: server, header: 'saddr' },
+  ingress: { own: serverAddressExpr, peer: clientAddressExpr, header: 'daddr' },
+  egress: { own: clientAddressExpr, peer: serverAddressExpr, header: 'saddr' },
 } as const
 
 /** The name of the set of isolated addresses. Each element counts the packets dropped for its address. */
-export const isolatedSet = (direction: DirectionName, v: Family): string =>
+export const isolatedSetName = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
-export function contentsOf(given: Layout): TableContents {
+export function buildPolicyTable(given: PolicyLayout): TableContents {
   // The common chains mention only containers that have addresses on other networks, have routes, or are held back.
   const unusual = given.containers.filter(
-    ({ side, routes, isHeld }) => side.addresses.length > 0 || routes?.length || isHeld,
+    ({ otherNetworks, routes, isHeld }) =>
+      otherNetworks.addresses.length > 0 || routes?.length || isHeld,
   )
-  const sides = sidesOf({ ...given, containers: unusual })
+  const otherAddresses = otherAddressMappings({ ...given, containers: unusual })
   const layout = {
     ...given,
     containers: unusual,
-    gateways: sides.length > 0 ? [...given.gateways, ...sides] : given.gateways,
+    gateways: otherAddresses.length > 0 ? [...given.gateways, ...otherAddresses] : given.gateways,
   }
   const served = servedIn(layout)
   const isIsolated = (direction: DirectionName) =>
@@ -63,11 +70,15 @@ export function contentsOf(given: Layout): TableContents {
   const gateways = layout.gateways.map(({ gateway }) => gateway)
   const addressSets = served.flatMap((v) => [
     {
-      name: gatewaySet(v),
+      name: gatewaySetName(v),
       type: `type ipv${v}_addr`,
-      elements: [...new Set(textsIn(v, gateways))],
+      elements: [...new Set(stringsOfFamily(v, gateways))],
     },
-    { name: hostSet(v), type: `type ipv${v}_addr`, elements: textsIn(v, layout.hostAddresses) },
+    {
+      name: hostSetName(v),
+      type: `type ipv${v}_addr`,
+      elements: stringsOfFamily(v, layout.hostAddresses),
+    },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
   // Do not partition Pods: they share large policies, and are all reclassified on each change anyway.
@@ -75,29 +86,29 @@ export function contentsOf(given: Layout): TableContents {
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)
       : [containerParts(given.containers, common)]
-  const groups = layout.groups.map((group) => groupPart(group, served, sides))
+  const groups = layout.groups.map((group) => groupPart(group, served, otherAddresses))
   return {
     sets: [...addressSets, ...containerParts([], common).packets.sets, ...translation.sets],
     chains: [...sourceCheck(layout), ...filters, ...translation.chains],
     parts: [...groups, ...blocks.map(({ packets }) => packets)],
-    frames: { ...framesOf(layout), parts: blocks.map(({ frames }) => frames) },
+    frames: { ...buildFrameRules(layout), parts: blocks.map(({ frames }) => frames) },
     marker: /goto from_bridge$/m,
     bridge: layout.bridge,
   }
 }
 
-const servedIn = ({ pools }: Layout): Family[] =>
+const servedIn = ({ pools }: PolicyLayout): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
 /** Partitions the containers by port, because containers that share a port also share set elements. */
-const blocksOfContainers = inBlocks(
-  ({ port, addresses }: Container) => port?.name ?? addresses[0]?.text ?? '',
+const blocksOfContainers = memoizeInBlocks(
+  ({ port, addresses }: PolicyContainer) => port?.name ?? addresses[0]?.text ?? '',
   containerParts,
 )
 
 function containerParts(
-  containers: readonly Container[],
-  common: Layout,
+  containers: readonly PolicyContainer[],
+  common: PolicyLayout,
   block?: number,
 ): Record<'packets' | 'frames', TableObjects> {
   const layout = { ...common, containers }
@@ -117,15 +128,17 @@ function containerParts(
 const groupParts = new WeakMap<object, TableObjects>()
 
 function groupPart(
-  group: Group,
+  group: AddressGroup,
   served: readonly Family[],
-  sides: readonly NodeGateway[],
+  otherAddresses: readonly NodeGateway[],
 ): TableObjects {
-  const known = sides.length === 0 && groupParts.get(group.version)
+  const known = otherAddresses.length === 0 && groupParts.get(group.version)
   if (known) return known
-  const members = sides.flatMap(({ gateway, node }) => (group.has(node.text) ? gateway : []))
+  const members = otherAddresses.flatMap(({ gateway, node }) =>
+    group.has(node.text) ? gateway : [],
+  )
   const sets = served.map((v) => {
-    const more = textsIn(v, members)
+    const more = stringsOfFamily(v, members)
     return {
       name: `${group.name}_${v}`,
       type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
@@ -133,20 +146,20 @@ function groupPart(
     }
   })
   const part = { sets, chains: [] }
-  if (sides.length === 0) groupParts.set(group.version, part)
+  if (otherAddresses.length === 0) groupParts.set(group.version, part)
   return part
 }
 
-function sourceCheck(layout: Layout): TableChain[] {
+function sourceCheck(layout: PolicyLayout): TableChain[] {
   const { bridge, uplink, pools } = layout
-  const sides = sidesOf(layout).map(({ gateway }) => gateway)
-  const notUplink = uplink !== '' && isNameable(uplink) ? ` iifname != "${uplink}"` : ''
+  const otherAddresses = otherAddressMappings(layout).map(({ gateway }) => gateway)
+  const notUplink = uplink !== '' && isNameUsableInRules(uplink) ? ` iifname != "${uplink}"` : ''
   return [
     {
       name: 'from_bridge',
       rules: [
-        `meta mark & ${checked} != 0 meta mark set meta mark & ${~checked >>> 0} accept`,
-        `${linkControl} accept`,
+        `meta mark & ${sourceCheckedMark} != 0 meta mark set meta mark & ${~sourceCheckedMark >>> 0} accept`,
+        `${linkControlMatch} accept`,
         // The host receives its own multicast as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
         'drop',
@@ -162,11 +175,11 @@ function sourceCheck(layout: Layout): TableChain[] {
         // the other network.
         ...pools.map(
           ({ family, text }) =>
-            `meta iifkind "bridge"${notUplink} ${ip[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
+            `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
         ),
         ...pools.flatMap(({ family, text }) => {
-          const from = textsIn(family, sides).join(', ')
-          const ends = `${ip[family]} saddr { ${from} } ${ip[family]} daddr ${text}`
+          const from = stringsOfFamily(family, otherAddresses).join(', ')
+          const ends = `${nftFamilyKeyword[family]} saddr { ${from} } ${nftFamilyKeyword[family]} daddr ${text}`
           return from === '' ? [] : `${ends} fib saddr . iif oif missing drop`
         }),
       ],
@@ -175,7 +188,7 @@ function sourceCheck(layout: Layout): TableChain[] {
 }
 
 function isolationOf(
-  layout: Layout,
+  layout: PolicyLayout,
   direction: DirectionName,
   shared: SharedObjects,
 ): TableObjects {
@@ -184,7 +197,7 @@ function isolationOf(
   const isolated = layout.containers.filter((container) => container[direction].rules)
   const isolatedIn = (v: Family) =>
     isolated.flatMap((container) =>
-      textsIn(v, container.addresses).map((text) => ({ container, text })),
+      stringsOfFamily(v, container.addresses).map((text) => ({ container, text })),
     )
   const chainOf = (address: string) => `${direction}_${address.replaceAll(/[.:]/g, '_')}`
   const sets = served.flatMap((v) => [
@@ -194,7 +207,7 @@ function isolationOf(
       elements: isolatedIn(v).map(({ text }) => `${text} : jump ${chainOf(text)}`),
     },
     {
-      name: isolatedSet(direction, v),
+      name: isolatedSetName(direction, v),
       type: `type ipv${v}_addr; counter`,
       elements: isolatedIn(v).map(({ text }) => text),
     },
@@ -202,12 +215,12 @@ function isolationOf(
   const chains = served.flatMap((v) => {
     const own = isolatedIn(v)
     const gateways = direction === 'ingress' ? layout.gateways : []
-    const [pool = ''] = textsIn(v, layout.pools)
+    const [pool = ''] = stringsOfFamily(v, layout.pools)
     const scope = { v, peer: peer(v), gateways, shared, pool }
-    const sides = Map.groupBy(sidesOf(layout), ({ node }) => node.text)
+    const otherAddresses = Map.groupBy(otherAddressMappings(layout), ({ node }) => node.text)
     const selvesOf = (text: string) => [
       text,
-      ...(sides.get(text) ?? []).map(({ gateway }) => gateway.text),
+      ...(otherAddresses.get(text) ?? []).map(({ gateway }) => gateway.text),
     ]
     const admitting = admittingRules(
       own.map(({ container }) => container[direction].rules ?? []),
@@ -227,14 +240,16 @@ function isolationOf(
   return { sets, chains }
 }
 
-function filter(layout: Layout, direction: DirectionName): TableChain[] {
+function filter(layout: PolicyLayout, direction: DirectionName): TableChain[] {
   const { own, header } = ends[direction]
   const served = servedIn(layout)
   const untracked = {
     name: `${direction}_untracked`,
     rules: [
-      `${neighbourDiscovery} accept`,
-      ...served.map((v) => `${ip[v]} ${header} @${isolatedSet(direction, v)} drop`),
+      `${neighbourDiscoveryMatch} accept`,
+      ...served.map(
+        (v) => `${nftFamilyKeyword[v]} ${header} @${isolatedSetName(direction, v)} drop`,
+      ),
     ],
   }
   const rules = [
@@ -242,7 +257,7 @@ function filter(layout: Layout, direction: DirectionName): TableChain[] {
     ...served.map((v) => `${own(v)} vmap @${direction}${v}`),
     ...(direction === 'ingress' ? unleasedDrops(layout) : []),
     'ct state related accept',
-    ...served.map((v) => `${own(v)} @${isolatedSet(direction, v)} drop`),
+    ...served.map((v) => `${own(v)} @${isolatedSetName(direction, v)} drop`),
     `ct state invalid,untracked goto ${untracked.name}`,
   ]
   const base = 'type filter hook forward priority filter'
@@ -253,12 +268,12 @@ function filter(layout: Layout, direction: DirectionName): TableChain[] {
  * Drops packets to addresses without a lease. They would wait for ARP, and then reach whichever container gets the
  * address next. Ranges that a container routes are exempt, because that container is their next hop.
  */
-function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
+function unleasedDrops({ bridge, subnets, containers }: PolicyLayout): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
   return subnets.map((subnet) => {
-    const to = `${ip[subnet.family]} daddr`
+    const to = `${nftFamilyKeyword[subnet.family]} daddr`
     const parts = routed.filter((each) => each.length > subnet.length && contains(subnet, each))
-    const spared = [`@leased${subnet.family}`, ...outermost(parts).map(({ text }) => text)]
+    const spared = [`@leased${subnet.family}`, ...outermostPrefixes(parts).map(({ text }) => text)]
     const unless = spared.map((each) => `${to} != ${each}`).join(' ')
     return `oifname "${bridge}" meta pkttype host ${to} ${subnet.text} ${unless} drop`
   })
@@ -268,13 +283,13 @@ function unleasedDrops({ bridge, subnets, containers }: Layout): string[] {
  * Drops traffic between held-back containers and other hosts. For Pods this covers all addresses, since a host port
  * could lead to another node's Pods. For projects the pool is enough, since published ports are open to everyone.
  */
-function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
+function heldDrops({ mode, bridge, pools, containers }: PolicyLayout): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
   return pools.flatMap(({ family, text: pool }) => {
-    const texts = textsIn(family, held)
+    const texts = stringsOfFamily(family, held)
     const drop = (own: string, link: string, peer: string): string => {
-      const inPool = mode === 'projects' ? ` ${ip[family]} ${peer} ${pool}` : ''
-      return `${ip[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
+      const inPool = mode === 'projects' ? ` ${nftFamilyKeyword[family]} ${peer} ${pool}` : ''
+      return `${nftFamilyKeyword[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
     }
     return texts.length > 0
       ? [drop('saddr', 'oifname', 'daddr'), drop('daddr', 'iifname', 'saddr')]
@@ -286,11 +301,13 @@ function heldDrops({ mode, bridge, pools, containers }: Layout): string[] {
  * Rewrites the source of packets that a container sends through another network to its starling address. Otherwise they
  * would reach other hosts with this host's address, which is not admitted there.
  */
-function sideTranslation({ containers, remote }: Layout): TableObjects {
+function sideTranslation({ containers, remote }: PolicyLayout): TableObjects {
   const sets = families.map((v) => {
-    const pairs = containers.flatMap(({ side, addresses }) => {
+    const pairs = containers.flatMap(({ otherNetworks, addresses }) => {
       const own = addresses.find(({ family }) => family === v)
-      return own ? textsIn(v, side.addresses).map((text) => [text, own.text] as const) : []
+      return own
+        ? stringsOfFamily(v, otherNetworks.addresses).map((text) => [text, own.text] as const)
+        : []
     })
     const elements = [...new Map(pairs)].map((pair) => pair.join(' : '))
     return { name: `sides${v}`, type: `type ipv${v}_addr : ipv${v}_addr`, elements }
@@ -299,7 +316,8 @@ function sideTranslation({ containers, remote }: Layout): TableObjects {
     name: 'postrouting',
     base: 'type nat hook postrouting priority 95',
     rules: families.map(
-      (v) => `${ip[v]} daddr @remote${v} snat ${ip[v]} to ${ip[v]} saddr map @sides${v}`,
+      (v) =>
+        `${nftFamilyKeyword[v]} daddr @remote${v} snat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} saddr map @sides${v}`,
     ),
   }
   return { sets: [...sets, ...prefixSets({ remote })], chains: remote.length > 0 ? [chain] : [] }

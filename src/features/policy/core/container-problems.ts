@@ -4,8 +4,8 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { Placement } from './placement.ts'
-import type { SeenPort } from './ports.ts'
+import type { ContainerPlacement } from './placement.ts'
+import type { ObservedPort } from './ports.ts'
 
 /** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
 const describedMs = 10_000
@@ -17,13 +17,13 @@ const leasedMs = 15_000
 
 export class ContainerProblems {
   readonly #context: Context
-  readonly #placement: Placement
+  readonly #placement: ContainerPlacement
   readonly #recheck: Timer
   /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: Context, placement: Placement, recheck: Timer) {
+  constructor(context: Context, placement: ContainerPlacement, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck
@@ -72,7 +72,7 @@ export class ContainerProblems {
     })
   }
 
-  #unleased(ports: readonly SeenPort[]): string[] {
+  #unleased(ports: readonly ObservedPort[]): string[] {
     const isGranted = (text: string) => this.#placement.containerAt(text) !== undefined
     const names = ports.flatMap(({ name, isVeth, addresses = [] }) =>
       isVeth

@@ -6,21 +6,22 @@
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { extensionOf } from '../../../core/records/record.ts'
-import type { Block } from './blocks.ts'
+import { legacyListOf } from '../../../core/records/record.ts'
+import type { IpBlock } from './blocks.ts'
 import { membersField } from './fields.ts'
-import type { Rule } from './isolation.ts'
-import { isExact, linesIn } from './member-text.ts'
+import type { AllowRule } from './isolation.ts'
+import { hasExactSpellings, parseLegacyMembers } from './member-text.ts'
 
-export class EarlierHosts {
+export class LegacyHosts {
   readonly #records = new Map<NodeId, NodeRecord>()
   /** The cached rules. Undefined if no container has needed them since the last change. */
-  #rules: readonly Rule[] | undefined
+  #rules: readonly AllowRule[] | undefined
 
   /** Returns true if rules that are in use have changed. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = extensionOf(record, membersField)
-    if (record && members !== undefined && !isExact(members)) this.#records.set(node, record)
+    const members = legacyListOf(record, membersField)
+    if (record && members !== undefined && !hasExactSpellings(members))
+      this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
     const wasUsed = this.#rules !== undefined
     this.#rules = undefined
@@ -28,7 +29,7 @@ export class EarlierHosts {
   }
 
   /** The rules that admit the project-less containers on those hosts. */
-  get rules(): readonly Rule[] {
+  get rules(): readonly AllowRule[] {
     if (this.#rules) return this.#rules
     const blocks = [...this.#records.values()].flatMap(blocksOf)
     const by = 'hosts of an earlier version, which cannot name its project'
@@ -38,9 +39,11 @@ export class EarlierHosts {
   }
 }
 
-function blocksOf(record: NodeRecord): Block[] {
-  const members = extensionOf(record, membersField) ?? ''
-  const inProjects = linesIn(members, (word) => word.startsWith('@')).flatMap(([, all]) => all)
+function blocksOf(record: NodeRecord): IpBlock[] {
+  const members = legacyListOf(record, membersField) ?? ''
+  const inProjects = parseLegacyMembers(members, (word) => word.startsWith('@')).flatMap(
+    ([, all]) => all,
+  )
   return record.claims.map(({ prefix }) => ({
     prefix,
     except: inProjects.filter(({ family }) => family === prefix.family).map(hostPrefix),

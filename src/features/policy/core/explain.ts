@@ -1,13 +1,13 @@
 /** Explains whether one of this host's containers lets a connection pass, and what decides that. */
 
-import { type Address, isAmong } from '../../../core/ip/address.ts'
-import { type Step, step } from '../../../core/paths/explain/step.ts'
-import { listed } from '../../../core/text/listed.ts'
+import { type Address, includesAddress } from '../../../core/ip/address.ts'
+import { type TraceStep, traceStep } from '../../../core/paths/explain/step.ts'
+import { formatShortList } from '../../../core/text/listed.ts'
 import type { DirectionName } from './connection-rules.ts'
-import { type Connection, portsText, rulesFor } from './isolation.ts'
+import { formatPorts, type PolicyConnection, rulesAllowing } from './isolation.ts'
 import type { PolicyView } from './policy.ts'
 
-interface Question extends Connection {
+interface Question extends PolicyConnection {
   readonly direction: DirectionName
   readonly own: Address
   /** The peer is an address of this host. */
@@ -15,16 +15,16 @@ interface Question extends Connection {
 }
 
 /** Returns undefined if no container of this host has the address. */
-export function explainPolicy(view: PolicyView, question: Question): Step | undefined {
+export function explainPolicy(view: PolicyView, question: Question): TraceStep | undefined {
   const { direction, own, peer, port, isHost } = question
-  const container = view.containers.find(({ addresses }) => isAmong(addresses, own))
+  const container = view.containers.find(({ addresses }) => includesAddress(addresses, own))
   if (!container) return undefined
   const { name, addresses } = container
   const { rules, reason } = container[direction]
-  const passes = (why: string) => step('policy', 'ok', why)
+  const passes = (why: string) => traceStep('policy', 'ok', why)
   if (view.isStaged) return passes(`${name} is open until all hosts can isolate their projects`)
   if (!view.written)
-    return step(
+    return traceStep(
       'policy',
       'unknown',
       `the rules for ${name} are not written`,
@@ -32,7 +32,7 @@ export function explainPolicy(view: PolicyView, question: Question): Step | unde
     )
   if (!container.port) {
     const message = `${name} is cut off, because the agent knows no port of the bridge for it`
-    return step(
+    return traceStep(
       'policy',
       'wrong',
       message,
@@ -40,26 +40,28 @@ export function explainPolicy(view: PolicyView, question: Question): Step | unde
     )
   }
   if (container.isHeld)
-    return step(
+    return traceStep(
       'policy',
       'unknown',
       `${name} has a reused address, and waits until other hosts know that`,
       'try again in a few seconds',
     )
   if (!rules) return passes(`${name} is open for ${direction}: ${reason}`)
-  if (isHost || isAmong(addresses, peer))
+  if (isHost || includesAddress(addresses, peer))
     return passes(`${name} never shuts out itself or its own host`)
   const verb = direction === 'ingress' ? 'admit' : 'call'
   const target = port ? `${peer.text} on port ${port.number}/${port.protocol}` : peer.text
   const gateways = direction === 'ingress' ? view.gateways : []
   const node = gateways.find(({ gateway }) => gateway.text === peer.text)?.node
-  const allowing = rulesFor(rules, { ...question, node })
+  const allowing = rulesAllowing(rules, { ...question, node })
   if (allowing.length === 0) {
     const message = `nothing lets ${name} ${verb} ${target}; it is isolated because ${reason}`
-    return step('policy', 'wrong', message, 'starling policy on that host lists what passes')
+    return traceStep('policy', 'wrong', message, 'starling policy on that host lists what passes')
   }
   const isLimited = !port && allowing.every(({ ports }) => ports !== 'all')
-  const ports = isLimited ? ` on ${listed(allowing.map((rule) => portsText(rule.ports)))} only` : ''
-  const by = listed([...new Set(allowing.map((rule) => rule.by))])
+  const ports = isLimited
+    ? ` on ${formatShortList(allowing.map((rule) => formatPorts(rule.ports)))} only`
+    : ''
+  const by = formatShortList([...new Set(allowing.map((rule) => rule.by))])
   return passes(`${by} lets ${name} ${verb} ${target}${ports}`)
 }

@@ -1,6 +1,6 @@
 /** Declares the member list. Every process loads this file, so the code that builds the list is in member-list.ts. */
 
-import type { Extension } from '../../../core/records/record.ts'
+import type { LegacyListField } from '../../../core/records/record.ts'
 
 /** A node has this list if it isolates projects. */
-export const membersField: Extension = { name: 'members', bytesMax: 20_480 }
+export const membersField: LegacyListField = { name: 'members', bytesMax: 20_480 }

@@ -6,30 +6,35 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { contains, hostPrefix, outermost, type Prefix } from '../../../core/ip/prefix.ts'
+import { contains, hostPrefix, outermostPrefixes, type Prefix } from '../../../core/ip/prefix.ts'
 import {
   families,
-  ip,
+  nftFamilyKeyword,
   prefixSets,
   type TableChain,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { checked, type Layout, linkControl, textsIn } from './layout.ts'
+import {
+  linkControlMatch,
+  type PolicyLayout,
+  sourceCheckedMark,
+  stringsOfFamily,
+} from './layout.ts'
 
-const pass = `meta mark set meta mark | ${checked} accept`
+const pass = `meta mark set meta mark | ${sourceCheckedMark} accept`
 
 /**
  * Matches a new container by its MAC address until the agent has found its port, because Docker starts a container as
  * soon as the port exists.
  */
 const isExpected = (end: 'saddr' | 'daddr'): string[] =>
-  families.map((v) => `ether ${end} . ${ip[v]} ${end} @expected${v}`)
+  families.map((v) => `ether ${end} . ${nftFamilyKeyword[v]} ${end} @expected${v}`)
 
 /**
  * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
  * networks. Per-container objects come from `portRulesOf`.
  */
-export function framesOf(layout: Layout): TableObjects {
+export function buildFrameRules(layout: PolicyLayout): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
   const { sets } = portRulesOf({ ...layout, containers: [] }, '')
@@ -40,7 +45,8 @@ export function framesOf(layout: Layout): TableObjects {
       ...families.flatMap((v) => sideSets(layout, v)),
       // The destinations for which a container's address on another network is treated as its starling address.
       ...prefixSets({
-        remote: reserved.length > 0 ? outermost([...remote, ...reserved, ...subnets]) : remote,
+        remote:
+          reserved.length > 0 ? outermostPrefixes([...remote, ...reserved, ...subnets]) : remote,
       }),
     ],
     chains: [...sending(layout), ...delivering(layout)],
@@ -48,7 +54,7 @@ export function framesOf(layout: Layout): TableObjects {
 }
 
 /** Returns the table objects for a subset of the containers. `suffix` makes the subset's chain name unique. */
-export function portRulesOf(layout: Layout, suffix: string): TableObjects {
+export function portRulesOf(layout: PolicyLayout, suffix: string): TableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
       port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
@@ -71,11 +77,11 @@ export function portRulesOf(layout: Layout, suffix: string): TableObjects {
   }
 }
 
-export const leasedSets = ({ containers }: Layout): TableObjects['sets'] =>
+export const leasedSets = ({ containers }: PolicyLayout): TableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,
-    elements: containers.flatMap(({ addresses }) => textsIn(v, addresses)),
+    elements: containers.flatMap(({ addresses }) => stringsOfFamily(v, addresses)),
   }))
 
 const set = (name: string, type: string, elements: readonly string[]) => ({
@@ -84,24 +90,29 @@ const set = (name: string, type: string, elements: readonly string[]) => ({
   elements: [...new Set(elements)],
 })
 
-function sideSets({ containers }: Layout, v: Family): TableObjects['sets'] {
-  const sides = containers.flatMap(({ port, side }) =>
-    port ? textsIn(v, side.addresses).map((address) => ({ address, ports: side.ports })) : [],
+function sideSets({ containers }: PolicyLayout, v: Family): TableObjects['sets'] {
+  const otherAddresses = containers.flatMap(({ port, otherNetworks }) =>
+    port
+      ? stringsOfFamily(v, otherNetworks.addresses).map((address) => ({
+          address,
+          ports: otherNetworks.ports,
+        }))
+      : [],
   )
-  const sources = sides.flatMap(({ address, ports }) =>
+  const sources = otherAddresses.flatMap(({ address, ports }) =>
     ports.map((port) => `"${port}" . ${address}`),
   )
   return [
     set(
       `sides${v}`,
       `ipv${v}_addr`,
-      sides.map(({ address }) => address),
+      otherAddresses.map(({ address }) => address),
     ),
     set(`side_sources${v}`, `ifname . ipv${v}_addr`, sources),
   ]
 }
 
-function portSets({ containers, trusted }: Layout): TableObjects['sets'] {
+function portSets({ containers, trusted }: PolicyLayout): TableObjects['sets'] {
   const pinned = containers.flatMap(({ port, addresses, ingress, egress }) =>
     port ? { addresses, ingress, egress, port: `"${port.name}"`, mac: port.mac } : [],
   )
@@ -112,7 +123,7 @@ function portSets({ containers, trusted }: Layout): TableObjects['sets'] {
   const others = trusted.map((name) => `"${name}"`)
   const ofFamily = (v: Family) => {
     const own = pinned.flatMap(({ port, mac, addresses }) =>
-      textsIn(v, addresses).map((address) => ({ port, mac, address })),
+      stringsOfFamily(v, addresses).map((address) => ({ port, mac, address })),
     )
     const type = `ipv${v}_addr`
     return [
@@ -151,7 +162,7 @@ function portSets({ containers, trusted }: Layout): TableObjects['sets'] {
   ]
 }
 
-function sending(layout: Layout): TableChain[] {
+function sending(layout: PolicyLayout): TableChain[] {
   const routes = routesOf(layout)
   return [
     {
@@ -164,11 +175,11 @@ function sending(layout: Layout): TableChain[] {
         'iifname . ether saddr != @senders drop',
         'iifname . ether saddr . arp saddr ip @sources4 accept',
         'arp saddr ip 0.0.0.0 accept',
-        `ip6 saddr { ::, fe80::/10 } ${linkControl} accept`,
+        `ip6 saddr { ::, fe80::/10 } ${linkControlMatch} accept`,
         ...routes.flatMap((route) => {
           const { port, prefix } = route
           return [
-            `iifname "${port}" ${within(route, `${ip[prefix.family]} saddr`)} ${pass}`,
+            `iifname "${port}" ${within(route, `${nftFamilyKeyword[prefix.family]} saddr`)} ${pass}`,
             ...(prefix.family === 4
               ? [`iifname "${port}" ${within(route, 'arp saddr ip')} accept`]
               : []),
@@ -190,19 +201,19 @@ function sending(layout: Layout): TableChain[] {
         ...isExpected('saddr').map((match) => `${match} ${pass}`),
         ...families.map(
           (v) =>
-            `${ip[v]} saddr @sides${v} ${ip[v]} daddr @remote${v} iifname . ${ip[v]} saddr != @side_sources${v} drop`,
+            `${nftFamilyKeyword[v]} saddr @sides${v} ${nftFamilyKeyword[v]} daddr @remote${v} iifname . ${nftFamilyKeyword[v]} saddr != @side_sources${v} drop`,
         ),
       ],
     },
   ]
 }
 
-function delivering(layout: Layout): TableChain[] {
-  const toOwner = families.map((v) => `oifname . ${ip[v]} daddr @targets${v} accept`)
+function delivering(layout: PolicyLayout): TableChain[] {
+  const toOwner = families.map((v) => `oifname . ${nftFamilyKeyword[v]} daddr @targets${v} accept`)
   const toExpected = isExpected('daddr')
-  const unjudged = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
+  const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
   return [
-    { name: 'unjudged', rules: [...unjudged, ...toExpected.map((match) => `${match} drop`)] },
+    { name: 'unjudged', rules: [...dropIsolated, ...toExpected.map((match) => `${match} drop`)] },
     {
       name: 'new_source',
       rules: [
@@ -225,13 +236,13 @@ function delivering(layout: Layout): TableChain[] {
       name: 'other_target',
       rules: [
         'ether type arp accept',
-        `${linkControl} accept`,
+        `${linkControlMatch} accept`,
         ...routesOf(layout).map(
           (route) =>
-            `oifname "${route.port}" ${within(route, `${ip[route.prefix.family]} daddr`)} accept`,
+            `oifname "${route.port}" ${within(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
         ),
         // Drop multicast for isolated containers here, because the connection rules cannot tell which ports it goes to.
-        ...unjudged,
+        ...dropIsolated,
         'ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 accept',
         'drop',
       ],
@@ -242,7 +253,7 @@ function delivering(layout: Layout): TableChain[] {
       rules: [
         // A frame that still has the mark bypassed the `inet` table, which clears it. That happens to VLAN-tagged
         // frames, and to all frames without br_netfilter.
-        `meta mark & ${checked} != 0 jump unjudged`,
+        `meta mark & ${sourceCheckedMark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,
         'oifname @pinned goto other_target',
@@ -257,8 +268,8 @@ function delivering(layout: Layout): TableChain[] {
         'oifname @pinned goto other_target',
         'oifname @trusted accept',
         ...toExpected.map((match) => `${match} accept`),
-        `${linkControl} accept`,
-        ...families.map((v) => `${ip[v]} daddr @leased${v} drop`),
+        `${linkControlMatch} accept`,
+        ...families.map((v) => `${nftFamilyKeyword[v]} daddr @leased${v} drop`),
       ],
     },
   ]
@@ -271,7 +282,7 @@ interface Route {
   readonly pools: readonly Prefix[]
 }
 
-const routesOf = ({ containers, pools }: Layout): Route[] =>
+const routesOf = ({ containers, pools }: PolicyLayout): Route[] =>
   containers.flatMap(({ port, routes = [] }) =>
     port
       ? routes.map((prefix) => ({

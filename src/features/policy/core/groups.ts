@@ -2,21 +2,21 @@
 
 import type { Family } from '../../../core/ip/address.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
-import { freeName } from './object-names.ts'
+import { allocateName } from './object-names.ts'
 
-export class Groups {
+export class AddressGroups {
   /** Increases when a group gains or loses an element. */
   revision = 0
-  #byText = new Map<string, Group>()
-  #used = new Map<string, Group>()
+  #byText = new Map<string, AddressGroup>()
+  #used = new Map<string, AddressGroup>()
   readonly #names = new Set<string>()
-  readonly #holds = new WeakMap<Group, number>()
+  readonly #holds = new WeakMap<AddressGroup, number>()
 
   /**
    * Returns the group identified by `text`, creating it if needed. With `hasPorts`, its elements are address and port
    * pairs.
    */
-  use(text: string, { hasPorts = false } = {}): Group {
+  use(text: string, { hasPorts = false } = {}): AddressGroup {
     const group = this.#used.get(text) ?? this.#byText.get(text) ?? this.#create(text, { hasPorts })
     this.#used.set(text, group)
     return group
@@ -26,14 +26,14 @@ export class Groups {
    * Like `use`, but reference-counted: the group remains until each call is matched by a `release`. Must not be mixed
    * with `settle`.
    */
-  hold(text: string): Group {
+  hold(text: string): AddressGroup {
     const group = this.#byText.get(text) ?? this.#create(text, { hasPorts: false })
     this.#byText.set(text, group)
     this.#holds.set(group, (this.#holds.get(group) ?? 0) + 1)
     return group
   }
 
-  release(group: Group): void {
+  release(group: AddressGroup): void {
     const holds = (this.#holds.get(group) ?? 0) - 1
     this.#holds.set(group, holds)
     if (holds > 0) return
@@ -42,7 +42,7 @@ export class Groups {
   }
 
   /** Keeps only the groups that were used since the last call. Returns the new ones, which are still empty. */
-  settle(): Group[] {
+  settle(): AddressGroup[] {
     const added = [...this.#used.values()].filter(({ text }) => !this.#byText.has(text))
     for (const { text, name } of this.all()) if (!this.#used.has(text)) this.#names.delete(name)
     this.#byText = this.#used
@@ -55,20 +55,23 @@ export class Groups {
     return [...this.all()].reduce((sum, { size }) => sum + size, 0)
   }
 
-  find(text: string): Group | undefined {
+  find(text: string): AddressGroup | undefined {
     return this.#byText.get(text)
   }
 
-  all(): Iterable<Group> {
+  all(): Iterable<AddressGroup> {
     return this.#byText.values()
   }
 
-  #create(text: string, { hasPorts }: Pick<Group, 'hasPorts'>): Group {
-    return new Group({ text, hasPorts, name: freeName('group', fnv1a(text), this.#names) }, this)
+  #create(text: string, { hasPorts }: Pick<AddressGroup, 'hasPorts'>): AddressGroup {
+    return new AddressGroup(
+      { text, hasPorts, name: allocateName('group', fnv1a(text), this.#names) },
+      this,
+    )
   }
 }
 
-export class Group {
+export class AddressGroup {
   readonly text: string
   /** A description of the group for users. */
   title: string
@@ -77,11 +80,11 @@ export class Group {
   readonly hasPorts: boolean
   /** A token that is replaced on each change, for use as a cache key. */
   version: object = {}
-  readonly #groups: Groups
+  readonly #groups: AddressGroups
   readonly #sets = { 4: new Set<string>(), 6: new Set<string>() }
   readonly #lists: Record<Family, readonly string[] | undefined> = { 4: [], 6: [] }
 
-  constructor(facts: Pick<Group, 'text' | 'name' | 'hasPorts'>, groups: Groups) {
+  constructor(facts: Pick<AddressGroup, 'text' | 'name' | 'hasPorts'>, groups: AddressGroups) {
     this.text = facts.text
     this.title = facts.text
     this.name = facts.name

@@ -3,16 +3,20 @@
  * compile to it.
  */
 
-import { type PortRange, type Protocol, portText } from '../../../core/addresses/label-text.ts'
+import {
+  formatPortWithProtocol,
+  type PortRange,
+  type Protocol,
+} from '../../../core/addresses/label-text.ts'
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { counted } from '../../../core/text/listed.ts'
-import { type Block, blocksAdmit, blockText } from './blocks.ts'
-import type { Group } from './groups.ts'
+import { formatCountedNoun } from '../../../core/text/listed.ts'
+import { blocksAdmit, formatBlock, type IpBlock } from './blocks.ts'
+import type { AddressGroup } from './groups.ts'
 
 /** The leases of one container. */
-export type Attached = ContainerLeases
+export type AttachedLeases = ContainerLeases
 
 export interface Isolation {
   readonly name: string
@@ -21,8 +25,8 @@ export interface Isolation {
    * described the container.
    */
   readonly identity: string | undefined
-  readonly ingress: Direction
-  readonly egress: Direction
+  readonly ingress: DirectionPolicy
+  readonly egress: DirectionPolicy
   /** Prefixes that the container may send from and receive for, besides its addresses. */
   readonly routes?: readonly Prefix[]
   /** The first error in the container's labels. */
@@ -31,38 +35,38 @@ export interface Isolation {
   readonly ignored?: readonly string[]
 }
 
-export interface Direction {
+export interface DirectionPolicy {
   /** The allow rules, or undefined if the container is not isolated in this direction. */
-  readonly rules: readonly Rule[] | undefined
+  readonly rules: readonly AllowRule[] | undefined
   readonly reason: string
 }
 
 /** A connection passes if it has one of the peers and one of the ports. */
-export interface Rule {
-  readonly peers: readonly Peer[]
-  readonly ports: readonly Port[] | 'all'
+export interface AllowRule {
+  readonly peers: readonly PolicyPeer[]
+  readonly ports: readonly PolicyPort[] | 'all'
   /** The label, project or policy that the rule comes from. */
   readonly by: string
 }
 
-export type Peer =
+export type PolicyPeer =
   | { readonly kind: 'anyone' }
   /** Any client that connects through a port published on the container's host. */
   | { readonly kind: 'published' }
-  | { readonly kind: 'group'; readonly group: Group }
-  | { readonly kind: 'blocks'; readonly blocks: readonly Block[] }
+  | { readonly kind: 'group'; readonly group: AddressGroup }
+  | { readonly kind: 'blocks'; readonly blocks: readonly IpBlock[] }
 
 export type { PortRange, Protocol }
 
-export type Port =
+export type PolicyPort =
   | PortRange
   /**
    * A named port, whose number depends on the server. The group has an address and port for each server that defines
    * the name.
    */
-  | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: Group }
+  | { readonly kind: 'named'; readonly protocol: Protocol; readonly group: AddressGroup }
 
-export interface Connection {
+export interface PolicyConnection {
   /** The other end of the connection, as seen from the container. */
   readonly peer: Address
   /** If `peer` is another host's gateway, that host's own address. */
@@ -72,13 +76,16 @@ export interface Connection {
   readonly port?: { readonly protocol: Protocol; readonly number: number }
 }
 
-export const open = (reason: string): Direction => ({ rules: undefined, reason })
+export const openDirection = (reason: string): DirectionPolicy => ({ rules: undefined, reason })
 
 export const namedPortElement = (server: string, port: number | string): string =>
   `${server} . ${port}`
 
 /** Returns the rules that let a connection between two addresses pass. */
-export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[] =>
+export const rulesAllowing = (
+  rules: readonly AllowRule[],
+  connection: PolicyConnection,
+): AllowRule[] =>
   rules.filter(
     ({ peers, ports }) =>
       peers.some((peer) => isPeer(peer, connection)) &&
@@ -86,20 +93,25 @@ export const rulesFor = (rules: readonly Rule[], connection: Connection): Rule[]
   )
 
 /** Returns the ports on which a connection would be allowed. Named ports are omitted. */
-export function admittedPorts({ rules }: Direction, connection: Connection): PortRange[] | 'all' {
-  const ports = rules ? rulesFor(rules, connection).map((rule) => rule.ports) : ['all' as const]
+export function admittedPorts(
+  { rules }: DirectionPolicy,
+  connection: PolicyConnection,
+): PortRange[] | 'all' {
+  const ports = rules
+    ? rulesAllowing(rules, connection).map((rule) => rule.ports)
+    : ['all' as const]
   if (ports.includes('all')) return 'all'
   return ports.flat().filter((port) => port !== 'all' && port.kind === 'range')
 }
 
-function isPeer(allowed: Peer, { peer, node }: Connection): boolean {
+function isPeer(allowed: PolicyPeer, { peer, node }: PolicyConnection): boolean {
   if (allowed.kind === 'group') return allowed.group.has(peer.text)
   return allowed.kind === 'blocks'
     ? blocksAdmit(allowed.blocks, peer, node)
     : allowed.kind === 'anyone'
 }
 
-function isPort(allowed: Port, { server, port }: Connection): boolean {
+function isPort(allowed: PolicyPort, { server, port }: PolicyConnection): boolean {
   if (port && port.protocol !== allowed.protocol) return false
   if (allowed.kind === 'range')
     return !port || (allowed.first <= port.number && port.number <= allowed.last)
@@ -109,18 +121,18 @@ function isPort(allowed: Port, { server, port }: Connection): boolean {
     : allowed.group.elements(server.family).some((each) => each.startsWith(element))
 }
 
-export function peerTexts(peer: Peer): string[] {
+export function describePeer(peer: PolicyPeer): string[] {
   if (peer.kind === 'group') return [peer.group.title]
-  if (peer.kind === 'blocks') return shown(peer.blocks, blockText, 'network')
+  if (peer.kind === 'blocks') return shown(peer.blocks, formatBlock, 'network')
   return [peer.kind === 'anyone' ? 'anyone' : 'clients of published ports']
 }
 
 /** Formats a rule's ports. Returns an empty string if all ports and protocols are allowed. */
-export const portsText = (ports: Rule['ports']): string =>
+export const formatPorts = (ports: AllowRule['ports']): string =>
   ports === 'all' ? '' : shown(ports, anyPortText, 'port').join(', ')
 
-const anyPortText = (port: Port): string =>
-  port.kind === 'named' ? port.group.text : portText(port)
+const anyPortText = (port: PolicyPort): string =>
+  port.kind === 'named' ? port.group.text : formatPortWithProtocol(port)
 
 /**
  * The most items shown per list. A list is repeated for each Pod that uses it, and all must fit in one API response.
@@ -129,5 +141,5 @@ const shownMax = 32
 
 const shown = <T>(all: readonly T[], textOf: (each: T) => string, noun: string): string[] => [
   ...all.slice(0, shownMax).map(textOf),
-  ...(all.length > shownMax ? [counted(all.length - shownMax, `more ${noun}`)] : []),
+  ...(all.length > shownMax ? [formatCountedNoun(all.length - shownMax, `more ${noun}`)] : []),
 ]

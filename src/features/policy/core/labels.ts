@@ -1,32 +1,32 @@
 /** Parses a container's `starling.allow` and `starling.routes` labels. */
 
 import {
-  entriesIn,
   isPort,
   type PortRange,
   parsePort,
+  splitLabelValue,
   splitPort,
 } from '../../../core/addresses/label-text.ts'
-import { domain } from '../../../core/addresses/naming.ts'
+import { clusterDomain } from '../../../core/addresses/naming.ts'
 import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { hostPrefix, type Prefix, parseInterface } from '../../../core/ip/prefix.ts'
+import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import { labelKeys } from '../../offers.ts'
-import { isWritable } from './member-words.ts'
+import { isValidLabelName } from './member-words.ts'
 
-export interface Labels {
+export interface PolicyLabels {
   /** Undefined without the label `starling.allow`. */
-  readonly allowed: readonly Allowed[] | undefined
+  readonly allowed: readonly AllowedCaller[] | undefined
   readonly routes: readonly Prefix[]
 }
 
-export interface Allowed {
+export interface AllowedCaller {
   /** A name, `*` for anyone, or a prefix. */
   readonly caller: string | Prefix
   readonly ports: readonly PortRange[] | 'all'
 }
 
-export interface Mistake {
+export interface LabelError {
   /** The error, worded to follow "its label" in a message. */
   readonly mistake: string
 }
@@ -34,15 +34,15 @@ export interface Mistake {
 /** The most entries per label. Each entry becomes a rule, and rules are evaluated sequentially. */
 const entriesMax = 256
 
-export function parseLabels(labels: readonly Label[]): Labels | Mistake {
-  let allowed: Allowed[] | undefined
+export function parseLabels(labels: readonly Label[]): PolicyLabels | LabelError {
+  let allowed: AllowedCaller[] | undefined
   const routes: Prefix[] = []
   for (const [key, value] of labels) {
     if (labelKeys.services.includes(key)) continue
     if (key === 'starling.allow') allowed ??= []
     else if (key !== 'starling.routes')
       return { mistake: `${key.slice(0, 80)} is unknown: write starling.allow or starling.routes` }
-    const entries = entriesIn(value)
+    const entries = splitLabelValue(value)
     if (entries.length > entriesMax)
       return { mistake: `${key} has more than ${entriesMax} entries: name projects or prefixes` }
     for (const entry of entries) {
@@ -55,7 +55,7 @@ export function parseLabels(labels: readonly Label[]): Labels | Mistake {
 }
 
 /** Parses an entry and adds it to `allowed`. Returns an error message if it is invalid. */
-function addAllowed(allowed: Allowed[], entry: string): string | undefined {
+function addAllowed(allowed: AllowedCaller[], entry: string): string | undefined {
   const last = allowed.at(-1)
   // `web:80,443` gives web two ports.
   if (isPort(entry)) {
@@ -81,23 +81,25 @@ function addRoute(routes: Prefix[], entry: string): string | undefined {
   return undefined
 }
 
-function parseCaller(text: string): string | Prefix | Mistake {
+function parseCaller(text: string): string | Prefix | LabelError {
   if (/[:/]|^[\d.]+$/.test(text)) return parseBlock(text)
   const name = withoutDomain(text)
-  return name === '*' || isWritable(name)
+  return name === '*' || isValidLabelName(name)
     ? name
     : { mistake: 'write a container, SERVICE.PROJECT, a project, a prefix or *, and then any port' }
 }
 
 export function withoutDomain(text: string): string {
   const name = text.replace(/\.$/, '')
-  return name.toLowerCase().endsWith(`.${domain}`) ? name.slice(0, -domain.length - 1) : name
+  return name.toLowerCase().endsWith(`.${clusterDomain}`)
+    ? name.slice(0, -clusterDomain.length - 1)
+    : name
 }
 
-function parseBlock(text: string): Prefix | Mistake {
+function parseBlock(text: string): Prefix | LabelError {
   const address = parseAddress(text)
   if (address) return hostPrefix(address)
-  const parsed = parseInterface(text)
+  const parsed = parseInterfaceAddress(text)
   if (!parsed) return { mistake: 'write an address or a prefix, such as 10.0.1.0/24' }
   if (parsed.address.value === parsed.prefix.first) return parsed.prefix
   return { mistake: `write ${parsed.prefix.text} for the network, or ${parsed.address.text} alone` }

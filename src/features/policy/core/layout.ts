@@ -4,18 +4,18 @@ import type { BridgePort } from '../../../core/addresses/lease.ts'
 import { type Address, type Family, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeGateway } from './gateways.ts'
-import type { Group } from './groups.ts'
-import type { Attached, Isolation } from './isolation.ts'
+import type { AddressGroup } from './groups.ts'
+import type { AttachedLeases, Isolation } from './isolation.ts'
 
-export interface Layout {
+export interface PolicyLayout {
   readonly mode: 'projects' | 'policies'
   readonly bridge: string
   readonly uplink: string
   readonly pools: readonly Prefix[]
   /** The subnets that this host claims. */
   readonly subnets: readonly Prefix[]
-  readonly containers: readonly Container[]
-  readonly groups: readonly Group[]
+  readonly containers: readonly PolicyContainer[]
+  readonly groups: readonly AddressGroup[]
   /** The other hosts' gateways. Empty unless a container admits peers by IP block. */
   readonly gateways: readonly NodeGateway[]
   /** Ports of the bridge that lead to no container. */
@@ -31,7 +31,7 @@ export interface Layout {
   readonly hostAddresses: readonly Address[]
 }
 
-export interface Container extends Isolation {
+export interface PolicyContainer extends Isolation {
   readonly addresses: readonly Address[]
   /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
@@ -46,7 +46,10 @@ export interface Container extends Isolation {
    */
   readonly isHeld: boolean
   /** The container's addresses and ports on the host's other bridges. */
-  readonly side: { readonly addresses: readonly Address[]; readonly ports: readonly string[] }
+  readonly otherNetworks: {
+    readonly addresses: readonly Address[]
+    readonly ports: readonly string[]
+  }
 }
 
 /**
@@ -54,50 +57,53 @@ export interface Container extends Isolation {
  * translated address through its default route, so its source may be the other address, which policy must treat as its
  * own.
  */
-export const sidesOf = ({ containers, reserved }: Layout): NodeGateway[] =>
-  (reserved.length > 0 ? containers : []).flatMap(({ side, addresses }) =>
-    side.addresses.flatMap((gateway) => {
+export const otherAddressMappings = ({ containers, reserved }: PolicyLayout): NodeGateway[] =>
+  (reserved.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
+    otherNetworks.addresses.flatMap((gateway) => {
       const node = addresses.find(({ family }) => family === gateway.family)
       return node ? { gateway, node } : []
     }),
   )
 
-export interface LocalContainer extends Container {
-  readonly leases: Attached
+export interface LocalContainer extends PolicyContainer {
+  readonly leases: AttachedLeases
 }
 
 /** Combines a container's leases, isolation and port. `siblings` are its ports on other bridges. */
 export function localContainer(
-  leases: Attached,
+  leases: AttachedLeases,
   isolation: Isolation,
-  found: Pick<Container, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
+  found: Pick<PolicyContainer, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
   // Omit the other addresses of a held-back container, because packets from them would be translated to its held
   // address.
-  const sideTexts = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
+  const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {
     ...isolation,
     leases,
     addresses: leases.map(({ address }) => address),
     port,
-    side: { addresses: sideTexts.flatMap((text) => parseAddress(text) ?? []), ports: siblings },
+    otherNetworks: {
+      addresses: otherAddressStrings.flatMap((text) => parseAddress(text) ?? []),
+      ports: siblings,
+    },
     isHeld,
     ...(isExpected && { expectedMac: mac }),
   }
 }
 
 /** The packet mark bit with which the bridge table tells the `inet` table that it has verified the source. */
-export const checked = 0x1000
+export const sourceCheckedMark = 0x1000
 
-export const neighbourDiscovery = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
+export const neighbourDiscoveryMatch = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 
 /** Matches neighbour discovery and MLD, which may also come from link-local addresses. */
-export const linkControl =
+export const linkControlMatch =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 
 /** Returns the texts of the addresses or prefixes of one family. */
-export const textsIn = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
+export const stringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
   all.filter(({ family }) => family === v).map(({ text }) => text)

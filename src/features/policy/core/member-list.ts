@@ -9,9 +9,9 @@
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { isName } from '../../../core/addresses/naming.ts'
+import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { nameWords, projectWord, spellingOf } from './member-words.ts'
+import { labelSpellingOf, nameTokens, projectToken } from './member-words.ts'
 
 /** The first word on a line whose agent publishes only DNS spellings. */
 export const inexactMark = '~'
@@ -30,16 +30,17 @@ export interface Member {
 /** Formats the lines for one container, given its leases. */
 export const memberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
-  return [...Map.groupBy(named, (lease) => wordsOf(lease).join(' '))].map(
+  return [...Map.groupBy(named, (lease) => memberTokensOf(lease).join(' '))].map(
     ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
   )
 })
 
-export function memberOn(line: string): Member {
+export function parseMemberLine(line: string): Member {
   const [addresses = '', ...all] = line.split(' ')
   const plain = all.filter((word) => !word.startsWith('=') && word !== inexactMark)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
-  const isReplaced = (word: string) => exact.some((each) => isProject(each) === isProject(word))
+  const isReplaced = (word: string) =>
+    exact.some((each) => isProjectToken(each) === isProjectToken(word))
   return {
     addresses: addresses.split(','),
     isExact: all[0] !== inexactMark,
@@ -48,7 +49,7 @@ export function memberOn(line: string): Member {
   }
 }
 
-export const isProject = (word: string): boolean => word.startsWith('@')
+export const isProjectToken = (word: string): boolean => word.startsWith('@')
 
 /**
  * The index key of a project. Inexact lines use separate keys, because a DNS spelling does not identify the exact
@@ -58,17 +59,17 @@ export const projectKey = (word: string, { isExact }: Pick<Member, 'isExact'>): 
   isExact ? word : `${inexactMark}${word}`
 
 /** The case-insensitive index key by which a label finds a name or a project. */
-export const nameKey = (word: string): string => spellingOf(word).toLowerCase()
+export const nameKey = (word: string): string => labelSpellingOf(word).toLowerCase()
 
 /** Returns all keys of the members on a page. */
-export function keysIn(page: string): string[] {
+export function memberKeysIn(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
     const isExact = words[0] !== inexactMark
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isProject(word)) keys.push(projectKey(word, { isExact }))
+      if (isProjectToken(word)) keys.push(projectKey(word, { isExact }))
       keys.push(nameKey(word))
     }
   }
@@ -76,25 +77,25 @@ export function keysIn(page: string): string[] {
 }
 
 /** The container's project word in DNS spelling, as agents without exact spellings know it. */
-export const dnsProjectWord = ({ naming }: Lease): string | undefined =>
+export const dnsProjectToken = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
-export const wordsOf = memoized((lease: Lease): readonly string[] => [
+export const memberTokensOf = memoized((lease: Lease): readonly string[] => [
   ...projectWords(lease),
   ...namesOf(lease),
 ])
 
 function projectWords(lease: Lease): string[] {
-  const exact = projectWord(lease.workload ?? {})
-  const plain = dnsProjectWord(lease)
+  const exact = projectToken(lease.workload ?? {})
+  const plain = dnsProjectToken(lease)
   return [...(exact && exact !== plain ? [`=${exact}`] : []), ...(plain ? [plain] : [])]
 }
 
 /** Returns a lease's name words. A lease without a workload was allocated manually, and has only DNS names. */
 function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
-  const exact = workload?.name ? nameWords(workload) : plain
-  if (exact.every(isName) && plain.every((name) => exact.includes(name))) return exact
+  const exact = workload?.name ? nameTokens(workload) : plain
+  if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
   // Emit a bare `=` if there are no exact names, so that the plain names are still overridden.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

@@ -14,7 +14,7 @@
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ListKind } from '../../../core/lists/list-kind.ts'
-import { fittingLines } from '../../../core/lists/pages.ts'
+import { linesWithinLimit } from '../../../core/lists/pages.ts'
 import { membersField } from './fields.ts'
 import { inexactMark } from './member-list.ts'
 
@@ -25,18 +25,22 @@ const wordLengthMax = 2_048
 
 type TextLine = readonly [word: string, addresses: readonly Address[]]
 
-export const membersKind = (subnetOf: (address: Address) => Prefix | undefined): ListKind => ({
+export const memberListKind = (subnetOf: (address: Address) => Prefix | undefined): ListKind => ({
   ...membersField,
   toText(lines) {
     const all = textLines(lines, subnetOf)
-    const fitting = fittingLines(all, membersField.bytesMax)
+    const fitting = linesWithinLimit(all, membersField.bytesMax)
     return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
   },
   fromText(text) {
     const wordsByAddress = new Map<string, string[]>()
-    for (const [word, addresses] of linesIn(text, ({ length }) => length <= wordLengthMax)) {
+    for (const [word, addresses] of parseLegacyMembers(
+      text,
+      ({ length }) => length <= wordLengthMax,
+    )) {
       for (const each of addresses) {
-        const words = wordsByAddress.get(each.text) ?? (isExact(text) ? [] : [inexactMark])
+        const words =
+          wordsByAddress.get(each.text) ?? (hasExactSpellings(text) ? [] : [inexactMark])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }
@@ -46,10 +50,10 @@ export const membersKind = (subnetOf: (address: Address) => Prefix | undefined):
 })
 
 /** False for a list with only DNS spellings, which several projects may share. */
-export const isExact = (text: string): boolean => !text.startsWith('projects')
+export const hasExactSpellings = (text: string): boolean => !text.startsWith('projects')
 
 /** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
-export function linesIn(text: string, isWanted: (word: string) => boolean): TextLine[] {
+export function parseLegacyMembers(text: string, isWanted: (word: string) => boolean): TextLine[] {
   const [first = '', ...rest] = text.split('\n')
   const bases = first
     .split(' ', basesMax + 1)

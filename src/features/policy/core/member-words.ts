@@ -1,9 +1,9 @@
 /** Encodes a container's exact project and names as words for the member list. */
 
-import { nameLengthMax, namesMax } from '../../../core/addresses/naming.ts'
+import { dnsNamesMax, nameLengthMax } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { fnv1a } from '../../../core/text/fnv1a.ts'
-import { printable } from '../../../core/text/printable.ts'
+import { toPrintable } from '../../../core/text/printable.ts'
 
 /** Matches a character that is not allowed in a name in a label. */
 const foreign = /[^\p{L}\p{N}\p{M}_.-]/gu
@@ -12,7 +12,7 @@ const foreignRun = new RegExp(`(?:-*${foreign.source})+-*`, 'u')
 /**
  * Encodes a project as a unique word, such as `@shop`, `@shop/prod` or `@my%20;job`. Undefined if there is no project.
  */
-export function projectWord({ project, namespace }: Workload): string | undefined {
+export function projectToken({ project, namespace }: Workload): string | undefined {
   if (project === undefined) return undefined
   const word = [project, ...(namespace ? [namespace] : [])].map(escaped).join('/')
   if (word.length <= nameLengthMax) return `@${word}`
@@ -20,12 +20,12 @@ export function projectWord({ project, namespace }: Workload): string | undefine
 }
 
 /** Returns the names by which a label admits the container, apart from that of its project. */
-export function nameWords(workload: Workload): string[] {
+export function nameTokens(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
   // Detect a Nomad job: its name is the project, plus a slash and a suffix for each launch. Compose names never contain
   // a slash.
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
-  const inside = [...(service ? [service] : []), ...aliases.slice(0, namesMax)]
+  const inside = [...(service ? [service] : []), ...aliases.slice(0, dnsNamesMax)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
   // Replace the slash with a hyphen, as DNS does, so that the launch needs no separate exact words.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
@@ -35,21 +35,21 @@ export function nameWords(workload: Workload): string[] {
 }
 
 /** Returns the name by which a label refers to a word. Different words may have the same spelling. */
-export const spellingOf = (word: string): string =>
+export const labelSpellingOf = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
 
 /** Whether a word needs no decoding. Nearly all qualify, and decoding them would dominate the time to read a list. */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /** True if a name in a label matches a word exactly, including case. */
-export const isExactly = (word: string, name: string): boolean =>
+export const matchesExactly = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats a project word for display. */
-export const projectText = (word: string): string =>
-  printable(partsOf(word).join(' in the namespace '))
+export const formatProject = (word: string): string =>
+  toPrintable(partsOf(word).join(' in the namespace '))
 
-export const isWritable = (name: string): boolean =>
+export const isValidLabelName = (name: string): boolean =>
   name.length <= nameLengthMax && name.search(foreign) < 0 && !name.split('.').includes('')
 
 const escaped = (text: string): string =>

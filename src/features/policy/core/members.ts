@@ -8,42 +8,48 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { holds, type Prefix } from '../../../core/ip/prefix.ts'
+import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
-import { type Place, WordIndex } from '../../../core/lists/word-index.ts'
+import { type PageId, WordIndex } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { ownerOf } from './address-owner.ts'
-import { type Group, Groups } from './groups.ts'
-import { isProject, keysIn, memberOn, nameKey, projectKey } from './member-list.ts'
-import { isExactly, projectText, spellingOf } from './member-words.ts'
+import { routedNodeOf } from './address-owner.ts'
+import { type AddressGroup, AddressGroups } from './groups.ts'
+import {
+  isProjectToken,
+  memberKeysIn,
+  nameKey,
+  parseMemberLine,
+  projectKey,
+} from './member-list.ts'
+import { formatProject, labelSpellingOf, matchesExactly } from './member-words.ts'
 
 /** Tracks whether the name in a label has exact matches. */
 interface Spelling {
   /** The pages that have a container with exactly this name. */
-  readonly places: Set<Place>
+  readonly places: Set<PageId>
   /** True if an exact match exists, in which case the group excludes other spellings. */
   isBinding: boolean
 }
 
 /** A container's use of a group. */
 export interface GroupUse {
-  readonly group: Group
+  readonly group: AddressGroup
   /** The keys of the words that belong to the group. */
   readonly keys: readonly string[]
 }
 
-export class Members {
-  readonly groups = new Groups()
-  readonly index = new WordIndex(keysIn)
+export class MemberGroups {
+  readonly groups = new AddressGroups()
+  readonly index = new WordIndex(memberKeysIn)
   readonly #base: Base
   /** The addresses that each page has put into each group. */
-  readonly #added = new Map<Place, ReadonlyMap<Group, ReadonlySet<string>>>()
+  readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
   /** The subnets that each node held when its pages were read. */
   readonly #held = new Map<NodeId, readonly Prefix[]>()
-  readonly #stale = new Set<Place>()
+  readonly #stale = new Set<PageId>()
   /** For each index key, the groups that use it and their reference counts. */
-  readonly #wanted = new Map<string, Map<Group, number>>()
-  readonly #spellings = new WeakMap<Group, Spelling>()
+  readonly #wanted = new Map<string, Map<AddressGroup, number>>()
+  readonly #spellings = new WeakMap<AddressGroup, Spelling>()
   #isTouched = false
   #hadKeepers = false
 
@@ -57,7 +63,7 @@ export class Members {
    */
   useProject(word: string, dnsWord: string | undefined): GroupUse {
     const group = this.groups.hold(`project ${word.slice(1)}`)
-    group.title = `project ${projectText(word)}`
+    group.title = `project ${formatProject(word)}`
     return this.#use(group, dnsWord ? [word, projectKey(dnsWord, { isExact: false })] : [word])
   }
 
@@ -80,7 +86,7 @@ export class Members {
   }
 
   /** Returns the pages that have changed. */
-  update(node: NodeId, list: PagedList): Place[] {
+  update(node: NodeId, list: PagedList): PageId[] {
     const places = this.index.update(node, list)
     for (const place of places) this.#stale.add(place)
     if (list.size === 0) this.#held.delete(node)
@@ -111,10 +117,11 @@ export class Members {
   find(name: string): { name: string; addresses: string[] }[] {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
-    const fits = (word: string) => !isProject(word) && `${nameKey(word)}.`.startsWith(`${lower}.`)
+    const fits = (word: string) =>
+      !isProjectToken(word) && `${nameKey(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
-      for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(memberOn)) {
-        for (const spelling of member.words.filter(fits).map(spellingOf)) {
+      for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(parseMemberLine)) {
+        for (const spelling of member.words.filter(fits).map(labelSpellingOf)) {
           const texts = this.#routedTo(node, member.addresses)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
@@ -128,13 +135,13 @@ export class Members {
     return [exact, alike].find(({ length }) => length > 0) ?? all
   }
 
-  #use(group: Group, keys: readonly string[]): GroupUse {
+  #use(group: AddressGroup, keys: readonly string[]): GroupUse {
     for (const key of keys) this.#count(key, group, 1)
     return { group, keys }
   }
 
-  #count(key: string, group: Group, by: 1 | -1): void {
-    const groups = this.#wanted.get(key) ?? new Map<Group, number>()
+  #count(key: string, group: AddressGroup, by: 1 | -1): void {
+    const groups = this.#wanted.get(key) ?? new Map<AddressGroup, number>()
     const uses = (groups.get(group) ?? 0) + by
     if (uses === 0 || !groups.has(group)) this.#markStale(key)
     if (uses > 0) groups.set(group, uses)
@@ -148,11 +155,11 @@ export class Members {
   }
 
   /** Rereads the stale pages, and returns the groups that they affect. */
-  #readStale(): Set<Group> {
-    const concerned = new Set<Group>()
-    const additions: [Group, ReadonlySet<string>][] = []
+  #readStale(): Set<AddressGroup> {
+    const concerned = new Set<AddressGroup>()
+    const additions: [AddressGroup, ReadonlySet<string>][] = []
     for (const place of this.#stale) {
-      const before = this.#added.get(place) ?? new Map<Group, ReadonlySet<string>>()
+      const before = this.#added.get(place) ?? new Map<AddressGroup, ReadonlySet<string>>()
       for (const group of before.keys()) this.#spellings.get(group)?.places.delete(place)
       const after = this.#read(place)
       for (const [group, texts] of before)
@@ -180,19 +187,21 @@ export class Members {
     this.#isTouched = false
   }
 
-  #read(place: Place): Map<Group, Set<string>> {
-    const added = new Map<Group, Set<string>>()
+  #read(place: PageId): Map<AddressGroup, Set<string>> {
+    const added = new Map<AddressGroup, Set<string>>()
     const page = this.index.at(place)
     if (!page || this.#wanted.size === 0) return added
-    for (const member of linesOf(page.text).map(memberOn)) {
+    for (const member of linesOf(page.text).map(parseMemberLine)) {
       for (const word of member.words) {
-        const projects = isProject(word) ? this.#wanted.get(projectKey(word, member)) : undefined
+        const projects = isProjectToken(word)
+          ? this.#wanted.get(projectKey(word, member))
+          : undefined
         const names = this.#wanted.get(nameKey(word))
         const texts = projects || names ? this.#routedTo(page.node, member.addresses) : []
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#spellings.get(group) : undefined
-          if (isExactly(word, group.text)) spelling?.places.add(place)
+          if (matchesExactly(word, group.text)) spelling?.places.add(place)
           else if (spelling?.isBinding) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)
@@ -211,8 +220,8 @@ export class Members {
       const address = parseAddressFast(text)
       if (!address) return []
       const isOwn = this.#base.cluster.keepers.isEmpty
-        ? held.some((subnet) => holds(subnet, address))
-        : ownerOf(this.#base, address) === node
+        ? held.some((subnet) => containsAddress(subnet, address))
+        : routedNodeOf(this.#base, address) === node
       return isOwn ? address.text : []
     })
   }

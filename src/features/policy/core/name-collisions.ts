@@ -4,11 +4,11 @@
  */
 
 import { type LineChange, linesOf } from '../../../core/lists/pages.ts'
-import type { Place, WordIndex } from '../../../core/lists/word-index.ts'
-import { isProject, memberOn } from './member-list.ts'
-import { projectText } from './member-words.ts'
+import type { PageId, WordIndex } from '../../../core/lists/word-index.ts'
+import { isProjectToken, parseMemberLine } from './member-list.ts'
+import { formatProject } from './member-words.ts'
 
-export interface Collision {
+export interface NameCollision {
   readonly name: string
   readonly projects: readonly string[]
 }
@@ -18,17 +18,17 @@ type Holding = readonly [word: string, project: string]
 
 export class NameCollisions {
   readonly #index: WordIndex
-  readonly #stale = new Set<Place>()
+  readonly #stale = new Set<PageId>()
   /** For each DNS name, the local projects that use it and their container counts. */
   readonly #own = new Map<string, Map<string, number>>()
   /** For each page, the other projects on it that use one of our DNS names. */
-  readonly #rivals = new Map<Place, readonly Holding[]>()
+  readonly #rivals = new Map<PageId, readonly Holding[]>()
 
   constructor(index: WordIndex) {
     this.#index = index
   }
 
-  pagesChanged(places: readonly Place[]): void {
+  pagesChanged(places: readonly PageId[]): void {
     for (const place of places) this.#stale.add(place)
   }
 
@@ -37,7 +37,7 @@ export class NameCollisions {
     for (const holding of removed.flatMap(holdingsOn)) this.#count(holding, -1)
   }
 
-  all(): Collision[] {
+  all(): NameCollision[] {
     for (const place of this.#stale) {
       const rivals = this.#own.size > 0 ? this.#rivalsOn(place) : []
       if (rivals.length > 0) this.#rivals.set(place, rivals)
@@ -48,7 +48,7 @@ export class NameCollisions {
     return [...byWord].map(([word, rivals]) => {
       const own = this.#own.get(word)?.keys() ?? []
       const words = new Set([...own, ...rivals.map(([, project]) => project)])
-      return { name: word.replace(/^@/, ''), projects: [...words].sort().map(projectText) }
+      return { name: word.replace(/^@/, ''), projects: [...words].sort().map(formatProject) }
     })
   }
 
@@ -62,10 +62,10 @@ export class NameCollisions {
     else this.#own.delete(word)
   }
 
-  #rivalsOn(place: Place): Holding[] {
+  #rivalsOn(place: PageId): Holding[] {
     return linesOf(this.#index.at(place)?.text ?? '').flatMap((line) => {
-      const { isExact, words, plain } = memberOn(line)
-      const project = isExact ? words.find(isProject) : undefined
+      const { isExact, words, plain } = parseMemberLine(line)
+      const project = isExact ? words.find(isProjectToken) : undefined
       const isRival = (word: string) => {
         const own = this.#own.get(word)
         return own !== undefined && (own.size > 1 || !own.has(project ?? ''))
@@ -80,8 +80,8 @@ export class NameCollisions {
  * services' names are used.
  */
 function holdingsOn(line: string): Holding[] {
-  const { words, plain } = memberOn(line)
-  const project = words.find(isProject)
-  const word = plain.find(isProject)
+  const { words, plain } = parseMemberLine(line)
+  const project = words.find(isProjectToken)
+  const word = plain.find(isProjectToken)
   return project ? (word ? [word] : plain).map((each) => [each, project]) : []
 }

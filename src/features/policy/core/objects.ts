@@ -1,23 +1,23 @@
 /** The fields of Kubernetes objects that network policy needs, and label selector matching. */
 
-import type { Peer, PortRange, Protocol } from './isolation.ts'
+import type { PolicyPeer, PortRange, Protocol } from './isolation.ts'
 
 /**
  * Labels or ports as one string of `KEY=VALUE` pairs, each surrounded by newlines. Maps for 100,000 Pods would take ten
  * times the memory.
  */
-export type Pairs = string
+export type PackedPairs = string
 
 /** The attributes of a Pod that policies match on. All replicas of a workload share one object. */
-export interface Profile {
+export interface PodProfile {
   readonly namespace: string
-  readonly labels: Pairs
+  readonly labels: PackedPairs
   /** The named ports, each as `NAME/PROTOCOL=NUMBER`. */
-  readonly ports: Pairs
+  readonly ports: PackedPairs
 }
 
 export interface Pod {
-  readonly profile: Profile
+  readonly profile: PodProfile
   /** The Pod's addresses, comma-separated. Empty until kubelet has reported them. */
   readonly addresses: string
   readonly createdSeconds: number
@@ -28,9 +28,9 @@ export interface Pod {
 }
 
 /** All requirements must hold. */
-export type Selector = readonly Requirement[]
+export type Selector = readonly SelectorRequirement[]
 
-export interface Requirement {
+export interface SelectorRequirement {
   readonly key: string
   readonly operator: string
   readonly values: readonly string[]
@@ -44,11 +44,11 @@ export interface NetworkPolicy {
 }
 
 export interface PolicyRule {
-  readonly peers: readonly (Selection | Extract<Peer, { kind: 'anyone' | 'blocks' }>)[]
+  readonly peers: readonly (PodSelection | Extract<PolicyPeer, { kind: 'anyone' | 'blocks' }>)[]
   readonly ports: readonly (PortRange | PortName)[] | 'all'
 }
 
-export interface Selection {
+export interface PodSelection {
   readonly kind: 'pods'
   /** One namespace, or a selector. */
   readonly namespaces: string | Selector
@@ -61,11 +61,11 @@ export interface PortName {
   readonly name: string
 }
 
-export const pairsOf = (entries: readonly (readonly [string, unknown])[]): Pairs =>
+export const packPairs = (entries: readonly (readonly [string, unknown])[]): PackedPairs =>
   ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
 
 /** Returns all values of a key. There may be several, because a Pod's containers can use the same port name. */
-export function valuesIn(pairs: Pairs, key: string): string[] {
+export function valuesForKey(pairs: PackedPairs, key: string): string[] {
   const start = `\n${key}=`
   const values: string[] = []
   for (let at = pairs.indexOf(start); at >= 0; at = pairs.indexOf(start, at + 1))
@@ -74,16 +74,16 @@ export function valuesIn(pairs: Pairs, key: string): string[] {
 }
 
 /** Whether labels satisfy a selector. An unknown operator matches nothing. */
-export const matches = (selector: Selector, labels: Pairs): boolean =>
+export const matchesSelector = (selector: Selector, labels: PackedPairs): boolean =>
   selector.every(({ key, operator, values }) => {
-    const [value] = valuesIn(labels, key)
+    const [value] = valuesForKey(labels, key)
     const isListed = value !== undefined && values.includes(value)
     if (operator === 'In' || operator === 'NotIn') return isListed === (operator === 'In')
     return operator === (value === undefined ? 'DoesNotExist' : 'Exists')
   })
 
 /** Describes a selection. The result is unique, so it also serves as a key. */
-export function selectionText({ namespaces, pods }: Selection): string {
+export function describeSelection({ namespaces, pods }: PodSelection): string {
   const place =
     typeof namespaces === 'string'
       ? namespaces

@@ -1,6 +1,6 @@
 /** The reasons why a host cannot isolate containers, each with its fix. */
 
-export const obstacles = {
+export const policyObstacles = {
   'no-netfilter': {
     cause: 'the module br_netfilter is not loaded',
     fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges; if modprobe fails, starling doctor says why',
@@ -31,7 +31,7 @@ export const obstacles = {
   },
 }
 
-export type Obstacle = keyof typeof obstacles
+export type PolicyObstacle = keyof typeof policyObstacles
 
-export const obstacleText = (why: Obstacle, error = ''): string =>
-  `${obstacles[why].cause}${error && ` (${error})`}`
+export const formatObstacle = (why: PolicyObstacle, error = ''): string =>
+  `${policyObstacles[why].cause}${error && ` (${error})`}`

@@ -5,36 +5,40 @@
  * is re-evaluated only if its leases, isolation or port change.
  */
 
-import { commonEnds, type Difference, difference } from '../../../core/step/difference.ts'
+import {
+  commonPrefixAndSuffix,
+  type Difference,
+  difference,
+} from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { Attached, Isolation, Rule } from './isolation.ts'
+import type { AllowRule, AttachedLeases, Isolation } from './isolation.ts'
 import { type LocalContainer, localContainer } from './layout.ts'
-import type { SeenPort } from './ports.ts'
-import type { Reuse } from './reuse.ts'
+import type { ObservedPort } from './ports.ts'
+import type { AddressReuseGuard } from './reuse.ts'
 
-type Holds = Pick<Reuse, 'update' | 'waitsUntil'>
+type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
-export class Placement {
+export class ContainerPlacement {
   /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
   /** The containers that are not settled, in the order of `containers`. */
   unsettled: ReadonlySet<LocalContainer> = new Set()
   /** The ports that are not the veth of a container with a lease. */
-  otherPorts: readonly SeenPort[] = []
+  otherPorts: readonly ObservedPort[] = []
   readonly #reuse: Holds
   readonly #recheck: Pick<Timer, 'dueBy'>
   readonly #placed = new WeakMap<Isolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
-  readonly #portsByName = new Map<string, SeenPort>()
+  readonly #portsByName = new Map<string, ObservedPort>()
   /** The number of leases on each port, by port name. */
   readonly #leasesOnPort = new Map<string, number>()
   /** The containers that admit callers by their addresses. */
   readonly #withBlocks = new Set<LocalContainer>()
-  #attached: readonly Attached[] = []
+  #attached: readonly AttachedLeases[] = []
   #isolations: readonly Isolation[] = []
-  #ports: readonly SeenPort[] = []
+  #ports: readonly ObservedPort[] = []
   /** True if the port of some container has changed since the last update. */
   #isOutdated = false
 
@@ -57,7 +61,7 @@ export class Placement {
     return port !== undefined && (this.#portsByName.get(port.name)?.mac ?? port.mac) !== port.mac
   }
 
-  portsRead(ports: readonly SeenPort[]): void {
+  portsRead(ports: readonly ObservedPort[]): void {
     const { added, removed } = difference(this.#ports, ports)
     this.#ports = ports
     for (const { name } of removed) this.#portsByName.delete(name)
@@ -66,7 +70,7 @@ export class Placement {
   }
 
   /** False if all these containers are known to have their ports. */
-  mayLackPorts(attached: readonly Attached[]): boolean {
+  mayLackPorts(attached: readonly AttachedLeases[]): boolean {
     if (this.#isOutdated) return true
     const { added } = difference(this.#attached, attached)
     const unsettled = [...this.unsettled].map(({ leases }) => leases)
@@ -77,10 +81,10 @@ export class Placement {
    * Updates the placement from the full list of containers. `isolations` has one entry per container, in the same
    * order.
    */
-  update(attached: readonly Attached[], isolations: readonly Isolation[]): void {
+  update(attached: readonly AttachedLeases[], isolations: readonly Isolation[]): void {
     const before = this.containers
-    const ofLeases = commonEnds(this.#attached, attached)
-    const ofIsolations = commonEnds(this.#isolations, isolations)
+    const ofLeases = commonPrefixAndSuffix(this.#attached, attached)
+    const ofIsolations = commonPrefixAndSuffix(this.#isolations, isolations)
     const head = Math.min(ofLeases.head, ofIsolations.head)
     const tail = Math.min(ofLeases.tail, ofIsolations.tail)
     const unsettled = new Set<LocalContainer>()
@@ -88,7 +92,7 @@ export class Placement {
       const fromEnd = at - isolations.length
       const known = at < head ? before[at] : -fromEnd <= tail ? before.at(fromEnd) : undefined
       if (known && !this.#isOutdated && !this.unsettled.has(known)) return known
-      const container = this.#place(attached[at] as Attached, isolation)
+      const container = this.#place(attached[at] as AttachedLeases, isolation)
       if (!this.#isSettled(container)) unsettled.add(container)
       return container
     })
@@ -105,7 +109,7 @@ export class Placement {
     this.#isOutdated = false
   }
 
-  #place(leases: Attached, isolation: Isolation): LocalContainer {
+  #place(leases: AttachedLeases, isolation: Isolation): LocalContainer {
     const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
     const isHeld = waitsUntil !== undefined
@@ -114,13 +118,13 @@ export class Placement {
     // Reuse the previous object if nothing changed, because a new object causes its rules to be regenerated.
     const known = this.#placed.get(isolation)
     const isSame = known?.leases === leases && known.port === port && known.isHeld === isHeld
-    if (isSame && isEqual(known.side.ports, siblings)) return known
+    if (isSame && isEqual(known.otherNetworks.ports, siblings)) return known
     const container = localContainer(leases, isolation, { port, siblings, isHeld })
     this.#placed.set(isolation, container)
     return container
   }
 
-  #havePorts(leases: Attached): boolean {
+  #havePorts(leases: AttachedLeases): boolean {
     return leases.every(({ port }) => port !== undefined && this.#portsByName.has(port.name))
   }
 
@@ -153,4 +157,4 @@ export class Placement {
   }
 }
 
-const hasBlocks = memoized(({ peers }: Rule) => peers.some(({ kind }) => kind === 'blocks'))
+const hasBlocks = memoized(({ peers }: AllowRule) => peers.some(({ kind }) => kind === 'blocks'))

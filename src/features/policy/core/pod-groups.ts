@@ -2,31 +2,31 @@
  * Maintains the address groups for Pod selectors and named ports. A change to a Pod updates only that Pod's elements.
  */
 
-import { type Group, Groups } from './groups.ts'
+import { type AddressGroup, AddressGroups } from './groups.ts'
 import { namedPortElement } from './isolation.ts'
 import {
-  matches,
-  type Pairs,
+  describeSelection,
+  matchesSelector,
+  type PackedPairs,
   type Pod,
+  type PodProfile,
+  type PodSelection,
   type PortName,
-  type Profile,
-  type Selection,
-  selectionText,
-  valuesIn,
+  valuesForKey,
 } from './objects.ts'
 import { PodIndex } from './pod-index.ts'
 
-type Meaning = Selection | PortName
+type Meaning = PodSelection | PortName
 
 export class PodGroups {
-  readonly groups = new Groups()
+  readonly groups = new AddressGroups()
   readonly index = new PodIndex((...change) => this.#move(...change))
-  readonly #meanings = new WeakMap<Group, Meaning>()
-  readonly #namespaces = new Map<string, Pairs>()
+  readonly #meanings = new WeakMap<AddressGroup, Meaning>()
+  readonly #namespaces = new Map<string, PackedPairs>()
   /** How many addresses the Pods of each profile have, by namespace. */
-  readonly #addresses = new Map<string, Map<Profile, number>>()
+  readonly #addresses = new Map<string, Map<PodProfile, number>>()
 
-  use(meaning: Meaning): Group {
+  use(meaning: Meaning): AddressGroup {
     const group = this.groups.use(textOf(meaning), { hasPorts: meaning.kind === 'name' })
     this.#meanings.set(group, meaning)
     return group
@@ -43,7 +43,7 @@ export class PodGroups {
       for (const [profile, count] of profiles) {
         const each =
           meaning.kind === 'name'
-            ? valuesIn(profile.ports, text).length
+            ? valuesForKey(profile.ports, text).length
             : Number(selects(meaning, profile))
         size += each * count
       }
@@ -62,7 +62,7 @@ export class PodGroups {
     })
   }
 
-  namespaceChanged(name: string, labels: Pairs | undefined): void {
+  namespaceChanged(name: string, labels: PackedPairs | undefined): void {
     const covering = () =>
       new Set(
         [...this.groups.all()].filter((group) => this.#covers(this.#meanings.get(group), name)),
@@ -99,8 +99,8 @@ export class PodGroups {
     }
   }
 
-  #count(profile: Profile, more: number): void {
-    const profiles = this.#addresses.get(profile.namespace) ?? new Map<Profile, number>()
+  #count(profile: PodProfile, more: number): void {
+    const profiles = this.#addresses.get(profile.namespace) ?? new Map<PodProfile, number>()
     const count = (profiles.get(profile) ?? 0) + more
     if (count > 0) profiles.set(profile, count)
     else profiles.delete(profile)
@@ -109,9 +109,9 @@ export class PodGroups {
   }
 
   /** Returns a function that finds a profile's groups. It evaluates each namespace and each profile only once. */
-  #matcher(groups: readonly Group[]): (profile: Profile) => readonly Group[] {
-    const byNamespace = new Map<string, readonly Group[]>()
-    const byProfile = new Map<Profile, readonly Group[]>()
+  #matcher(groups: readonly AddressGroup[]): (profile: PodProfile) => readonly AddressGroup[] {
+    const byNamespace = new Map<string, readonly AddressGroup[]>()
+    const byProfile = new Map<PodProfile, readonly AddressGroup[]>()
     return (profile) => {
       const { namespace } = profile
       const covering =
@@ -134,20 +134,20 @@ export class PodGroups {
     if (meaning?.kind !== 'pods') return true
     if (typeof meaning.namespaces === 'string') return meaning.namespaces === namespace
     const labels = this.#namespaces.get(namespace)
-    return labels !== undefined && matches(meaning.namespaces, labels)
+    return labels !== undefined && matchesSelector(meaning.namespaces, labels)
   }
 
-  #elements(group: Group, address: string, { ports }: Profile): string[] {
+  #elements(group: AddressGroup, address: string, { ports }: PodProfile): string[] {
     if (!group.hasPorts) return [address]
-    return valuesIn(ports, group.text).map((port) => namedPortElement(address, port))
+    return valuesForKey(ports, group.text).map((port) => namedPortElement(address, port))
   }
 }
 
-const selects = (meaning: Meaning | undefined, { labels }: Profile): boolean =>
-  meaning?.kind !== 'pods' || matches(meaning.pods, labels)
+const selects = (meaning: Meaning | undefined, { labels }: PodProfile): boolean =>
+  meaning?.kind !== 'pods' || matchesSelector(meaning.pods, labels)
 
 const textOf = (meaning: Meaning): string =>
-  meaning.kind === 'name' ? portKey(meaning) : selectionText(meaning)
+  meaning.kind === 'name' ? portKey(meaning) : describeSelection(meaning)
 
 export const portKey = ({ name, protocol }: Pick<PortName, 'name' | 'protocol'>): string =>
   `${name}/${protocol}`

@@ -10,14 +10,18 @@ import type { Pod } from './objects.ts'
  * A reference to a Pod in a node's published list. It matches only a Pod on that node with the same creation time, so a
  * recreated Pod does not match.
  */
-export interface PodPlace extends Pick<Pod, 'node' | 'createdSeconds'> {
+export interface PodReference extends Pick<Pod, 'node' | 'createdSeconds'> {
   readonly key: string
 }
 
-export type Moved = (address: string, before: Pod | undefined, after: Pod | undefined) => void
+export type AddressMovedHandler = (
+  address: string,
+  before: Pod | undefined,
+  after: Pod | undefined,
+) => void
 
 export class PodIndex {
-  readonly #moved: Moved
+  readonly #moved: AddressMovedHandler
   readonly #pods = new Map<string, Pod>()
   /** For each address, the newest Pod whose status has it. */
   readonly #reported = new Map<string, Pod>()
@@ -26,12 +30,12 @@ export class PodIndex {
    * down.
    */
   readonly #rivals = new Map<string, Pod[]>()
-  readonly #published = new Map<string, PodPlace>()
+  readonly #published = new Map<string, PodReference>()
   /** The addresses in `#published`, by the key of their Pod. */
   readonly #publishedFor = new Map<string, readonly string[]>()
   #leased: ReadonlyMap<string, Pod | undefined> = new Map()
 
-  constructor(moved: Moved) {
+  constructor(moved: AddressMovedHandler) {
     this.#moved = moved
   }
 
@@ -46,8 +50,8 @@ export class PodIndex {
   /** Updates a Pod. Returns true if its old or new status has an address that this node has leased. */
   podChanged(key: string, after: Pod | undefined): boolean {
     const before = this.#pods.get(key)
-    const had = addressesOf(before)
-    const has = addressesOf(after)
+    const had = podAddressesOf(before)
+    const has = podAddressesOf(after)
     const published = this.#publishedFor.get(key) ?? []
     this.#changing([...had, ...has, ...published], () => {
       if (after) this.#pods.set(key, after)
@@ -58,7 +62,7 @@ export class PodIndex {
     return [...had, ...has].some((address) => this.#leased.has(address))
   }
 
-  published(address: string, place: PodPlace | undefined): void {
+  published(address: string, place: PodReference | undefined): void {
     const old = this.#published.get(address)
     if (isEqual(old, place)) return
     this.#changing([address], () => {
@@ -117,5 +121,5 @@ export class PodIndex {
   }
 }
 
-export const addressesOf = (pod: Pod | undefined): string[] =>
+export const podAddressesOf = (pod: Pod | undefined): string[] =>
   pod?.addresses ? pod.addresses.split(',') : []

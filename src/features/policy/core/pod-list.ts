@@ -9,19 +9,19 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { plainKind } from '../../../core/lists/list-kind.ts'
+import { plainListKind } from '../../../core/lists/list-kind.ts'
 import type { OwnList } from '../../../core/lists/own-list.ts'
-import type { Urgency } from '../../../core/lists/pacing.ts'
+import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { ownerOf } from './address-owner.ts'
-import type { PodIndex, PodPlace } from './pod-index.ts'
+import { routedNodeOf } from './address-owner.ts'
+import type { PodIndex, PodReference } from './pod-index.ts'
 
-export const podsKind = plainKind({ name: 'pods', bytesMax: 16_384 })
+export const podListKind = plainListKind({ name: 'pods', bytesMax: 16_384 })
 
 /**
  * How long a line is kept after the API server has caught up, because other nodes may see that update later than we do.
@@ -38,7 +38,7 @@ interface Line {
   sentAt?: Millis | undefined
 }
 
-type Places = readonly (readonly [address: string, place: PodPlace])[]
+type Places = readonly (readonly [address: string, place: PodReference])[]
 
 export class PodList {
   readonly #context: Context
@@ -57,8 +57,8 @@ export class PodList {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#list = base.lists.own(podsKind)
-    base.lists.follow(podsKind, ({ node, after }) => {
+    this.#list = base.lists.own(podListKind)
+    base.lists.follow(podListKind, ({ node, after }) => {
       if (after.size > 0) this.#lists.set(node, after)
       else this.#lists.delete(node)
       this.#stale.add(node)
@@ -107,7 +107,7 @@ export class PodList {
   flush(): void {
     const nodes = [...this.#stale]
     this.#stale.clear()
-    const changes = new Map<string, PodPlace | undefined>()
+    const changes = new Map<string, PodReference | undefined>()
     // Process removals first, because an address may move from one node to another.
     for (const node of nodes)
       for (const [address] of this.#places.get(node) ?? []) changes.set(address, undefined)
@@ -127,7 +127,7 @@ export class PodList {
     return (list ? allLines(list) : []).flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)
-      if (!address || ownerOf(this.#base, address) !== origin) return []
+      if (!address || routedNodeOf(this.#base, address) !== origin) return []
       return [[address.text, { key, node: name, createdSeconds: Number(seconds) }] as const]
     })
   }
@@ -139,7 +139,7 @@ export class PodList {
   }
 
   /** Publishes the list. Lines that are still needed come first, in case the list is truncated. */
-  #publish(urgency: Urgency): void {
+  #publish(urgency: ListChangeUrgency): void {
     const needed: string[] = []
     const lingering: string[] = []
     let endsAt: Millis | undefined

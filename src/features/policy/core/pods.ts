@@ -1,36 +1,36 @@
 /** Isolates this node's Pods by Kubernetes' NetworkPolicies. */
 
-import { isFound, type Lease } from '../../../core/addresses/lease.ts'
+import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { CreatePart } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import { listed } from '../../../core/text/listed.ts'
-import type { Groups } from './groups.ts'
+import { formatShortList } from '../../../core/text/listed.ts'
+import type { AddressGroups } from './groups.ts'
 import {
-  type Attached,
-  type Direction,
+  type AllowRule,
+  type AttachedLeases,
+  type DirectionPolicy,
   type Isolation,
-  open,
-  type Peer,
-  type Port,
-  type Rule,
+  openDirection,
+  type PolicyPeer,
+  type PolicyPort,
 } from './isolation.ts'
 import {
-  matches,
+  matchesSelector,
   type NetworkPolicy,
-  type Pairs,
+  type PackedPairs,
   type Pod,
+  type PodProfile,
   type PolicyRule,
-  type Profile,
-  valuesIn,
+  valuesForKey,
 } from './objects.ts'
 import { PodGroups, portKey } from './pod-groups.ts'
-import { addressesOf, type PodIndex } from './pod-index.ts'
+import { type PodIndex, podAddressesOf } from './pod-index.ts'
 import { PodList } from './pod-list.ts'
-import { Policy, type Source } from './policy.ts'
-import { oversized, policyLimits } from './policy-limits.ts'
+import { PolicyEnforcer, type PolicySource } from './policy.ts'
+import { findOversizedPolicies, policyLimits } from './policy-limits.ts'
 import { unknownIdentity } from './reuse.ts'
 
 declare module '../../../core/event.ts' {
@@ -44,16 +44,20 @@ declare module '../../../core/event.ts' {
 /** `key`: NAMESPACE/NAME, or the name of a namespace. */
 export type ObjectChange = { readonly key: string } & (
   | { readonly kind: 'pod'; readonly after: Pod | undefined }
-  | { readonly kind: 'namespace'; readonly after: Pairs | undefined }
+  | { readonly kind: 'namespace'; readonly after: PackedPairs | undefined }
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
 )
 
 const recountChanges = 100
 
 export const createPart: CreatePart = (context, base) =>
-  new Policy(context, base, new Pods((index) => new PodList(context, base, index)))
+  new PolicyEnforcer(
+    context,
+    base,
+    new PodPolicySource((index) => new PodList(context, base, index)),
+  )
 
-export class Pods implements Source {
+export class PodPolicySource implements PolicySource {
   readonly mode = 'policies'
   isKnown = false
   /** The resource kinds whose initial list is overdue. */
@@ -74,14 +78,14 @@ export class Pods implements Source {
    * Caches the compiled rules during one classification, so that Pods share them. The inner key is the Pod's named
    * ports.
    */
-  #rules = new Map<PolicyRule, Map<string, Rule>>()
+  #rules = new Map<PolicyRule, Map<string, AllowRule>>()
 
   /** Without `listOf`, other nodes' Pods are known only from the API server. */
   constructor(listOf?: (index: PodIndex) => PodList) {
     this.#list = listOf?.(this.#groups.index)
   }
 
-  get groups(): Groups {
+  get groups(): AddressGroups {
     return this.#groups.groups
   }
 
@@ -113,7 +117,7 @@ export class Pods implements Source {
     this.#list?.touched()
   }
 
-  classify(containers: readonly Attached[]): Isolation[] {
+  classify(containers: readonly AttachedLeases[]): Isolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),
@@ -123,13 +127,13 @@ export class Pods implements Source {
     this.#list?.set(new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])))
     this.#namespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
     const selecting = pods.map((found) => (found ? this.#selecting(found[1].profile) : []))
-    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<Pairs> }>()
+    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<PackedPairs> }>()
     for (const [at, found] of pods.entries())
       for (const [key, policy] of selecting[at] ?? []) {
         const variants = inUse.get(key)?.variants ?? new Set()
         inUse.set(key, { policy, variants: variants.add(found?.[1].profile.ports ?? '') })
       }
-    this.#oversized = oversized(inUse, (meaning) => this.#groups.sizeOf(meaning))
+    this.#oversized = findOversizedPolicies(inUse, (meaning) => this.#groups.sizeOf(meaning))
     this.#changes = 0
     this.#rules = new Map()
     const isolations = containers.map(([lease], at): Isolation => {
@@ -195,20 +199,21 @@ export class Pods implements Source {
   }
 
   #newestAt(address: string): string | undefined {
-    const showing = [...this.#pods].filter(([, pod]) => addressesOf(pod).includes(address))
+    const showing = [...this.#pods].filter(([, pod]) => podAddressesOf(pod).includes(address))
     return showing.sort(([, a], [, b]) => b.createdSeconds - a.createdSeconds)[0]?.[0]
   }
 
-  #selecting({ namespace, labels }: Profile): Selecting {
+  #selecting({ namespace, labels }: PodProfile): Selecting {
     return [...(this.#policies.get(namespace) ?? [])].filter(([, { pods }]) =>
-      matches(pods, labels),
+      matchesSelector(pods, labels),
     )
   }
 
-  #isolationOf(name: string, profile: Profile, selecting: Selecting): Isolation {
-    const directionOf = (direction: 'ingress' | 'egress'): Direction => {
+  #isolationOf(name: string, profile: PodProfile, selecting: Selecting): Isolation {
+    const directionOf = (direction: 'ingress' | 'egress'): DirectionPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
-      if (covering.length === 0) return open(`no NetworkPolicy selects it for ${direction}`)
+      if (covering.length === 0)
+        return openDirection(`no NetworkPolicy selects it for ${direction}`)
       const server = direction === 'ingress' ? profile : undefined
       const rules = covering
         .filter(([key]) => !this.#oversized.has(key))
@@ -216,14 +221,14 @@ export class Pods implements Source {
           (policy[direction] ?? []).map((rule) => this.#sharedRule(rule, key, server)),
         )
       const keys = covering.map(([key]) => (this.#oversized.has(key) ? `${key} (too large)` : key))
-      return { rules, reason: `it is selected by NetworkPolicy ${listed(keys)}` }
+      return { rules, reason: `it is selected by NetworkPolicy ${formatShortList(keys)}` }
     }
     const identity = profile.namespace + profile.labels
     return { name, identity, ingress: directionOf('ingress'), egress: directionOf('egress') }
   }
 
-  #sharedRule(written: PolicyRule, key: string, server: Profile | undefined): Rule {
-    const variants = this.#rules.get(written) ?? new Map<string, Rule>()
+  #sharedRule(written: PolicyRule, key: string, server: PodProfile | undefined): AllowRule {
+    const variants = this.#rules.get(written) ?? new Map<string, AllowRule>()
     const rule =
       variants.get(server?.ports ?? '') ?? this.#ruleOf(written, `NetworkPolicy ${key}`, server)
     this.#rules.set(written, variants.set(server?.ports ?? '', rule))
@@ -234,15 +239,15 @@ export class Pods implements Source {
    * Compiles a policy rule. `server` is the Pod against which named ports are resolved. It is undefined for egress,
    * where they depend on the destination.
    */
-  #ruleOf({ peers, ports }: PolicyRule, by: string, server: Profile | undefined): Rule {
-    const peerOf = (peer: PolicyRule['peers'][number]): Peer =>
+  #ruleOf({ peers, ports }: PolicyRule, by: string, server: PodProfile | undefined): AllowRule {
+    const peerOf = (peer: PolicyRule['peers'][number]): PolicyPeer =>
       peer.kind === 'pods' ? { kind: 'group', group: this.#groups.use(peer) } : peer
     if (ports === 'all') return { peers: peers.map(peerOf), ports, by }
-    const resolved = ports.flatMap((port): Port[] => {
+    const resolved = ports.flatMap((port): PolicyPort[] => {
       if (port.kind === 'range') return [port]
       const { protocol } = port
       if (!server) return [{ kind: 'named', protocol, group: this.#groups.use(port) }]
-      const numbers = valuesIn(server.ports, portKey(port)).map(Number)
+      const numbers = valuesForKey(server.ports, portKey(port)).map(Number)
       return numbers.map((first) => ({ kind: 'range', protocol, first, last: first }))
     })
     return { peers: resolved.length > 0 ? peers.map(peerOf) : [], ports: resolved, by }
@@ -259,9 +264,10 @@ function withoutPod(lease: Lease): Isolation {
   const key = podKeyOf(lease)
   const name = key ?? lease.naming?.names[0] ?? lease.address.text
   const isUndescribed = !lease.workload && !lease.naming
-  const mayBePod = key || (isUndescribed && (lease.attachment.door === 'cni' || isFound(lease)))
+  const mayBePod =
+    key || (isUndescribed && (lease.attachment.door === 'cni' || isPlaceholderLease(lease)))
   const direction = mayBePod
     ? { rules: [], reason: 'the API server has not reported its Pod' }
-    : open('it is not a Pod')
+    : openDirection('it is not a Pod')
   return { name, identity: mayBePod ? undefined : '', ingress: direction, egress: direction }
 }

@@ -1,6 +1,6 @@
 /** Leaves out the policies that would make a node's rules too large to write, so that all others still work. */
 
-import type { NetworkPolicy, Pairs, PolicyRule, PortName, Selection } from './objects.ts'
+import type { NetworkPolicy, PackedPairs, PodSelection, PolicyRule, PortName } from './objects.ts'
 
 interface Limit {
   readonly most: number
@@ -26,16 +26,16 @@ interface Selecting {
    * The distinct sets of named ports among the selected local Pods. An ingress rule with a named port is generated once
    * per set.
    */
-  readonly variants: ReadonlySet<Pairs>
+  readonly variants: ReadonlySet<PackedPairs>
 }
 
 /**
  * Decides which of the policies that select local Pods must be omitted, keeping the smallest. Returns their keys, each
  * with the limit that it exceeds. `sizeOf` returns a group's key and size.
  */
-export function oversized(
+export function findOversizedPolicies(
   policies: ReadonlyMap<string, Selecting>,
-  sizeOf: (meaning: Selection | PortName) => readonly [text: string, members: number],
+  sizeOf: (meaning: PodSelection | PortName) => readonly [text: string, members: number],
 ): Map<string, string> {
   const left = new Map<string, string>()
   const keepWithin = (
@@ -90,7 +90,7 @@ const rulesOf = ({ ingress = [], egress = [] }: NetworkPolicy): PolicyRule[] => 
   ...egress,
 ]
 
-const selectionsOf = ({ peers }: PolicyRule): Selection[] =>
+const selectionsOf = ({ peers }: PolicyRule): PodSelection[] =>
   peers.filter((peer) => peer.kind === 'pods')
 
 const portNamesOf = ({ ports }: PolicyRule): PortName[] =>

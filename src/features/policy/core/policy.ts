@@ -1,7 +1,7 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `Source` decides what each container admits, `Placement` adds its bridge port, and the nftables table is generated
+ * A `PolicySource` decides what each container admits, `ContainerPlacement` adds its bridge port, and the nftables table is generated
  * from the result. Until the source and the links are known, the previous run's rules remain in force.
  */
 
@@ -10,32 +10,37 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { contains, holds, outermost, type Prefix } from '../../../core/ip/prefix.ts'
+import {
+  contains,
+  containsAddress,
+  outermostPrefixes,
+  type Prefix,
+} from '../../../core/ip/prefix.ts'
 import type { ResourceOutcome } from '../../../core/kernel/resources.ts'
 import type { Problem } from '../../../core/note.ts'
-import { hasMoved, recordIn } from '../../../core/records/record.ts'
+import { hasUnderlayChanged, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import { contentsOf } from './connection-rules.ts'
+import { buildPolicyTable } from './connection-rules.ts'
 import { ContainerProblems } from './container-problems.ts'
 import { membersField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
-import type { Groups } from './groups.ts'
-import { type Attached, admittedPorts, type Isolation } from './isolation.ts'
+import type { AddressGroups } from './groups.ts'
+import { type AttachedLeases, admittedPorts, type Isolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
-import type { Obstacle } from './obstacles.ts'
-import { Placement } from './placement.ts'
-import { type Links, newPorts } from './ports.ts'
-import { Reuse } from './reuse.ts'
+import type { PolicyObstacle } from './obstacles.ts'
+import { ContainerPlacement } from './placement.ts'
+import { type BridgeLinks, matchNewPorts } from './ports.ts'
+import { AddressReuseGuard } from './reuse.ts'
 import { type PolicyState, policyTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
     policy:
-      | { readonly type: 'links-read'; readonly links: Links }
+      | { readonly type: 'links-read'; readonly links: BridgeLinks }
       | { readonly type: 'links-unreadable'; readonly error: string }
       /** `lack` names the missing kernel module, or is undefined if conntrack works. */
       | { readonly type: 'conntrack-checked'; readonly lack: string | undefined }
@@ -58,9 +63,9 @@ declare module '../../../core/view.ts' {
 }
 
 /** Where the rules come from: projects and labels, or Kubernetes. */
-export interface Source extends Pick<FeaturePart, 'touched'> {
+export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   readonly mode: 'projects' | 'policies'
-  readonly groups: Groups
+  readonly groups: AddressGroups
   /** True once the source has enough data to generate rules. Until then, the previous run's rules remain. */
   readonly isKnown: boolean
   /** True while the source is still loading and the delay has not been reported as a problem. */
@@ -70,7 +75,7 @@ export interface Source extends Pick<FeaturePart, 'touched'> {
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the isolation of each. */
-  classify(containers: readonly Attached[]): Isolation[]
+  classify(containers: readonly AttachedLeases[]): Isolation[]
   /** Derives a container's identity from its lease alone, which may come from an earlier run. */
   identityOf(lease: Lease): Isolation['identity']
   /** Brings the groups up to date. */
@@ -88,9 +93,9 @@ export interface PolicyView {
   readonly written: readonly LocalContainer[] | undefined
   /** True while enforcement is postponed until all hosts are ready. */
   readonly isStaged: boolean
-  readonly source: Pick<Source, 'isKnown' | 'find' | 'admittedAt'>
+  readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot isolate. */
-  readonly obstacle: { readonly why: Obstacle; readonly error: string } | undefined
+  readonly obstacle: { readonly why: PolicyObstacle; readonly error: string } | undefined
   readonly gateways: readonly NodeGateway[]
   containerAt(address: string): LocalContainer | undefined
 }
@@ -99,20 +104,20 @@ export interface PolicyView {
 const spacingMs = 20
 
 const hasSideAddresses = memoized((containers: readonly LocalContainer[]) =>
-  containers.some(({ side }) => side.addresses.length > 0),
+  containers.some(({ otherNetworks }) => otherNetworks.addresses.length > 0),
 )
 
-export class Policy implements FeaturePart, PolicyView {
+export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly view: FeaturePart['view']
-  readonly source: Source
+  readonly source: PolicySource
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #placement: Placement
+  readonly #placement: ContainerPlacement
   readonly #problems: ContainerProblems
-  readonly #reuse: Reuse
+  readonly #reuse: AddressReuseGuard
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
-  #links: Links | undefined
+  #links: BridgeLinks | undefined
   #gateways = { all: [] as readonly NodeGateway[], isStale: true }
   #coveredOtherAddresses = new Set<string>()
   #readError: string | undefined
@@ -121,10 +126,10 @@ export class Policy implements FeaturePart, PolicyView {
   #failure: PolicyView['obstacle']
   #conntrackLack: string | undefined
   /** The leases from which `containers` was computed. Undefined forces a new classification. */
-  #classified: readonly Attached[] | undefined
+  #classified: readonly AttachedLeases[] | undefined
   #state: { readonly value: PolicyState; readonly inputs: readonly unknown[] } | undefined
 
-  constructor(context: Context, base: Base, source: Source) {
+  constructor(context: Context, base: Base, source: PolicySource) {
     const unready = () =>
       source.isKnown
         ? undefined
@@ -144,8 +149,8 @@ export class Policy implements FeaturePart, PolicyView {
     this.#base = base
     this.source = source
     const recheck = context.timer('policy', () => this.#reclassify())
-    this.#reuse = new Reuse(context, base, (lease) => source.identityOf(lease))
-    this.#placement = new Placement(this.#reuse, recheck)
+    this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
+    this.#placement = new ContainerPlacement(this.#reuse, recheck)
     this.#problems = new ContainerProblems(context, this.#placement, recheck)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
@@ -211,7 +216,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   changed(change: RecordChange): void {
-    this.#gateways.isStale ||= hasMoved(change)
+    this.#gateways.isStale ||= hasUnderlayChanged(change)
     if (this.source.changed(change)) this.#reclassify()
     // A new Pod waits until this node has published its address.
     if (change.node === this.#context.config.self) this.#recheckStarts()
@@ -233,7 +238,10 @@ export class Policy implements FeaturePart, PolicyView {
     const { ipam } = this.#base
     const placement = this.#placement
     if (this.#links && placement.mayLackPorts(ipam.containers))
-      for (const [{ attachment, address }, port] of newPorts(ipam.view().leases(), this.#links))
+      for (const [{ attachment, address }, port] of matchNewPorts(
+        ipam.view().leases(),
+        this.#links,
+      ))
         ipam.describe(attachment, address, { port })
     const attached = ipam.containers
     this.#classified = attached
@@ -248,7 +256,7 @@ export class Policy implements FeaturePart, PolicyView {
     this.#context.wake('leases')
   }
 
-  #linksRead(links: Links): void {
+  #linksRead(links: BridgeLinks): void {
     this.#readError = undefined
     this.#needsFlags ||= links.bridge === 'unfiltered' && links.hasNetfilter
     if (isEqual(links, this.#links)) return
@@ -271,8 +279,8 @@ export class Policy implements FeaturePart, PolicyView {
     source.fill()
     const { containers } = this
     const { name: uplink } = this.#base.own.uplink
-    const hasSides = hasSideAddresses(containers)
-    const reachable = hasSides && this.#base.kernel.reachableRevision
+    const coversOtherNetworks = hasSideAddresses(containers)
+    const reachable = coversOtherNetworks && this.#base.kernel.reachableRevision
     // Take the subnets from our record, which has each claim before addresses are leased from it, even after a restart.
     const subnets = recordIn(this.#base.own.state.entry)?.claims.map(({ prefix }) => prefix) ?? []
     const claimed = subnets.map(({ text }) => text).join()
@@ -281,7 +289,7 @@ export class Policy implements FeaturePart, PolicyView {
     const { bridge, pools } = this.#context.config
     const hostAddresses = (source.mode === 'projects' ? interfaces.routableAddresses() : [])
       .map(({ address }) => address)
-      .filter((address) => pools.some(({ prefix }) => holds(prefix, address)))
+      .filter((address) => pools.some(({ prefix }) => containsAddress(prefix, address)))
     const trusted = this.#placement.otherPorts.flatMap(({ name, isVeth }) => (isVeth ? [] : name))
     const inputs = [
       containers,
@@ -290,12 +298,12 @@ export class Policy implements FeaturePart, PolicyView {
       reachable,
       claimed,
       gateways,
-      hasSides && reserved,
+      coversOtherNetworks && reserved,
       hostAddresses.map(({ text }) => text).join(),
       trusted.join(),
     ]
     if (this.#state?.inputs.every((each, at) => each === inputs[at])) return this.#state.value
-    const contents = contentsOf({
+    const contents = buildPolicyTable({
       bridge,
       uplink,
       subnets,
@@ -306,8 +314,8 @@ export class Policy implements FeaturePart, PolicyView {
       gateways: gateways ?? [],
       pools: pools.map(({ prefix }) => prefix),
       trusted,
-      remote: hasSides ? this.#remoteSubnets() : [],
-      reserved: hasSides ? reserved : [],
+      remote: coversOtherNetworks ? this.#remoteSubnets() : [],
+      reserved: coversOtherNetworks ? reserved : [],
     })
     const value = { revision: (this.#state?.value.revision ?? 0) + 1, contents }
     this.#state = { value, inputs }
@@ -318,7 +326,9 @@ export class Policy implements FeaturePart, PolicyView {
   #remoteSubnets(): Prefix[] {
     const { pools } = this.#context.config
     const { reachable } = this.#base.kernel
-    return outermost(reachable.filter((each) => pools.some(({ prefix }) => contains(prefix, each))))
+    return outermostPrefixes(
+      reachable.filter((each) => pools.some(({ prefix }) => contains(prefix, each))),
+    )
   }
 
   #applied(state: PolicyState | undefined, { error, isProgramMissing }: ResourceOutcome): void {
@@ -335,7 +345,7 @@ export class Policy implements FeaturePart, PolicyView {
   }
 
   #rulesWritten(containers: readonly LocalContainer[]): void {
-    const covered = containers.flatMap(({ side }) => side.addresses)
+    const covered = containers.flatMap(({ otherNetworks }) => otherNetworks.addresses)
     const addresses = covered.filter(({ text }) => !this.#coveredOtherAddresses.has(text))
     this.#coveredOtherAddresses = new Set(covered.map(({ text }) => text))
     if (addresses.length > 0)

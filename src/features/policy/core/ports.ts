@@ -3,16 +3,16 @@
 import { type BridgePort, containerKey, type Lease } from '../../../core/addresses/lease.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export interface Links {
+export interface BridgeLinks {
   readonly bridge: 'absent' | 'unfiltered' | 'filtered'
   readonly hasNetfilter: boolean
   readonly hasIpvs: boolean
-  readonly ports: readonly SeenPort[]
+  readonly ports: readonly ObservedPort[]
   /** The MAC addresses resolved for leases that were granted without a MAC address. */
   readonly answers: readonly { readonly address: string; readonly mac: string }[]
 }
 
-export interface SeenPort {
+export interface ObservedPort {
   readonly name: string
   /** False for other link types, such as a virtual machine's tap, which only the operator attaches. */
   readonly isVeth: boolean
@@ -24,9 +24,9 @@ export interface SeenPort {
   readonly siblings: readonly string[]
 }
 
-export function newPorts(
+export function matchNewPorts(
   leases: readonly Lease[],
-  { ports, answers }: Links,
+  { ports, answers }: BridgeLinks,
 ): (readonly [Lease, BridgePort])[] {
   const present = namesOf(ports)
   const isBound = ({ port }: Lease): boolean => port !== undefined && present.has(port.name)
@@ -62,7 +62,7 @@ export function newPorts(
   })
 }
 
-const namesOf = memoized((ports: readonly SeenPort[]) => new Set(ports.map(({ name }) => name)))
+const namesOf = memoized((ports: readonly ObservedPort[]) => new Set(ports.map(({ name }) => name)))
 
 /**
  * Whether two leases may share a port. Manual and gRPC leases always may, because they do not say which container they

@@ -1,6 +1,6 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
-import { isFound, type Lease } from '../../../core/addresses/lease.ts'
+import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, CreatePart } from '../../../core/feature-part.ts'
 import { hasList } from '../../../core/lists/list-kind.ts'
 import type { OwnList } from '../../../core/lists/own-list.ts'
@@ -10,21 +10,27 @@ import { type NodeId, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
-import { gathered } from '../../../core/step/memoized.ts'
-import { EarlierHosts } from './earlier-hosts.ts'
+import { fastFlatMap } from '../../../core/step/memoized.ts'
+import { LegacyHosts } from './earlier-hosts.ts'
 import { membersField } from './fields.ts'
-import type { Groups } from './groups.ts'
-import { type Attached, type Isolation, open, type Peer, type Rule } from './isolation.ts'
-import { type Allowed, parseLabels, withoutDomain } from './labels.ts'
-import { dnsProjectWord, memberLines, wordsOf } from './member-list.ts'
-import { membersKind } from './member-text.ts'
-import { projectText, projectWord } from './member-words.ts'
-import { type GroupUse, Members } from './members.ts'
+import type { AddressGroups } from './groups.ts'
+import {
+  type AllowRule,
+  type AttachedLeases,
+  type Isolation,
+  openDirection,
+  type PolicyPeer,
+} from './isolation.ts'
+import { type AllowedCaller, parseLabels, withoutDomain } from './labels.ts'
+import { dnsProjectToken, memberLines, memberTokensOf } from './member-list.ts'
+import { memberListKind } from './member-text.ts'
+import { formatProject, projectToken } from './member-words.ts'
+import { type GroupUse, MemberGroups } from './members.ts'
 import { NameCollisions } from './name-collisions.ts'
-import { Policy, type Source } from './policy.ts'
+import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
 export const createPart: CreatePart = (context, base) =>
-  new Policy(context, base, new Projects(context, base))
+  new PolicyEnforcer(context, base, new Projects(context, base))
 
 interface Classified {
   readonly isolation: Isolation
@@ -33,21 +39,21 @@ interface Classified {
 
 /** Provides the peers that stand for groups of containers. */
 interface GroupPeers {
-  project(word: string, dnsWord: string | undefined): Peer
-  named(name: string): Peer
+  project(word: string, dnsWord: string | undefined): PolicyPeer
+  named(name: string): PolicyPeer
 }
 
-class Projects implements Source {
+class Projects implements PolicySource {
   readonly mode = 'projects'
   readonly #context: Context
   readonly #base: Base
-  readonly #members: Members
+  readonly #members: MemberGroups
   readonly #collisions: NameCollisions
-  readonly #earlier = new EarlierHosts()
+  readonly #earlier = new LegacyHosts()
   readonly #list: OwnList
   /** The results of the last classification. A container is classified again only if its leases have changed. */
-  readonly #classified = new Map<Attached, Classified>()
-  #containers: readonly Attached[] | undefined
+  readonly #classified = new Map<AttachedLeases, Classified>()
+  #containers: readonly AttachedLeases[] | undefined
   #areEarlierHostsChanged = false
   /** The names of the nodes that do not isolate projects. */
   readonly #differing = new Map<NodeId, string>()
@@ -55,10 +61,10 @@ class Projects implements Source {
   #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
-    const kind = membersKind((address) => base.cluster.subnetOf(address))
+    const kind = memberListKind((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
-    this.#members = new Members(base)
+    this.#members = new MemberGroups(base)
     this.#collisions = new NameCollisions(this.#members.index)
     this.#list = base.lists.own(kind)
     this.#list.isShownEmpty = true
@@ -70,7 +76,7 @@ class Projects implements Source {
     })
   }
 
-  get groups(): Groups {
+  get groups(): AddressGroups {
     return this.#members.groups
   }
 
@@ -97,7 +103,7 @@ class Projects implements Source {
     this.#members.touched()
   }
 
-  classify(containers: readonly Attached[]): Isolation[] {
+  classify(containers: readonly AttachedLeases[]): Isolation[] {
     if (containers !== this.#containers) this.#listMembers(containers)
     const before = this.#containers ?? []
     const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
@@ -135,13 +141,13 @@ class Projects implements Source {
     ]
   }
 
-  find(name: string): ReturnType<Members['find']> {
+  find(name: string): ReturnType<MemberGroups['find']> {
     return this.#members.find(withoutDomain(name))
   }
 
-  #classifyOne(leases: Attached): Classified {
+  #classifyOne(leases: AttachedLeases): Classified {
     const uses: GroupUse[] = []
-    const peerOf = (use: GroupUse): Peer => {
+    const peerOf = (use: GroupUse): PolicyPeer => {
       uses.push(use)
       return { kind: 'group', group: use.group }
     }
@@ -154,10 +160,10 @@ class Projects implements Source {
     return classified
   }
 
-  #listMembers(containers: readonly Attached[]): void {
+  #listMembers(containers: readonly AttachedLeases[]): void {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
-    const change = this.#list.set(gathered(containers, memberLines))
+    const change = this.#list.set(fastFlatMap(containers, memberLines))
     // Removals are urgent, because other hosts admit an address for as long as it is listed.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
@@ -172,10 +178,10 @@ class Projects implements Source {
 const leasesText = (leases: readonly Lease[]): string =>
   leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
 
-const published: Rule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
-const egress = open('projects limit only who calls a container')
+const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
+const egress = openDirection('projects limit only who calls a container')
 
-function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers): Isolation {
+function isolationOf(leases: AttachedLeases, earlier: LegacyHosts, groups: GroupPeers): Isolation {
   const [lease] = leases
   const { workload = {} } = lease
   const name = lease.naming?.names[0] ?? lease.address.text
@@ -183,15 +189,15 @@ function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers
     const ingress = { rules: [], reason: 'its runtime has not described it' }
     return { name, identity: undefined, ingress, egress }
   }
-  const project = projectWord(workload)
+  const project = projectToken(workload)
   const { labels: own = [], imageLabels = [] } = workload
   const ignored = imageLabels.map(([key]) => key)
   const facts = { name, identity: identityOf(lease), egress, ignored }
-  const rules: Rule[] = [published]
+  const rules: AllowRule[] = [published]
   if (project) {
-    const peers = [groups.project(project, dnsProjectWord(lease))]
+    const peers = [groups.project(project, dnsProjectToken(lease))]
     rules.unshift({ peers, ports: 'all', by: 'its project' })
-    if (!dnsProjectWord(lease)) rules.push(...earlier.rules)
+    if (!dnsProjectToken(lease)) rules.push(...earlier.rules)
   }
   // Without a project, honour `starling.allow` even if the image has it, since the operator may have set the same
   // value. That is safe: the container would otherwise be open, so the label can only restrict access.
@@ -203,27 +209,34 @@ function isolationOf(leases: Attached, earlier: EarlierHosts, groups: GroupPeers
     return { ...facts, ...labels, ingress: { rules, reason: `its label ${labels.mistake}` } }
   const { allowed, routes } = labels
   if (!project && !allowed)
-    return { ...facts, routes, ingress: open('it has no project, and no label starling.allow') }
+    return {
+      ...facts,
+      routes,
+      ingress: openDirection('it has no project, and no label starling.allow'),
+    }
   for (const { caller, ports } of allowed ?? [])
     rules.push({ peers: [peerOf(caller, groups)], ports, by: 'its label starling.allow' })
   const reason = project
-    ? `it belongs to the project ${projectText(project)}`
+    ? `it belongs to the project ${formatProject(project)}`
     : 'it has the label starling.allow'
   return { ...facts, routes, ingress: { rules, reason } }
 }
 
-const identityOf = (lease: Lease): string => wordsOf(lease).join(' ')
+const identityOf = (lease: Lease): string => memberTokensOf(lease).join(' ')
 
 /**
  * Whether the runtime has supplied a lease's workload. A name is not enough, because Docker may send it before the
  * labels.
  */
-function isDescribed(lease: Attached[0]): boolean {
+function isDescribed(lease: AttachedLeases[0]): boolean {
   const { door } = lease.attachment
-  return lease.workload !== undefined || (door !== 'cni' && door !== 'docker' && !isFound(lease))
+  return (
+    lease.workload !== undefined ||
+    (door !== 'cni' && door !== 'docker' && !isPlaceholderLease(lease))
+  )
 }
 
-function peerOf(caller: Allowed['caller'], peers: GroupPeers): Peer {
+function peerOf(caller: AllowedCaller['caller'], peers: GroupPeers): PolicyPeer {
   if (typeof caller === 'object')
     return { kind: 'blocks', blocks: [{ prefix: caller, except: [] }] }
   return caller === '*' ? { kind: 'anyone' } : peers.named(caller)

@@ -4,14 +4,14 @@
  * identity.
  */
 
-import type { FormerHolder, Lease, RestingAddress } from '../../../core/addresses/lease.ts'
+import type { FormerHolder, Lease, ReleasedAddress } from '../../../core/addresses/lease.ts'
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshMax } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Difference } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { Attached, Isolation } from './isolation.ts'
+import type { AttachedLeases, Isolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 
 interface Holder {
@@ -25,7 +25,7 @@ const recheckMs = 250
 /** An identity that never equals any container's. */
 export const unknownIdentity = '?'
 
-export class Reuse {
+export class AddressReuseGuard {
   readonly #context: Context
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => Isolation['identity']
@@ -93,7 +93,7 @@ export class Reuse {
    * Returns when to check again, or undefined if the container may use its addresses. The end of a wait is stored in
    * the lease.
    */
-  waitsUntil(leases: Attached, { identity }: Isolation): Millis | undefined {
+  waitsUntil(leases: AttachedLeases, { identity }: Isolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
     const untils = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []
@@ -105,7 +105,7 @@ export class Reuse {
     return untils.length > 0 ? Math.max(...untils) : undefined
   }
 
-  #formerOf(address: Address, rest: RestingAddress | undefined): FormerHolder | undefined {
+  #formerOf(address: Address, rest: ReleasedAddress | undefined): FormerHolder | undefined {
     const { wallMs } = this.#context
     const last = this.#holders.get(address.text)
     const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)

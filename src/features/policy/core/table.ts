@@ -3,7 +3,7 @@
  * elsewhere.
  */
 
-import type { Table, TableContents } from '../../../core/kernel/tables/table.ts'
+import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'
 
 /**
  * The table's desired state. `revision` comes first, so that a deep comparison finds a difference before it reaches the
@@ -14,7 +14,7 @@ export interface PolicyState {
   readonly contents: TableContents
 }
 
-export const policyTable: Table<PolicyState> = {
+export const policyTable: TableDefinition<PolicyState> = {
   name: 'policy',
   suffix: '-policy',
   part: 'network policy',

@@ -1,10 +1,10 @@
 /** Defines `starling services`, and what other commands show of services. */
 
-import { type CommandRunner, shared } from '../../../cli/command-runner.ts'
+import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'
 
 export function addCommands({ program, run }: CommandRunner): void {
-  shared(
+  withAgentOptions(
     program.command('services'),
     "List the cluster's services, with their addresses and containers.",
   )

@@ -4,43 +4,43 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { families } from '../../../core/kernel/tables/table.ts'
-import { isGone } from '../../../core/liveness/observations.ts'
+import { isHostGone } from '../../../core/liveness/observations.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { Directory, Service } from './directory.ts'
+import type { Service, ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
-import type { Backend, Container } from './listing.ts'
-import { type Spread, spreadOf } from './spread.ts'
+import type { Backend, ServiceContainer } from './listing.ts'
+import { type BackendSet, createBackendSet } from './spread.ts'
 
-export interface Served {
+export interface ServedAddress {
   readonly service: string
-  readonly spread: Spread
+  readonly backendSet: BackendSet
   /** The addresses of the backends, ready or not, whose existing connections are kept. */
   readonly living: ReadonlySet<bigint>
 }
 
-type Placed = Container & { readonly node: NodeId }
+type Placed = ServiceContainer & { readonly node: NodeId }
 
 /** How long existing connections to a host that is down are kept, in case it returns. */
 const lostMs = 15_000
 
-export class Backends {
+export class ServiceBackends {
   /** Increases whenever a backend is removed or stops being ready. */
   removals = 0
   /** The services without a ready container. */
   readonly unready = new Set<string>()
   readonly #context: Context
   readonly #base: Base
-  readonly #directory: Directory
-  readonly #byService = new Map<string, readonly Served[]>()
-  readonly #byAddress = { 4: new Map<bigint, Served>(), 6: new Map<bigint, Served>() }
+  readonly #directory: ServiceDirectory
+  readonly #byService = new Map<string, readonly ServedAddress[]>()
+  readonly #byAddress = { 4: new Map<bigint, ServedAddress>(), 6: new Map<bigint, ServedAddress>() }
   readonly #byDnsName = new Map<string, Set<string>>()
   readonly #subnets = new Map<string, { readonly subnet: Prefix; count: number }>()
   /** For each node, a fingerprint of the state that determines whether its containers are usable. */
-  #standings = new Map<NodeId, string>()
+  #nodeFingerprints = new Map<NodeId, string>()
 
-  constructor(context: Context, base: Base, directory: Directory) {
+  constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
@@ -51,13 +51,14 @@ export class Backends {
     return [...this.#subnets.values()].map(({ subnet }) => subnet)
   }
 
-  get spreads(): Spread[] {
-    const spreads: Spread[] = []
-    for (const all of this.#byService.values()) for (const { spread } of all) spreads.push(spread)
-    return spreads
+  get backendSets(): BackendSet[] {
+    const backendSets: BackendSet[] = []
+    for (const all of this.#byService.values())
+      for (const { backendSet } of all) backendSets.push(backendSet)
+    return backendSets
   }
 
-  at({ family, value }: Pick<Address, 'family' | 'value'>): Served | undefined {
+  at({ family, value }: Pick<Address, 'family' | 'value'>): ServedAddress | undefined {
     return this.#byAddress[family].get(value)
   }
 
@@ -73,16 +74,16 @@ export class Backends {
    */
   checkNodes(): Millis {
     const { cluster, liveness } = this.#base
-    const before = this.#standings
+    const before = this.#nodeFingerprints
     let againAt = Number.POSITIVE_INFINITY
-    this.#standings = new Map()
+    this.#nodeFingerprints = new Map()
     for (const node of this.#directory.nodes) {
       const lostAt = this.#lostAt(node)
       const holders = cluster.records
         .record(node)
         ?.claims.map(({ prefix }) => cluster.holder(prefix)?.origin === node && prefix.text)
       const standing = [
-        isGone(liveness.of(node)),
+        isHostGone(liveness.of(node)),
         lostAt <= this.#context.now,
         holders,
         families.map((family) => this.#isCutOff(node, family)),
@@ -90,7 +91,7 @@ export class Backends {
       ].join()
       if (standing !== before.get(node) || !cluster.keepers.isEmpty) this.#directory.touch(node)
       if (lostAt > this.#context.now) againAt = Math.min(againAt, lostAt)
-      this.#standings.set(node, standing)
+      this.#nodeFingerprints.set(node, standing)
     }
     return againAt
   }
@@ -113,10 +114,10 @@ export class Backends {
       for (const each of after) this.#index(each, 1)
       if (after.length > 0) this.#byService.set(name, after)
       else this.#byService.delete(name)
-      if (service && after.every(({ spread }) => spread.targets.length === 0))
+      if (service && after.every(({ backendSet }) => backendSet.targets.length === 0))
         this.unready.add(name)
       else this.unready.delete(name)
-      if (before.some((each) => hasLost(each, this.at(each.spread.address)))) this.removals += 1
+      if (before.some((each) => hasLost(each, this.at(each.backendSet.address)))) this.removals += 1
       hasChanged ||= textOf(before) !== textOf(after)
     }
     return hasChanged
@@ -157,7 +158,7 @@ export class Backends {
    */
   #listedIn({ listings }: Service): Placed[] {
     const { cluster, liveness } = this.#base
-    const isDown = (node: NodeId) => isGone(liveness.of(node))
+    const isDown = (node: NodeId) => isHostGone(liveness.of(node))
     const ownerOf = (address: Address) => {
       const subnet = cluster.subnetOf(address)
       return subnet && cluster.ownerOf(address, cluster.holder(subnet)?.origin, isDown)
@@ -173,7 +174,7 @@ export class Backends {
     )
   }
 
-  #servedOf(service: Service): Served[] {
+  #servedOf(service: Service): ServedAddress[] {
     const containers = this.containersOf(service).filter(
       ({ node }) => this.#lostAt(node) > this.#context.now,
     )
@@ -186,17 +187,21 @@ export class Backends {
         all.flatMap((each) => (each.unready ? [] : [[each.address.text, each.address]])),
       )
       const living = new Set(all.map((each) => each.address.value))
-      return { service: service.name, spread: spreadOf(address, [...ready.values()]), living }
+      return {
+        service: service.name,
+        backendSet: createBackendSet(address, [...ready.values()]),
+        living,
+      }
     })
   }
 
   #lostAt(node: NodeId): Millis {
     const missed = this.#base.liveness.missed.get(node)
-    return missed && isGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
+    return missed && isHostGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
   }
 
-  #index(served: Served, change: 1 | -1): void {
-    const { address } = served.spread
+  #index(served: ServedAddress, change: 1 | -1): void {
+    const { address } = served.backendSet
     const dnsName = dnsNameOf(served.service)
     const named = this.#byDnsName.get(dnsName) ?? new Set()
     if (change > 0) {
@@ -215,13 +220,18 @@ export class Backends {
   }
 }
 
-function hasLost(before: Served, after: Served | undefined): boolean {
-  const ready = new Set(after?.spread.targets.map(({ value }) => value))
+function hasLost(before: ServedAddress, after: ServedAddress | undefined): boolean {
+  const ready = new Set(after?.backendSet.targets.map(({ value }) => value))
   return (
-    before.spread.targets.some(({ value }) => !ready.has(value)) ||
+    before.backendSet.targets.some(({ value }) => !ready.has(value)) ||
     [...before.living].some((value) => !after?.living.has(value))
   )
 }
 
-const textOf = (all: readonly Served[]): string =>
-  all.map(({ spread }) => `${spread.address.text} ${spread.targets.map(({ text }) => text)}`).join()
+const textOf = (all: readonly ServedAddress[]): string =>
+  all
+    .map(
+      ({ backendSet }) =>
+        `${backendSet.address.text} ${backendSet.targets.map(({ text }) => text)}`,
+    )
+    .join()

@@ -1,10 +1,10 @@
 /** Remembers which of this host's containers are attached to the bridge, and which pass their port checks. */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
-import { type Address, isAmong } from '../../../core/ip/address.ts'
+import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
-import type { Listing } from './listing.ts'
-import { checkOf, type Findings } from './own-containers.ts'
+import type { ServiceListing } from './listing.ts'
+import { type ContainerFindings, portCheckOf } from './own-containers.ts'
 
 export interface BridgeFacts {
   readonly mac: string
@@ -21,7 +21,7 @@ export class ContainerObservations {
   readonly #previouslyReady: readonly Address[]
   #openPorts: ReadonlyMap<string, boolean> = new Map()
 
-  constructor(context: Context, bridge: BridgeFacts, stored: readonly Listing[]) {
+  constructor(context: Context, bridge: BridgeFacts, stored: readonly ServiceListing[]) {
     this.#context = context
     this.bridge = bridge
     this.#previouslyReady = stored
@@ -39,11 +39,11 @@ export class ContainerObservations {
     this.findings = this.#createFindings()
   }
 
-  #createFindings(): Findings {
+  #createFindings(): ContainerFindings {
     return {
       isOpen: (lease, port) =>
-        this.#openPorts.get(checkOf(lease, port).key) ??
-        (this.#predatesStart(lease) && isAmong(this.#previouslyReady, lease.address)),
+        this.#openPorts.get(portCheckOf(lease, port).key) ??
+        (this.#predatesStart(lease) && includesAddress(this.#previouslyReady, lease.address)),
       isAbandoned: (lease) => this.#predatesStart(lease) && this.bridge.absent.includes(lease.mac),
     }
   }

@@ -1,27 +1,27 @@
 /** Holds the listings of all nodes, and derives each service's addresses from them. Every node comes to the same result. */
 
 import { type Address, compareAddresses } from '../../../core/ip/address.ts'
-import { keyOf, type LineChange } from '../../../core/lists/pages.ts'
+import { type LineChange, lineKey } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { compareTexts } from '../../../core/text/order.ts'
-import { serviceIn } from './list.ts'
+import { compareStrings } from '../../../core/text/order.ts'
+import { serviceIdInKey } from './list.ts'
 import {
-  type AddressClaim,
-  type Container,
-  containerOn,
-  type Listing,
-  listingOn,
+  parseContainerLine,
+  parseServiceLine,
+  type ServiceAddressClaim,
+  type ServiceContainer,
+  type ServiceListing,
 } from './listing.ts'
 
 export interface Service {
   readonly name: string
   /** The service's addresses: at most one per family, IPv4 first. */
-  readonly claims: readonly AddressClaim[]
+  readonly claims: readonly ServiceAddressClaim[]
   /** What each node publishes about the service, sorted by node id. */
-  readonly listings: readonly (readonly [NodeId, Listing])[]
+  readonly listings: readonly (readonly [NodeId, ServiceListing])[]
 }
 
-interface Rival extends AddressClaim {
+interface Rival extends ServiceAddressClaim {
   readonly service: string
   readonly hasContainers: boolean
 }
@@ -37,16 +37,16 @@ interface Contest {
  * present.
  */
 interface Lines {
-  service?: Listing | undefined
+  service?: ServiceListing | undefined
   /** The containers, indexed by the keys of their lines. */
-  readonly containers: Map<string, Container>
+  readonly containers: Map<string, ServiceContainer>
 }
 
-export class Directory {
+export class ServiceDirectory {
   readonly #isUsable: (address: Address) => boolean
   /** The parsed lines, indexed by node and then by service. */
   readonly #byNode = new Map<NodeId, Map<string, Lines>>()
-  readonly #byService = new Map<string, Map<NodeId, Listing>>()
+  readonly #byService = new Map<string, Map<NodeId, ServiceListing>>()
   /** The services that claim each address. May contain outdated entries until `settle` runs. */
   readonly #claimants = new Map<string, Set<string>>()
   readonly #claimed = new Map<string, Set<string>>()
@@ -79,7 +79,7 @@ export class Directory {
     return this.#services.values()
   }
 
-  listingsOf(node: NodeId): Listing[] {
+  listingsOf(node: NodeId): ServiceListing[] {
     const names = [...(this.#byNode.get(node)?.keys() ?? [])]
     return names
       .map((name) => this.#byService.get(name)?.get(node))
@@ -105,22 +105,22 @@ export class Directory {
     const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
     const changed = new Map<string, Lines>()
     const linesFor = (key: string): Lines => {
-      const service = serviceIn(key)
+      const service = serviceIdInKey(key)
       const lines = changed.get(service) ?? byService.get(service) ?? { containers: new Map() }
       changed.set(service, lines)
       return lines
     }
-    for (const key of removed.map(keyOf)) {
+    for (const key of removed.map(lineKey)) {
       const lines = linesFor(key)
-      if (key === serviceIn(key)) lines.service = undefined
+      if (key === serviceIdInKey(key)) lines.service = undefined
       else lines.containers.delete(key)
     }
     for (const slice of added) {
       // A copy, because a slice would keep the whole outdated page in memory.
       const line = ` ${slice}`.slice(1)
-      const key = keyOf(line)
-      if (key === serviceIn(key)) linesFor(key).service = listingOn(line)
-      else linesFor(key).containers.set(key, containerOn(line))
+      const key = lineKey(line)
+      if (key === serviceIdInKey(key)) linesFor(key).service = parseServiceLine(line)
+      else linesFor(key).containers.set(key, parseContainerLine(line))
     }
     for (const [name, lines] of changed) {
       const { service, containers } = lines
@@ -128,7 +128,7 @@ export class Directory {
       else byService.delete(name)
       if (service) {
         const listing = { ...service, containers: [...containers.values()].sort(byAddress) }
-        const listings = this.#byService.get(name) ?? new Map<NodeId, Listing>()
+        const listings = this.#byService.get(name) ?? new Map<NodeId, ServiceListing>()
         this.#byService.set(service.service, listings.set(node, listing))
       } else this.#byService.get(name)?.delete(node)
       this.#stale.add(service?.service ?? name)
@@ -154,7 +154,7 @@ export class Directory {
     }
     this.#stale.clear()
     for (const name of concerned) {
-      const listings = this.#listingsOf(name).sort(([a], [b]) => compareTexts(a, b))
+      const listings = this.#listingsOf(name).sort(([a], [b]) => compareStrings(a, b))
       if (listings.length === 0) this.#services.delete(name)
       else this.#services.set(name, { name, claims: this.#claimsOf(name), listings })
     }
@@ -194,8 +194,8 @@ export class Directory {
    * Chooses the service's address in each family. An address from a running container's label comes first, then the
    * oldest claim.
    */
-  #claimsOf(name: string): AddressClaim[] {
-    const isOwned = ({ address }: AddressClaim) =>
+  #claimsOf(name: string): ServiceAddressClaim[] {
+    const isOwned = ({ address }: ServiceAddressClaim) =>
       this.#isUsable(address) &&
       (this.#claimants.get(address.text)?.size === 1 || this.ownerOf(address) === name)
     const best = this.#rivalsOf(name).sort(
@@ -222,7 +222,7 @@ export class Directory {
     )
   }
 
-  #listingsOf(name: string): [NodeId, Listing][] {
+  #listingsOf(name: string): [NodeId, ServiceListing][] {
     const forgets = this.forgetsOf(name)
     return [...(this.#byService.get(name) ?? [])].filter(
       ([, { containers, until }]) => containers.length > 0 || until > forgets,
@@ -240,9 +240,12 @@ function winnerOf(rivals: readonly Rival[]): string | undefined {
     hasContainers || pinning.size === 0 || (pinning.size === 1 && pinning.has(service))
   return rivals
     .filter(counts)
-    .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))[0]?.service
+    .sort((a, b) => a.since - b.since || compareStrings(a.service, b.service))[0]?.service
 }
 
-function byAddress({ backends: [a] }: Container, { backends: [b] }: Container): number {
+function byAddress(
+  { backends: [a] }: ServiceContainer,
+  { backends: [b] }: ServiceContainer,
+): number {
   return a && b ? compareAddresses(a.address, b.address) : Number(!a) - Number(!b)
 }

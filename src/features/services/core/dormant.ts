@@ -7,13 +7,13 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
-import { headOf } from '../../../core/lists/replicas.ts'
-import { extensionOf, recordIn } from '../../../core/records/record.ts'
+import { listHeadOf } from '../../../core/lists/replicas.ts'
+import { legacyListOf, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
-import { mayServe } from '../../offers.ts'
-import { servicesKind } from './list.ts'
+import { mayBeServiceBackend } from '../../offers.ts'
+import { servicesListKind } from './list.ts'
 import { lanTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -72,7 +72,7 @@ class Dormant implements FeaturePart {
         tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
     // The previous run's list stays published until the feature is loaded.
-    if (base.lists.own(servicesKind).current.size > 0) this.#need()
+    if (base.lists.own(servicesListKind).current.size > 0) this.#need()
     this.flush()
   }
 
@@ -87,7 +87,8 @@ class Dormant implements FeaturePart {
 
   changed(change: RecordChange): void {
     const record = recordIn(change.after)
-    if (headOf(record, servicesKind.name)?.root || extensionOf(record, servicesKind)) this.#need()
+    if (listHeadOf(record, servicesListKind.name)?.root || legacyListOf(record, servicesListKind))
+      this.#need()
     this.#part?.changed(change)
   }
 
@@ -109,7 +110,7 @@ class Dormant implements FeaturePart {
     if (this.#isNeeded) return
     const leases = difference(this.#checked, ipam.containers).added.flat()
     this.#checked = ipam.containers
-    if (leases.some(({ workload }) => mayServe(workload))) this.#need()
+    if (leases.some(({ workload }) => mayBeServiceBackend(workload))) this.#need()
   }
 
   #need(): void {

@@ -3,10 +3,10 @@
 import type { Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import type { AnswerCheck, Contest, Lan } from './lan/lan.ts'
-import { type Check, checkOf, type OwnContainer } from './own-containers.ts'
-import type { Ruleset } from './ruleset.ts'
-import type { Flow } from './stale-flows.ts'
+import type { LanAddresses, LanElectionInput, LanReplyCheck } from './lan/lan.ts'
+import { type LocalServiceContainer, type PortCheck, portCheckOf } from './own-containers.ts'
+import type { ServiceRuleset } from './ruleset.ts'
+import type { ConntrackFlow } from './stale-flows.ts'
 
 declare module '../../../core/effect.ts' {
   interface FeatureEffects {
@@ -16,40 +16,40 @@ declare module '../../../core/effect.ts' {
 
 type ServiceEffect =
   /** Answered by `ports-checked` whenever a result changes. */
-  | { readonly type: 'check-ports'; readonly checks: readonly Check[] }
+  | { readonly type: 'check-ports'; readonly checks: readonly PortCheck[] }
   /** Enables hairpin mode on the bridge ports of the containers with these MAC addresses. Answered by `bridge-read`. */
   | { readonly type: 'configure-bridge-ports'; readonly macs: readonly string[] }
   /** Answered by `lan-read` and `lan-elected`. */
-  | { readonly type: 'run-elections'; readonly contests: readonly Contest[] }
+  | { readonly type: 'run-elections'; readonly contests: readonly LanElectionInput[] }
   /** Answered by `lan-answers-checked`. */
-  | { readonly type: 'check-lan-answers'; readonly checks: readonly AnswerCheck[] }
+  | { readonly type: 'check-lan-answers'; readonly checks: readonly LanReplyCheck[] }
   | ({ readonly type: 'remove-stale-flows' } & ConntrackSweep)
 
 export interface ConntrackSweep {
   /** Increases when the rules begin to cover new addresses. Earlier flows to those addresses have no NAT. */
   readonly coverage: number
   /** Uses the state at the time of the call, because backends may be added while the sweep runs. */
-  isStale(family: Family, flow: Flow): boolean
+  isStale(family: Family, flow: ConntrackFlow): boolean
 }
 
 export class ServiceEffects {
   readonly #context: Context
-  readonly #ruleset: Ruleset
-  readonly #lan: Lan
+  readonly #ruleset: ServiceRuleset
+  readonly #lan: LanAddresses
   readonly #emitted = new Map<ServiceEffect['type'], ServiceEffect>()
 
-  constructor(context: Context, ruleset: Ruleset, lan: Lan) {
+  constructor(context: Context, ruleset: ServiceRuleset, lan: LanAddresses) {
     this.#context = context
     this.#ruleset = ruleset
     this.#lan = lan
   }
 
-  followContainers(containers: readonly OwnContainer[]): void {
+  followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
     // Delay port checks until the rule that hides them from applications is installed, unless installing it has failed.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
-      .flatMap(({ leases, labels }) => leases.map((lease) => checkOf(lease, labels.check)))
+      .flatMap(({ leases, labels }) => leases.map((lease) => portCheckOf(lease, labels.check)))
     const macs = containers.map(({ leases }) => leases[0]?.mac ?? '')
     this.#emitIfChanged({ type: 'check-ports', checks })
     this.#emitIfChanged({ type: 'configure-bridge-ports', macs })

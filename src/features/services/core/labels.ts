@@ -1,21 +1,21 @@
 /** Reads which service a container belongs to, and what its labels ask for. */
 
 import {
-  entriesIn,
   isPort,
   type PortRange,
   parsePort,
+  splitLabelValue,
   splitPort,
 } from '../../../core/addresses/label-text.ts'
-import { namingOf } from '../../../core/addresses/naming.ts'
+import { toDnsNaming } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
-import { holds, type Prefix } from '../../../core/ip/prefix.ts'
-import { shellWord } from '../../../core/text/shell-word.ts'
+import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
+import { quoteShellWord } from '../../../core/text/shell-word.ts'
 import { labelKeys } from '../../offers.ts'
-import { graceSeconds } from './listing.ts'
+import { serviceGraceSeconds } from './listing.ts'
 
-export interface Labels {
+export interface ServiceLabels {
   /** Explicitly requested service addresses, at most one per family. Other families get an automatic address. */
   readonly pinned: readonly Address[]
   /** The TCP port to check for readiness, or 0 for no check. */
@@ -34,16 +34,16 @@ const entriesMax = 64
  * Parses a container's service labels. Returns undefined if it belongs to no service, or an error message that
  * continues the phrase "its label ...".
  */
-export function parseLabels(
+export function parseServiceLabels(
   { labels = [], imageLabels = [] }: Workload,
   pools: readonly Prefix[],
-): Labels | string | undefined {
+): ServiceLabels | string | undefined {
   const fromImage = imageLabels.find(([key]) => labelKeys.services.includes(key))
   if (fromImage)
     return `${fromImage[0]} is the same as in its image, and so may not be yours: remove it from the image`
   const values = new Map(labels)
   const read = <T>(key: string, parse: (entries: string[]) => T | string): T | string => {
-    const entries = entriesIn(values.get(key) ?? '')
+    const entries = splitLabelValue(values.get(key) ?? '')
     if (entries.length > entriesMax) return `${key} has more than ${entriesMax} entries: use ranges`
     const parsed = values.has(key) && entries.length === 0 ? undefined : parse(entries)
     if (parsed === undefined) return `${key} is empty: give it a value, or remove it`
@@ -64,7 +64,7 @@ export function parseLabels(
 }
 
 /** Returns an error message if the container has a `starling.` label that no feature knows. */
-export function unknownLabelOf({ labels = [] }: Workload): string | undefined {
+export function describeUnknownLabel({ labels = [] }: Workload): string | undefined {
   const known = Object.values(labelKeys).flat()
   const [key] = labels.find(([each]) => !known.includes(each)) ?? []
   return key && `${key.slice(0, 80)} is unknown: write one of ${known.join(', ')}`
@@ -74,7 +74,7 @@ export function unknownLabelOf({ labels = [] }: Workload): string | undefined {
  * Returns the service's id, built from the runtime's exact names, such as `api/shop`. Without a project, containers
  * with the same alias or name form a service.
  */
-export function serviceOf(workload: Workload): string {
+export function serviceIdOf(workload: Workload): string {
   const { name, aliases, hostname, service, project, namespace } = workload
   const alias = aliases?.find((each) => each !== hostname)
   const parts = [service ?? alias ?? name, project, namespace]
@@ -82,7 +82,7 @@ export function serviceOf(workload: Workload): string {
 }
 
 /** Returns a service's display name, such as `api.shop`. */
-export function titleOf(service: string): string {
+export function serviceDisplayName(service: string): string {
   const title = service.replaceAll('/', '.')
   try {
     return decodeURIComponent(title)
@@ -95,16 +95,17 @@ export function titleOf(service: string): string {
 /**
  * Explains that `owner` still reserves an address after losing its containers. The result follows the word "because".
  */
-export const keptText = (owner: string): string =>
-  `the service ${titleOf(owner)} keeps it for ${graceSeconds / 60} minutes after its last container, unless you run starling services ${shellWord(titleOf(owner))} --forget`
+export const describeAddressGracePeriod = (owner: string): string =>
+  `the service ${serviceDisplayName(owner)} keeps it for ${serviceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 
-export const dnsNameOf = (service: string): string => namingOf([titleOf(service)])?.names[0] ?? ''
+export const dnsNameOf = (service: string): string =>
+  toDnsNaming([serviceDisplayName(service)])?.names[0] ?? ''
 
 function parsePinned(entries: readonly string[], pools: readonly Prefix[]): Address[] | string {
   const pinned: Address[] = []
   for (const entry of entries.filter((each) => each.toLowerCase() !== 'auto')) {
     const address = parseAddress(entry)
-    if (!address || !pools.some((pool) => holds(pool, address)))
+    if (!address || !pools.some((pool) => containsAddress(pool, address)))
       return `write auto, or an address of ${pools.map(({ text }) => text).join(' or ')}`
     if (pinned.some(({ family }) => family === address.family))
       return 'write at most one address of each family'

@@ -7,16 +7,16 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { ListKind, ListText } from '../../../core/lists/list-kind.ts'
-import { fittingLines, keyOf, linesOf } from '../../../core/lists/pages.ts'
+import type { LegacyListText, ListKind } from '../../../core/lists/list-kind.ts'
+import { lineKey, linesOf, linesWithinLimit } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
 /** A node publishes this list once it has seen any service. */
-export const servicesKind: ListKind = { name: 'services', bytesMax, toText, fromText }
+export const servicesListKind: ListKind = { name: 'services', bytesMax, toText, fromText }
 
 /** Extracts the service's id from the key of a service line or a container line. */
-export const serviceIn = (key: string): string => key.split(',', 1)[0] ?? ''
+export const serviceIdInKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface Service {
   readonly line: string
@@ -28,14 +28,14 @@ interface Service {
  * Builds the size-limited string for older agents. All services get the same cap on containers, at least one, so that a
  * large service cannot crowd out others.
  */
-function toText(lines: readonly string[]): ListText {
-  const byService = Map.groupBy(lines, (line) => serviceIn(keyOf(line)))
+function toText(lines: readonly string[]): LegacyListText {
+  const byService = Map.groupBy(lines, (line) => serviceIdInKey(lineKey(line)))
   const all = [...byService].map(([name, own]): Service => {
     const containers = own.flatMap((line) =>
-      keyOf(line) === name ? [] : line.slice(keyOf(line).length + 1),
+      lineKey(line) === name ? [] : line.slice(lineKey(line).length + 1),
     )
     return {
-      line: own.find((line) => keyOf(line) === name) ?? name,
+      line: own.find((line) => lineKey(line) === name) ?? name,
       // Ready containers come first, then older containers, because a container that drops off the list loses its
       // connections.
       containers: containers.sort((a, b) => Number(isReady(b)) - Number(isReady(a))),
@@ -45,7 +45,7 @@ function toText(lines: readonly string[]): ListText {
   const idle = all.filter(({ containers }) => containers.length === 0)
   const ordered = [...serving, ...idle.reverse()]
   const count = containersMaxOf(serving)
-  const fitting = fittingLines(
+  const fitting = linesWithinLimit(
     ordered.map((service) => textLine(service, count)),
     bytesMax,
   )
@@ -75,9 +75,9 @@ function containersMaxOf(services: readonly Service[]): number {
 
 /** Converts an older agent's string into lines. If a service appears twice, its first line is used. */
 function fromText(text: string): string[] {
-  const byService = Map.groupBy(linesOf(text), keyOf)
+  const byService = Map.groupBy(linesOf(text), lineKey)
   return [...byService].flatMap(([service, [line = '']]) => {
-    if (serviceIn(service) !== service) return []
+    if (serviceIdInKey(service) !== service) return []
     const others: string[] = []
     const containers: string[][] = []
     for (const word of line.split(' ').slice(1)) {
@@ -85,7 +85,8 @@ function fromText(text: string): string[] {
       else if (word.startsWith('+')) containers.at(-1)?.push(word)
       else others.push(word)
     }
-    const keyFor = ([, first = '']: readonly string[]) => `${service},${serviceIn(first.slice(1))}`
+    const keyFor = ([, first = '']: readonly string[]) =>
+      `${service},${serviceIdInKey(first.slice(1))}`
     return [
       [service, ...others].join(' '),
       ...containers.map((words) => [keyFor(words), ...words].join(' ')),

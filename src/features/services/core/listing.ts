@@ -1,15 +1,19 @@
 /** Writes and reads a listing: the lines of a node's list about one service. See docs/internals/protocol.md. */
 
-import { type PortRange, parsePort, portText } from '../../../core/addresses/label-text.ts'
+import {
+  formatPortWithProtocol,
+  type PortRange,
+  parsePort,
+} from '../../../core/addresses/label-text.ts'
 import { type Address, parseAddress } from '../../../core/ip/address.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
 /** What one node publishes about one service. Times are in seconds since 1970. */
-export interface Listing {
+export interface ServiceListing {
   readonly service: string
   /** The addresses claimed for the service, at most one per family. */
-  readonly claims: readonly AddressClaim[]
-  readonly containers: readonly Container[]
+  readonly claims: readonly ServiceAddressClaim[]
+  readonly containers: readonly ServiceContainer[]
   readonly lan: readonly LanOffer[]
   readonly requests: readonly LanRequest[]
   /** When the node will drop the listing if it has no containers. 0 while it has containers. */
@@ -21,14 +25,14 @@ export interface Listing {
   readonly forgets: number
 }
 
-export interface AddressClaim {
+export interface ServiceAddressClaim {
   readonly address: Address
   readonly since: number
   /** True if a container's label requests this specific address. */
   readonly isPinned: boolean
 }
 
-export interface Container {
+export interface ServiceContainer {
   readonly name: string
   readonly backends: readonly Backend[]
 }
@@ -43,11 +47,11 @@ export interface Backend {
 export interface LanOffer {
   readonly address: Address
   /** Present while the node holds the address. */
-  readonly tenure?: LanTenure | undefined
+  readonly tenure?: LanAddressHold | undefined
 }
 
 /**
- * A service's request for a LAN address. It exists while a container's label names the address, and for `graceSeconds`
+ * A service's request for a LAN address. It exists while a container's label names the address, and for `serviceGraceSeconds`
  * afterwards.
  */
 export interface LanRequest {
@@ -68,7 +72,7 @@ export interface LanRequest {
   readonly stranger: string
 }
 
-export interface LanTenure {
+export interface LanAddressHold {
   /** When the node's hold on the address was confirmed, or 0 while it is unconfirmed. */
   readonly since: number
   /** The holder's own address on that LAN. */
@@ -82,21 +86,21 @@ export interface LanTenure {
  * takeover therefore stays unconfirmed until a machine on the LAN uses the address. Until then, the host answers no ARP
  * or NDP requests for it, and yields to any other claimant.
  */
-export const isConfirmed = ({ since }: LanTenure): boolean => since > 0
+export const isHoldConfirmed = ({ since }: LanAddressHold): boolean => since > 0
 
-export const serviceLengthMax = 400
+export const serviceIdLengthMax = 400
 
 /**
  * How long a service without containers is assumed to be restarting, and keeps its addresses against competing
  * services.
  */
-export const graceSeconds = 600
+export const serviceGraceSeconds = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
-export const byLastUse = (a: Listing, b: Listing): number =>
+export const byLastUse = (a: ServiceListing, b: ServiceListing): number =>
   Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
 
-export const emptyListing = (service: string): Listing => ({
+export const emptyListing = (service: string): ServiceListing => ({
   service,
   claims: [],
   containers: [],
@@ -107,19 +111,19 @@ export const emptyListing = (service: string): Listing => ({
 })
 
 /** Returns the line of the service, and then those of its containers. */
-export const linesOf = memoized((listing: Listing): string[] => [
+export const formatListingLines = memoized((listing: ServiceListing): string[] => [
   serviceLine(listing),
   ...listing.containers.map((container) => containerLine(listing.service, container)),
 ])
 
-const containerLine = (service: string, { name, backends }: Container): string =>
+const containerLine = (service: string, { name, backends }: ServiceContainer): string =>
   [
     `${service},${backends[0]?.address.text}`,
     `#${name}`,
     ...backends.map(({ address, unready }) => `+${address.text}${unready ? `,${unready}` : ''}`),
   ].join(' ')
 
-const serviceLine = ({ service, claims, lan, requests, until, forgets }: Listing): string =>
+const serviceLine = ({ service, claims, lan, requests, until, forgets }: ServiceListing): string =>
   [
     service,
     ...claims.map(
@@ -137,10 +141,10 @@ const serviceLine = ({ service, claims, lan, requests, until, forgets }: Listing
   ].join(' ')
 
 /** Parses a service's line into a listing without containers. Skips unknown fields, which later versions may add. */
-export function listingOn(line: string): Listing | undefined {
+export function parseServiceLine(line: string): ServiceListing | undefined {
   const [service = '', ...words] = line.split(' ')
-  if (service.length > serviceLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
-  const claims: AddressClaim[] = []
+  if (service.length > serviceIdLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
+  const claims: ServiceAddressClaim[] = []
   const lan: LanOffer[] = []
   const requests: LanRequest[] = []
   let until = 0
@@ -164,7 +168,7 @@ export function listingOn(line: string): Listing | undefined {
 }
 
 /** Reads the line of a container. */
-export function containerOn(line: string): Container {
+export function parseContainerLine(line: string): ServiceContainer {
   const words = line.split(' ', wordsMax).slice(1)
   const [name = ''] = (words.find((word) => word.startsWith('#')) ?? '').slice(1).split(',', 1)
   const backends = words.flatMap((word) => {
@@ -177,7 +181,7 @@ export function containerOn(line: string): Container {
 
 function requestWord(request: LanRequest): string {
   const { address, since, behind, ports, mac, takenAt, stranger } = request
-  const portTexts = ports.map(portText).join('+')
+  const portTexts = ports.map(formatPortWithProtocol).join('+')
   return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
 }
 

@@ -9,11 +9,11 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import { gathered } from '../../../core/step/memoized.ts'
-import type { Directory } from './directory.ts'
-import { type OwnContainer, readyAddresses } from './own-containers.ts'
+import { fastFlatMap } from '../../../core/step/memoized.ts'
+import type { ServiceDirectory } from './directory.ts'
+import { type LocalServiceContainer, readyAddresses } from './own-containers.ts'
 
-export interface LocalCall {
+export interface LocalBackendRule {
   readonly caller: Address | 'host'
   /** The service's address. */
   readonly address: Address
@@ -22,22 +22,22 @@ export interface LocalCall {
   readonly targets: readonly Address[]
 }
 
-export class LocalCalls {
+export class LocalBackendRules {
   /** The array keeps its identity until its contents change. */
-  all: readonly LocalCall[] = []
+  all: readonly LocalBackendRule[] = []
   readonly #base: Base
-  readonly #directory: Directory
-  readonly #byService = new Map<string, readonly LocalCall[]>()
+  readonly #directory: ServiceDirectory
+  readonly #byService = new Map<string, readonly LocalBackendRule[]>()
   #hostText = ''
 
-  constructor(base: Base, directory: Directory) {
+  constructor(base: Base, directory: ServiceDirectory) {
     this.#base = base
     this.#directory = directory
   }
 
   /** `reviewed` lists the services whose addresses, containers or access rules may have changed. */
   update(
-    containersOf: ReadonlyMap<string, readonly OwnContainer[]>,
+    containersOf: ReadonlyMap<string, readonly LocalServiceContainer[]>,
     reviewed: readonly string[],
   ): void {
     const { offered, kernel, own } = this.#base
@@ -56,10 +56,10 @@ export class LocalCalls {
       if (calls.length > 0) this.#byService.set(name, calls)
       else this.#byService.delete(name)
     }
-    if (isChanged) this.all = gathered(this.#byService.values(), (calls) => calls)
+    if (isChanged) this.all = fastFlatMap(this.#byService.values(), (calls) => calls)
   }
 
-  #callsTo(address: Address, targets: readonly Address[]): LocalCall[] {
+  #callsTo(address: Address, targets: readonly Address[]): LocalBackendRule[] {
     const { offered, kernel, own } = this.#base
     const { admittedPorts } = offered
     const isHere = ({ family }: Pick<Address, 'family'>) => family === address.family
@@ -68,7 +68,7 @@ export class LocalCalls {
     if (!admittedPorts || !server || !subnet) return []
     const node = own.underlay.nextHops.find(isHere)
     const ofHost = admittedPorts({ server, peer: gatewayOf(subnet), node })
-    const calls = targets.flatMap((self): LocalCall | [] => {
+    const calls = targets.flatMap((self): LocalBackendRule | [] => {
       const except = admittedPorts({ server: self, peer: self })
       return except === 'all' ? [] : { caller: self, address, except, targets: [self] }
     })

@@ -2,17 +2,17 @@
 
 import type { Address } from '../../../core/ip/address.ts'
 import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
-import type { Backends } from './backends.ts'
-import type { Directory } from './directory.ts'
+import type { ServiceBackends } from './backends.ts'
+import type { ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
 import type { ServiceNames } from './names.ts'
-import type { Views } from './views.ts'
+import type { ServiceViewBuilder } from './views.ts'
 
 interface ServiceLookupDeps {
-  readonly directory: Directory
-  readonly backends: Backends
+  readonly directory: ServiceDirectory
+  readonly backends: ServiceBackends
   readonly names: ServiceNames
-  readonly views: Views
+  readonly views: ServiceViewBuilder
 }
 
 export class ServiceLookup implements ServicesView {

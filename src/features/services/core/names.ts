@@ -1,20 +1,20 @@
 /** Decides whether a DNS name leads to a service, or to containers that have the same name. */
 
 import type { Base } from '../../../core/feature-part.ts'
-import { type Address, isAmong } from '../../../core/ip/address.ts'
+import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { ServiceAnswer } from '../../offers.ts'
-import type { Backends } from './backends.ts'
+import type { ServiceBackends } from './backends.ts'
 import type { Service } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
-import type { OwnContainer } from './own-containers.ts'
+import type { LocalServiceContainer } from './own-containers.ts'
 
 export class ServiceNames {
   readonly #base: Base
-  readonly #backends: Backends
+  readonly #backends: ServiceBackends
 
-  constructor(base: Base, backends: Backends) {
+  constructor(base: Base, backends: ServiceBackends) {
     this.#base = base
     this.#backends = backends
   }
@@ -34,7 +34,7 @@ export class ServiceNames {
     return { addresses: addressesOf(genuine.length > 0 ? genuine : services), isFirm: false }
   }
 
-  problems(containers: readonly OwnContainer[]): Problem[] {
+  problems(containers: readonly LocalServiceContainer[]): Problem[] {
     if (!this.#base.offered.names) return []
     return imitationsIn(containers).flatMap(({ name: container, service }): Problem | [] => {
       const name = dnsNameOf(service)
@@ -52,14 +52,14 @@ export class ServiceNames {
       .flatMap(([, { containers }]) => containers)
       .flatMap(({ backends }) => backends.map(({ address }) => address))
     const named = this.#base.offered.names?.resolve({ name, project: '' }, turn) ?? []
-    return named.filter((address) => !isAmong(members, address))
+    return named.filter((address) => !includesAddress(members, address))
   }
 }
 
 /** A service without a project that is called `db.shop` looks like the service `db` of the project `shop`. */
 const isImitation = (service: string): boolean => service.includes('.') && !service.includes('/')
 
-const imitationsIn = memoized((containers: readonly OwnContainer[]) =>
+const imitationsIn = memoized((containers: readonly LocalServiceContainer[]) =>
   containers.filter(({ service }) => isImitation(service)),
 )
 

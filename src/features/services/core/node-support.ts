@@ -2,13 +2,13 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { hasList } from '../../../core/lists/list-kind.ts'
-import { isDown } from '../../../core/liveness/observations.ts'
+import { isNodeDown } from '../../../core/liveness/observations.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { servicesKind } from './list.ts'
+import { servicesListKind } from './list.ts'
 
 /** A node publishes its list only after it has seen a service, so it gets this long before it is reported. */
 const gracePeriodMs = 15_000
@@ -31,13 +31,13 @@ export class NodeSupport {
       (node) =>
         node < this.#context.config.self &&
         !this.#withoutListSince.has(node) &&
-        !isDown(liveness.of(node)),
+        !isNodeDown(liveness.of(node)),
     )
   }
 
   update(node: NodeId, record: NodeRecord | undefined): void {
     if (node === this.#context.config.self) return
-    if (!record || hasList(record, servicesKind)) this.#withoutListSince.delete(node)
+    if (!record || hasList(record, servicesListKind)) this.#withoutListSince.delete(node)
     else if (!this.#withoutListSince.has(node)) this.#withoutListSince.set(node, this.#context.now)
   }
 
@@ -47,7 +47,7 @@ export class NodeSupport {
     const nodes: string[] = []
     for (const [node, since] of this.#withoutListSince) {
       if (this.#context.now < since + gracePeriodMs) recheck.dueBy(since + gracePeriodMs)
-      else if (!isDown(liveness.of(node))) nodes.push(cluster.records.nameOf(node))
+      else if (!isNodeDown(liveness.of(node))) nodes.push(cluster.records.nameOf(node))
     }
     return nodes.length > 0 ? { code: 'services-unsupported', nodes: nodes.sort() } : undefined
   }

@@ -12,51 +12,57 @@ import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import { gathered } from '../../../core/step/memoized.ts'
+import { fastFlatMap } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { Directory } from './directory.ts'
-import { keptText, titleOf } from './labels.ts'
-import { type AddressClaim, emptyListing, graceSeconds, type Listing, linesOf } from './listing.ts'
-import type { OwnContainer } from './own-containers.ts'
-import type { Ranges } from './ranges.ts'
+import type { ServiceDirectory } from './directory.ts'
+import { describeAddressGracePeriod, serviceDisplayName } from './labels.ts'
+import {
+  emptyListing,
+  formatListingLines,
+  type ServiceAddressClaim,
+  type ServiceListing,
+  serviceGraceSeconds,
+} from './listing.ts'
+import type { LocalServiceContainer } from './own-containers.ts'
+import type { ServiceAddressRanges } from './ranges.ts'
 
 const keptSeconds = 24 * 3_600
 /** Limit on the services without containers that one node remembers. */
 const rememberedMax = 100
 
-export interface ListingWorld {
+export interface OwnListingsDeps {
   readonly base: Base
-  readonly directory: Directory
+  readonly directory: ServiceDirectory
   readonly list: OwnList
-  readonly ranges: Ranges
+  readonly ranges: ServiceAddressRanges
   /** Brings the directory up to date. */
   settle(): void
   /** The subnets that have service addresses. */
   inUse(): Prefix[]
 }
 
-type LanWordsOf = (service: string) => Pick<Listing, 'lan' | 'requests'>
+type LanWordsOf = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
 
 export class OwnListings {
   /** This host's containers, oldest first. */
-  readonly byService = new Map<string, readonly OwnContainer[]>()
+  readonly byService = new Map<string, readonly LocalServiceContainer[]>()
   readonly #context: Context
-  readonly #world: ListingWorld
-  readonly #listings: Map<string, Listing>
+  readonly #deps: OwnListingsDeps
+  readonly #listings: Map<string, ServiceListing>
   /** The services that the next update must review. */
   readonly #stale = new Set<string>()
   /** The services with LAN addresses. Every update reviews them, because they depend on the state of the LAN. */
   readonly #onLan = new Set<string>()
   readonly #problems = new Map<string, readonly Problem[]>()
-  #containers: readonly OwnContainer[] = []
+  #containers: readonly LocalServiceContainer[] = []
   #isChanged = false
   /** The recent peak in the number of services that have containers on this host. */
   #peak: { readonly services: number; readonly at: Millis }
 
-  constructor(context: Context, world: ListingWorld) {
+  constructor(context: Context, deps: OwnListingsDeps) {
     this.#context = context
-    this.#world = world
-    const stored = world.directory.listingsOf(context.config.self)
+    this.#deps = deps
+    const stored = deps.directory.listingsOf(context.config.self)
     this.#listings = new Map(stored.map((listing) => [listing.service, listing]))
     const served = stored.filter(({ containers }) => containers.length > 0).length
     this.#peak = { services: Math.max(served, stored.length - rememberedMax), at: context.now }
@@ -79,20 +85,20 @@ export class OwnListings {
   }
 
   /** Takes over a service's addresses from a node that has left, so that they are not forgotten. */
-  inherit({ service, claims, until }: Listing): void {
+  inherit({ service, claims, until }: ServiceListing): void {
     if (!this.has(service) && claims.length > 0)
       this.#set({ ...emptyListing(service), claims, until })
   }
 
   forget(service: string): void {
-    const listings = this.#world.directory.get(service)?.listings ?? []
+    const listings = this.#deps.directory.get(service)?.listings ?? []
     const forgets = Math.max(0, ...listings.map(([, { until }]) => until))
     this.#set({ ...emptyListing(service), forgets })
   }
 
   /** Reviews the services whose containers have changed, and those that were touched. */
   update(
-    containers: readonly OwnContainer[],
+    containers: readonly LocalServiceContainer[],
     lanOf: LanWordsOf,
   ): { reviewed: string[]; refusals: Problem[] } {
     const { byService } = this
@@ -124,11 +130,11 @@ export class OwnListings {
     }
     const reviewed = [...this.#stale]
     this.#stale.clear()
-    const refusals = this.#world.base.lists.isInSync ? [...this.#problems.values()].flat() : []
+    const refusals = this.#deps.base.lists.isInSync ? [...this.#problems.values()].flat() : []
     return { reviewed, refusals }
   }
 
-  #regroup(containers: readonly OwnContainer[]): void {
+  #regroup(containers: readonly LocalServiceContainer[]): void {
     const { added, removed } = difference(this.#containers, containers)
     const changed = new Set([...added, ...removed].map(({ service }) => service))
     this.#containers = containers
@@ -143,7 +149,7 @@ export class OwnListings {
     }
   }
 
-  #serve(old: Listing, own: readonly OwnContainer[], lanOf: LanWordsOf): void {
+  #serve(old: ServiceListing, own: readonly LocalServiceContainer[], lanOf: LanWordsOf): void {
     const { service } = old
     const isOnLan = old.requests.length > 0 || own.some(({ labels }) => labels.lan.length > 0)
     if (isOnLan) this.#onLan.add(service)
@@ -151,13 +157,13 @@ export class OwnListings {
       this.#set({ ...old, containers: own, ...lanOf(service), until: 0 })
   }
 
-  #remember(old: Listing): void {
+  #remember(old: ServiceListing): void {
     const idle = this.#idle(old)
     if (idle) this.#set(idle)
     else this.#delete(old.service)
   }
 
-  #set(listing: Listing): void {
+  #set(listing: ServiceListing): void {
     this.#listings.set(listing.service, listing)
     this.#stale.add(listing.service)
     this.#isChanged = true
@@ -175,28 +181,30 @@ export class OwnListings {
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
-    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * graceSeconds)
+    if (served >= this.#peak.services || now > this.#peak.at + 1_000 * serviceGraceSeconds)
       this.#peak = { services: served, at: now }
     const excess = this.#listings.size - this.#peak.services - rememberedMax
     if (excess <= 0) return
     const idle = [...this.#listings.values()].filter(({ containers }) => containers.length === 0)
-    const endOf = ({ until, forgets }: Listing) => Math.max(until, forgets)
+    const endOf = ({ until, forgets }: ServiceListing) => Math.max(until, forgets)
     for (const { service } of idle.sort((a, b) => endOf(a) - endOf(b)).slice(0, excess))
       this.#delete(service)
   }
 
-  #idle(old: Listing): Listing | undefined {
+  #idle(old: ServiceListing): ServiceListing | undefined {
     const now = this.#seconds
     const { service, forgets } = old
     const hadContainers = old.containers.length > 0
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
-    const { directory } = this.#world
+    const { directory } = this.#deps
     // The expiry must be later than any `--forget` mark. It is also reset if it lies more than a day ahead, as after
     // the clock was set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
-      hadContainers || old.until === 0 || old.until > fresh + graceSeconds ? fresh : old.until
+      hadContainers || old.until === 0 || old.until > fresh + serviceGraceSeconds
+        ? fresh
+        : old.until
     const isServed = directory.get(service)?.listings.some(([, each]) => each.containers.length > 0)
     const isOver = until <= now || until <= directory.forgetsOf(service)
     const isInGrace = this.#isInGrace(until)
@@ -207,19 +215,19 @@ export class OwnListings {
   }
 
   #claimOf(
-    { service, claims }: Listing,
+    { service, claims }: ServiceListing,
     {
       pool,
       own,
       chosen,
-    }: { pool: Pool; own: readonly OwnContainer[] | undefined; chosen: Set<string> },
-  ): AddressClaim | undefined {
-    const { directory, ranges, inUse } = this.#world
+    }: { pool: Pool; own: readonly LocalServiceContainer[] | undefined; chosen: Set<string> },
+  ): ServiceAddressClaim | undefined {
+    const { directory, ranges, inUse } = this.#deps
     const isHere = ({ family }: Address) => family === pool.prefix.family
     const old = claims.find(({ address }) => isHere(address))
     const present = directory.get(service)?.claims.find(({ address }) => isHere(address))
     const pinned = own?.flatMap(({ labels }) => labels.pinned).find(isHere)
-    if (!this.#world.base.lists.isInSync) return old
+    if (!this.#deps.base.lists.isInSync) return old
     if (pinned) {
       const same = [present, old].find((claim) => claim?.address.text === pinned.text)
       // Date a new claim after all competing claims, even if clocks are skewed.
@@ -241,7 +249,7 @@ export class OwnListings {
    * take it while the owner is restarting.
    */
   #mustWait(service: string, address: Address): boolean {
-    const { directory } = this.#world
+    const { directory } = this.#deps
     const owner = directory.ownerOf(address) ?? service
     if (owner === service) return false
     if (directory.claimsOn(address).some((each) => each.service === owner && each.hasContainers))
@@ -254,7 +262,7 @@ export class OwnListings {
   }
 
   #isBeingReplaced(service: string): boolean {
-    const listings = this.#world.directory.get(service)?.listings.map(([, each]) => each) ?? []
+    const listings = this.#deps.directory.get(service)?.listings.map(([, each]) => each) ?? []
     return (
       listings.every(({ containers }) => containers.length === 0) &&
       listings.some(({ until }) => this.#isInGrace(until))
@@ -262,11 +270,11 @@ export class OwnListings {
   }
 
   #isInGrace(until: number): boolean {
-    return until >= this.#seconds + keptSeconds - graceSeconds
+    return until >= this.#seconds + keptSeconds - serviceGraceSeconds
   }
 
-  #problemsOf({ name: container, service, labels }: OwnContainer): Problem[] {
-    const { directory, ranges, base } = this.#world
+  #problemsOf({ name: container, service, labels }: LocalServiceContainer): Problem[] {
+    const { directory, ranges, base } = this.#deps
     const { claims = [] } = directory.get(service) ?? {}
     return this.#context.config.pools.flatMap(({ prefix: pool }): Problem | [] => {
       const present = claims.find(({ address }) => address.family === pool.family)?.address
@@ -282,21 +290,27 @@ export class OwnListings {
           : owner === undefined || owner === service
             ? `an older container of that service asks for ${present?.text}`
             : this.#isBeingReplaced(owner)
-              ? keptText(owner)
-              : `the service ${titleOf(owner)} has it`
+              ? describeAddressGracePeriod(owner)
+              : `the service ${serviceDisplayName(owner)} has it`
       const asked = pinned?.text ?? 'auto'
-      return { code: 'service-address-refused', container, service: titleOf(service), asked, cause }
+      return {
+        code: 'service-address-refused',
+        container,
+        service: serviceDisplayName(service),
+        asked,
+        cause,
+      }
     })
   }
 
   #settle(): void {
-    const { directory, list } = this.#world
+    const { directory, list } = this.#deps
     if (this.#isChanged) {
-      const lines = gathered(this.#listings.values(), linesOf)
+      const lines = fastFlatMap(this.#listings.values(), formatListingLines)
       directory.update(this.#context.config.self, list.set(lines))
     }
     this.#isChanged = false
-    this.#world.settle()
+    this.#deps.settle()
   }
 
   get #seconds(): number {

@@ -1,10 +1,16 @@
 /** Decides which parts of the pools hold service addresses, and chooses the address of a new service. */
 
-import { exclusionsIn } from '../../../core/claims/subnets.ts'
+import { respectedExclusionsInPools } from '../../../core/claims/subnets.ts'
 import type { Base } from '../../../core/feature-part.ts'
-import { type Address, address, bitsOf } from '../../../core/ip/address.ts'
+import { type Address, address, addressBits } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
-import { contains, outermost, overlaps, type Prefix, prefix } from '../../../core/ip/prefix.ts'
+import {
+  contains,
+  outermostPrefixes,
+  overlaps,
+  type Prefix,
+  prefix,
+} from '../../../core/ip/prefix.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { mixedHash } from '../../../core/text/fnv1a.ts'
 
@@ -13,10 +19,10 @@ const triesPerBlock = 64
 /** Limits the search in an IPv6 pool. */
 const blocksMax = 1_024
 
-export class Ranges {
+export class ServiceAddressRanges {
   readonly #context: Context
   readonly #base: Base
-  readonly #judged = new Map<string, { readonly subnet: Prefix; readonly isUsable: boolean }>()
+  readonly #evaluated = new Map<string, { readonly subnet: Prefix; readonly isUsable: boolean }>()
 
   constructor(context: Context, base: Base) {
     this.#context = context
@@ -27,21 +33,21 @@ export class Ranges {
    * True if the address is in a pool but not in any node's subnet. Depends only on the records, so that all nodes
    * agree.
    */
-  readonly isUsable = (asked: Address): boolean => {
-    const subnet = this.#base.cluster.subnetOf(asked)
+  readonly isUsable = (requested: Address): boolean => {
+    const subnet = this.#base.cluster.subnetOf(requested)
     if (!subnet) return false
     const isUsable = this.holderOf(subnet) === undefined
-    if (!this.#judged.has(subnet.text)) this.#judged.set(subnet.text, { subnet, isUsable })
+    if (!this.#evaluated.has(subnet.text)) this.#evaluated.set(subnet.text, { subnet, isUsable })
     return isUsable
   }
 
   /** True if earlier results of `isUsable` may be outdated. */
   haveChanged(): boolean {
-    const judged = [...this.#judged.values()]
+    const evaluated = [...this.#evaluated.values()]
     const isOutdated =
-      judged.length > this.#context.config.limits.routes ||
-      judged.some(({ subnet, isUsable }) => isUsable !== (this.holderOf(subnet) === undefined))
-    if (isOutdated) this.#judged.clear()
+      evaluated.length > this.#context.config.limits.routes ||
+      evaluated.some(({ subnet, isUsable }) => isUsable !== (this.holderOf(subnet) === undefined))
+    if (isOutdated) this.#evaluated.clear()
     return isOutdated
   }
 
@@ -72,7 +78,7 @@ export class Ranges {
       }
       return found
     })
-    return outermost(ranges).slice(0, limits.routes)
+    return outermostPrefixes(ranges).slice(0, limits.routes)
   }
 
   /**
@@ -91,7 +97,7 @@ export class Ranges {
     const reserved = inUse.filter((subnet) => subnet.family === family).map(blockOf)
     const excluded = cluster.records
       .records()
-      .flatMap(({ exclusions }) => exclusionsIn([pool], exclusions))
+      .flatMap(({ exclusions }) => respectedExclusionsInPools([pool], exclusions))
     const own = this.#ownUses(pool)
     for (const length of new Set([blockLengthOf(pool), pool.subnetLength])) {
       let last = pool.prefix.last
@@ -127,7 +133,7 @@ export class Ranges {
   }
 }
 
-export const isIn = (
+export const isInRanges = (
   ranges: readonly Prefix[],
   { family, value }: Omit<Address, 'text'>,
 ): boolean =>
@@ -138,7 +144,7 @@ export const isIn = (
  * subnets to hosts.
  */
 const blockLengthOf = ({ prefix: { family, length }, subnetLength }: Pool): number =>
-  Math.min(subnetLength, Math.max(length + 6, bitsOf(family) - Math.log2(blockSizeMax)))
+  Math.min(subnetLength, Math.max(length + 6, addressBits(family) - Math.log2(blockSizeMax)))
 
 /** Yields addresses derived from the service's name, skipping those that look like network or broadcast addresses. */
 function* candidatesIn({ family, first, last }: Prefix, service: string): Generator<Address> {

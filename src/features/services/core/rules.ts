@@ -1,29 +1,29 @@
 /** Builds the nftables rules that load-balance connections to services. */
 
-import { type PortRange, rangeText } from '../../../core/addresses/label-text.ts'
+import { formatPortRange, type PortRange } from '../../../core/addresses/label-text.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import { inBlocks } from '../../../core/kernel/tables/parts.ts'
+import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
 import {
-  ip,
+  nftFamilyKeyword,
   type TableChain,
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import type { Forward } from './lan/plan.ts'
-import type { LocalCall } from './local-calls.ts'
-import { drawAmong, type Spread, spreadObjects } from './spread.ts'
+import type { LanForward } from './lan/plan.ts'
+import type { LocalBackendRule } from './local-calls.ts'
+import { type BackendSet, buildBackendObjects, randomDnatRules } from './spread.ts'
 
-export interface Layout {
+export interface ServiceRulesLayout {
   readonly families: readonly Family[]
   readonly ranges: readonly Prefix[]
-  readonly spreads: readonly Spread[]
+  readonly backendSets: readonly BackendSet[]
   /** The LAN addresses that this host may hold. Their rules apply only while it does. */
   readonly lan: readonly LanLayout[]
-  readonly localCalls: readonly LocalCall[]
+  readonly localCalls: readonly LocalBackendRule[]
   /** The addresses of this host's containers that belong to services, ready or not. */
   readonly backends: readonly Address[]
-  readonly sides: readonly (readonly [side: Address, own: Address])[]
+  readonly otherAddresses: readonly (readonly [otherAddress: Address, own: Address])[]
   readonly subnets: readonly Prefix[]
   readonly bridge: string
   /** The bridge's MAC address. Empty if unknown. */
@@ -32,14 +32,14 @@ export interface Layout {
 
 interface LanLayout {
   readonly address: Address
-  readonly forwards: readonly Forward[]
+  readonly forwards: readonly LanForward[]
   readonly isHeld: boolean
 }
 
 /** Marks the agent's port checks. RFC 2474 leaves this value to local use. */
-export const checkDscp = 0x37
+export const portCheckDscp = 0x37
 
-export function contentsOf(layout: Layout): TableContents {
+export function buildServiceRules(layout: ServiceRulesLayout): TableContents {
   const ofFamilies = layout.families.map((v) => familyOf(layout, v))
   const chain = (name: keyof Rules, base: string, as: string = name): TableChain => ({
     name: as,
@@ -84,26 +84,30 @@ type Rules = Record<
   string[]
 >
 
-function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
+function familyOf(layout: ServiceRulesLayout, v: Family): TableObjects & { rules: Rules } {
   const isHere = ({ address }: { address: Address }) => address.family === v
-  const spreads = layout.spreads.filter(isHere)
+  const backendSets = layout.backendSets.filter(isHere)
   const lan = layout.lan.filter(isHere)
   const type = `ipv${v}_addr`
-  const to = `${ip[v]} daddr`
-  const from = `${ip[v]} saddr`
+  const to = `${nftFamilyKeyword[v]} daddr`
+  const from = `${nftFamilyKeyword[v]} saddr`
   const backends = layout.backends.filter(({ family }) => family === v)
-  const sides = new Map(
-    layout.sides.flatMap(([side, own]) => (side.family === v ? [[side.text, own.text]] : [])),
+  const otherAddresses = new Map(
+    layout.otherAddresses.flatMap(([otherAddress, own]) =>
+      otherAddress.family === v ? [[otherAddress.text, own.text]] : [],
+    ),
   )
-  const serving = new Set(sides.size > 0 ? textsIn(v, backends) : [])
-  const sideHairpins = [...sides].flatMap((pair) => (serving.has(pair[1]) ? pair.join(' . ') : []))
+  const serving = new Set(otherAddresses.size > 0 ? textsIn(v, backends) : [])
+  const sideHairpins = [...otherAddresses].flatMap((pair) =>
+    serving.has(pair[1]) ? pair.join(' . ') : [],
+  )
   const calls = blocksOfCalls(layout.localCalls.filter(isHere), v)
   const set = (name: string, key: string, elements: readonly string[]) => ({
     name: `${name}${v}`,
     type: key,
     elements,
   })
-  const drawing = spreadObjects(spreads, v)
+  const drawing = buildBackendObjects(backendSets, v)
   const sets = [
     set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
     ...drawing.sets,
@@ -112,7 +116,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
     set(
       'sides',
       `type ${type} : ${type}`,
-      [...sides].map((pair) => pair.join(' : ')),
+      [...otherAddresses].map((pair) => pair.join(' : ')),
     ),
     set(
       'lan',
@@ -127,7 +131,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
   const rules = {
     destination: [
       ...(local.rules.length > 0 ? [`${to} @ranges${v} jump ${local.name}`] : []),
-      ...(hasHostCalls ? [`iif 0 dnat ${ip[v]} to ${to} map @host_calls${v}`] : []),
+      ...(hasHostCalls ? [`iif 0 dnat ${nftFamilyKeyword[v]} to ${to} map @host_calls${v}`] : []),
       `${to} vmap @services${v}`,
       ...ifLan(`${to} @lan${v} fib daddr type local goto lan${v}`),
     ],
@@ -140,7 +144,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
         `ct original ${to} ${called} ${from} . ${to} @hairpin${v} masquerade`,
         // A container on two networks connects through its default route. Rewrite its source, or the reply would go
         // directly over the other network.
-        `ct status dnat ct original ${to} ${called} snat ${ip[v]} to ${from} map @sides${v}`,
+        `ct status dnat ct original ${to} ${called} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],
     // Drop ICMP unreachable errors for unanswered connections. They would abort a connection that is about to move from
@@ -152,7 +156,7 @@ function familyOf(layout: Layout, v: Family): TableObjects & { rules: Rules } {
     leaving: [
       ...(backends.length > 0 ? [`oifname "${layout.bridge}" ${icmp} type ${redirect} drop`] : []),
       // Drop the final ACK of a port check's handshake, so that the application never sees the connection.
-      `${ip[v]} dscp ${checkDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
+      `${nftFamilyKeyword[v]} dscp ${portCheckDscp} oifname "${layout.bridge}" tcp flags == ack drop`,
     ],
   }
   return {
@@ -173,7 +177,7 @@ const hairpinSet = (v: Family, elements: readonly string[]) => ({
   elements,
 })
 
-const blocksOfHairpins = inBlocks(
+const blocksOfHairpins = memoizeInBlocks(
   ({ text }: Address) => text,
   (backends, v: Family): TableObjects => ({
     sets: [
@@ -186,7 +190,7 @@ const blocksOfHairpins = inBlocks(
   }),
 )
 
-const hostCallMap = (v: Family, calls: readonly LocalCall[]) => ({
+const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
   name: `host_calls${v}`,
   type: `type ipv${v}_addr : ipv${v}_addr`,
   elements: calls.map(({ address, targets }) => `${address.text} : ${targets[0]?.text}`),
@@ -196,10 +200,10 @@ const hostCallMap = (v: Family, calls: readonly LocalCall[]) => ({
  * The common case, from the host to a single local backend, uses a map element rather than a rule, so lookups take
  * constant time.
  */
-const blocksOfCalls = inBlocks(
-  ({ address }: LocalCall) => address.text,
+const blocksOfCalls = memoizeInBlocks(
+  ({ address }: LocalBackendRule) => address.text,
   (calls, v: Family) => {
-    const isUsual = ({ caller, except, targets }: LocalCall) =>
+    const isUsual = ({ caller, except, targets }: LocalBackendRule) =>
       caller === 'host' && except.length === 0 && targets.length === 1
     return {
       part: { sets: [hostCallMap(v, calls.filter(isUsual))], chains: [] },
@@ -213,29 +217,31 @@ function lanChains(lan: readonly LanLayout[], v: Family): TableChain[] {
     .flatMap(({ address, forwards: all }) => all.map((forward) => ({ ...forward, address })))
     .map((forward, at) => ({ ...forward, name: `lan${v}_${at}` }))
   const rules = forwards.flatMap(({ address, ports, name }) =>
-    ports.map((port) => `${ip[v]} daddr ${address.text} ${portMatch(port)} goto ${name}`),
+    ports.map(
+      (port) => `${nftFamilyKeyword[v]} daddr ${address.text} ${portMatch(port)} goto ${name}`,
+    ),
   )
   return [
-    ...forwards.map(({ name, targets }) => ({ name, rules: drawAmong(targets) })),
+    ...forwards.map(({ name, targets }) => ({ name, rules: randomDnatRules(targets) })),
     { name: `lan${v}`, rules: [...rules, `meta l4proto != ${icmpWords[v].icmp} goto refuse`] },
   ]
 }
 
-function localRules({ caller, address, except, targets }: LocalCall): string[] {
-  const header = ip[address.family]
+function localRules({ caller, address, except, targets }: LocalBackendRule): string[] {
+  const header = nftFamilyKeyword[address.family]
   const from = caller === 'host' ? 'iif 0' : `${header} saddr ${caller.text}`
-  return [...except.map((port) => `${portMatch(port)} return`), ...drawAmong(targets)].map(
+  return [...except.map((port) => `${portMatch(port)} return`), ...randomDnatRules(targets)].map(
     (rule) => `${header} daddr ${address.text} ${from} ${rule}`,
   )
 }
 
-const portMatch = (port: PortRange): string => `${port.protocol} dport ${rangeText(port)}`
+const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatPortRange(port)}`
 
 /**
  * Builds bridge rules that send frames between a backend and its neighbours through the host, with or without
  * br_netfilter. A reply that was bridged directly would bypass reverse NAT.
  */
-function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
+function framesOf({ families, backends, subnets, mac }: ServiceRulesLayout): TableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
   const rules = subnets.flatMap(({ family: v, text }) =>
     [
@@ -243,7 +249,7 @@ function framesOf({ families, backends, subnets, mac }: Layout): TableObjects {
       ['daddr', 'saddr'],
     ].map(
       ([own, other]) =>
-        `meta pkttype other ${ip[v]} ${own} @backends${v} ${ip[v]} ${other} ${text} goto to_host`,
+        `meta pkttype other ${nftFamilyKeyword[v]} ${own} @backends${v} ${nftFamilyKeyword[v]} ${other} ${text} goto to_host`,
     ),
   )
   return {

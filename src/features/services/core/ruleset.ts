@@ -5,11 +5,11 @@ import { tableResource } from '../../../core/host/firewall.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { isEqual } from '../../../core/step/equal.ts'
-import type { Backends } from './backends.ts'
-import { isIn } from './ranges.ts'
-import { contentsOf } from './rules.ts'
-import { type Flow, type HostLayout, isStale } from './stale-flows.ts'
-import { servicesTable, type TableState } from './table.ts'
+import type { ServiceBackends } from './backends.ts'
+import { isInRanges } from './ranges.ts'
+import { buildServiceRules } from './rules.ts'
+import { type ConntrackFlow, type HostServiceLayout, isFlowStale } from './stale-flows.ts'
+import { type RevisionedTableState, servicesTable } from './table.ts'
 
 interface Written {
   /** The revision of this host's own layout that the rules implement. */
@@ -23,15 +23,15 @@ interface Written {
   readonly lan: readonly Address[]
 }
 
-export class Ruleset {
+export class ServiceRuleset {
   /** Undefined while the kernel is not known to have the rules. */
   written: Written | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #backends: Backends
-  readonly #writtenBy = new WeakMap<TableState, Written>()
-  #layout: HostLayout | undefined
-  #state: TableState | undefined
+  readonly #backends: ServiceBackends
+  readonly #writtenBy = new WeakMap<RevisionedTableState, Written>()
+  #layout: HostServiceLayout | undefined
+  #state: RevisionedTableState | undefined
   #revision = 0
   /** Counts the changes of this host's own layout. */
   #ownRevision = 0
@@ -40,7 +40,7 @@ export class Ruleset {
   #hasFailed = false
 
   /** `onApplied` is called when a write has changed `written`, or has failed. */
-  constructor(context: Context, base: Base, backends: Backends, onApplied: () => void) {
+  constructor(context: Context, base: Base, backends: ServiceBackends, onApplied: () => void) {
     this.#context = context
     this.#base = base
     this.#backends = backends
@@ -48,7 +48,7 @@ export class Ruleset {
     base.kernel.keepTable({
       ...resource,
       spacingMs: 20,
-      applied: (state: TableState | undefined, outcome) => {
+      applied: (state: RevisionedTableState | undefined, outcome) => {
         const before = this.written
         this.#hasFailed = outcome.error !== undefined
         this.written = state && !this.#hasFailed ? this.#writtenBy.get(state) : undefined
@@ -75,11 +75,11 @@ export class Ruleset {
     return this.#hasFailed || this.#base.kernel.isPurged
   }
 
-  spreadsChanged(): void {
+  backendSetsChanged(): void {
     this.#isStale = true
   }
 
-  update(layout: HostLayout): void {
+  update(layout: HostServiceLayout): void {
     if (!isEqual(layout, this.#layout)) {
       this.#ownRevision += 1
       this.#isStale = true
@@ -89,10 +89,10 @@ export class Ruleset {
     this.#context.wake('host')
   }
 
-  isStale(family: Family, flow: Flow): boolean {
+  isStale(family: Family, flow: ConntrackFlow): boolean {
     if (!this.#base.lists.isInSync || !this.#layout) return false
     const served = this.#backends.at({ family, value: flow.original.to })
-    return isStale({ ...flow, family }, this.#layout, served)
+    return isFlowStale({ ...flow, family }, this.#layout, served)
   }
 
   get #isWanted(): boolean {
@@ -101,7 +101,7 @@ export class Ruleset {
     return !isOff && ranges.length + lan.length + backends.length > 0
   }
 
-  #desired(): TableState | undefined | 'undecided' {
+  #desired(): RevisionedTableState | undefined | 'undecided' {
     const layout = this.#layout
     const { config } = this.#context
     const { isInSync } = this.#base.lists
@@ -112,11 +112,13 @@ export class Ruleset {
     const removals = this.#backends.removals + this.#ownRevision
     if (!this.#isStale && this.#state && this.#writtenBy.get(this.#state)?.removals === removals)
       return this.#state
-    const contents = contentsOf({
+    const contents = buildServiceRules({
       ...layout,
       families: config.pools.map(({ prefix }) => prefix.family),
       bridge: config.bridge,
-      spreads: this.#backends.spreads.filter(({ address }) => isIn(layout.ranges, address)),
+      backendSets: this.#backends.backendSets.filter(({ address }) =>
+        isInRanges(layout.ranges, address),
+      ),
     })
     this.#revision += 1
     this.#isStale = false
@@ -131,7 +133,7 @@ export class Ruleset {
   }
 }
 
-const coveredBy = ({ ranges, lan }: HostLayout): unknown[] => [
+const coveredBy = ({ ranges, lan }: HostServiceLayout): unknown[] => [
   ranges,
   lan.filter(({ isHeld }) => isHeld),
 ]

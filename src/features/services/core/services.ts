@@ -16,23 +16,28 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { Backends } from './backends.ts'
+import { ServiceBackends } from './backends.ts'
 import { type BridgeFacts, ContainerObservations } from './container-observations.ts'
-import { Directory } from './directory.ts'
+import { ServiceDirectory } from './directory.ts'
 import { ServiceEffects } from './effects.ts'
-import { titleOf } from './labels.ts'
-import { Lan, type LanEvent } from './lan/lan.ts'
-import { servicesKind } from './list.ts'
-import type { Listing } from './listing.ts'
-import { LocalCalls } from './local-calls.ts'
+import { serviceDisplayName } from './labels.ts'
+import { LanAddresses, type LanEvent } from './lan/lan.ts'
+import { servicesListKind } from './list.ts'
+import type { ServiceListing } from './listing.ts'
+import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
 import { ServiceNames } from './names.ts'
 import { NodeSupport } from './node-support.ts'
-import { backendsOf, type OwnContainer, OwnContainers, type Side } from './own-containers.ts'
+import {
+  backendsOf,
+  type LocalServiceContainer,
+  LocalServiceContainers,
+  type OtherAddressPair,
+} from './own-containers.ts'
 import { OwnListings } from './own-listings.ts'
-import { isIn, Ranges } from './ranges.ts'
-import { Ruleset } from './ruleset.ts'
-import { Views } from './views.ts'
+import { isInRanges, ServiceAddressRanges } from './ranges.ts'
+import { ServiceRuleset } from './ruleset.ts'
+import { ServiceViewBuilder } from './views.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
@@ -58,7 +63,7 @@ interface LocalServices {
   readonly lanAddresses: readonly Address[]
 }
 
-export const partWith =
+export const servicesPartFactory =
   (facts: BridgeFacts & { readonly isolates: boolean }): CreatePart =>
   (context, base) =>
     new Services(context, base, facts)
@@ -75,15 +80,15 @@ class Services implements FeaturePart {
   readonly view: FeaturePart['view']
   readonly #context: Context
   readonly #base: Base
-  readonly #ownContainers: OwnContainers
-  readonly #ranges: Ranges
-  readonly #directory: Directory
-  readonly #backends: Backends
+  readonly #ownContainers: LocalServiceContainers
+  readonly #ranges: ServiceAddressRanges
+  readonly #directory: ServiceDirectory
+  readonly #backends: ServiceBackends
   readonly #own: OwnListings
-  readonly #calls: LocalCalls
-  readonly #lan: Lan
-  readonly #ruleset: Ruleset
-  readonly #views: Views
+  readonly #calls: LocalBackendRules
+  readonly #lan: LanAddresses
+  readonly #ruleset: ServiceRuleset
+  readonly #views: ServiceViewBuilder
   readonly #names: ServiceNames
   readonly #list: OwnList
   readonly #timer: Timer
@@ -91,8 +96,8 @@ class Services implements FeaturePart {
   readonly #effects: ServiceEffects
   readonly #support: NodeSupport
   readonly #observations: ContainerObservations
-  #containers: readonly OwnContainer[] = []
-  #sides: readonly Side[] = []
+  #containers: readonly LocalServiceContainer[] = []
+  #otherAddresses: readonly OtherAddressPair[] = []
   #reviewed = {
     at: Number.NEGATIVE_INFINITY,
     leases: [] as readonly ContainerLeases[],
@@ -103,15 +108,15 @@ class Services implements FeaturePart {
   #ownDueAt: Millis = 0
   #expiryAt: Millis = Number.POSITIVE_INFINITY
 
-  constructor(context: Context, base: Base, facts: Parameters<typeof partWith>[0]) {
+  constructor(context: Context, base: Base, facts: Parameters<typeof servicesPartFactory>[0]) {
     const { self } = context.config
     this.#context = context
     this.#base = base
     const pools = context.config.pools.map(({ prefix }) => prefix)
-    this.#ownContainers = new OwnContainers({ pools, isolates: facts.isolates })
-    const ranges = new Ranges(context, base)
-    const directory = new Directory(ranges.isUsable)
-    const list = base.lists.own(servicesKind)
+    this.#ownContainers = new LocalServiceContainers({ pools, isolates: facts.isolates })
+    const ranges = new ServiceAddressRanges(context, base)
+    const directory = new ServiceDirectory(ranges.isUsable)
+    const list = base.lists.own(servicesListKind)
     // Publish the list even when empty, to show that this node supports services.
     list.isShownEmpty = true
     directory.update(self, { added: allLines(list.current), removed: [] })
@@ -120,10 +125,10 @@ class Services implements FeaturePart {
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
-    this.#backends = new Backends(context, base, directory)
-    this.#calls = new LocalCalls(base, directory)
-    this.#lan = new Lan(context, base, directory)
-    this.#views = new Views({
+    this.#backends = new ServiceBackends(context, base, directory)
+    this.#calls = new LocalBackendRules(base, directory)
+    this.#lan = new LanAddresses(context, base, directory)
+    this.#views = new ServiceViewBuilder({
       base,
       directory,
       backends: this.#backends,
@@ -138,7 +143,7 @@ class Services implements FeaturePart {
       settle: () => this.#settle(),
       inUse: () => this.#backends.subnets,
     })
-    this.#ruleset = new Ruleset(context, base, this.#backends, () => this.#rulesApplied())
+    this.#ruleset = new ServiceRuleset(context, base, this.#backends, () => this.#rulesApplied())
     this.#effects = new ServiceEffects(context, this.#ruleset, this.#lan)
     this.#lookup = new ServiceLookup({
       directory,
@@ -150,12 +155,12 @@ class Services implements FeaturePart {
       services: this.#lookup,
       translationOf: (address) => this.#views.translationOf(address),
       localServices: () => ({
-        titles: new Set(this.#containers.map(({ service }) => titleOf(service))),
+        titles: new Set(this.#containers.map(({ service }) => serviceDisplayName(service))),
         lanAddresses: this.#lan.held.map(({ address }) => address),
       }),
     }
     this.#timer = context.timer('services', () => this.#review())
-    base.lists.follow(servicesKind, (change) => this.#listChanged(change))
+    base.lists.follow(servicesListKind, (change) => this.#listChanged(change))
     this.#review()
     context.wake('record')
   }
@@ -175,7 +180,7 @@ class Services implements FeaturePart {
       this.#lan.handle(event)
     else if (event.type === 'service-forgotten') {
       for (const { name } of this.#directory.all())
-        if (titleOf(name) === event.name) this.#own.forget(name)
+        if (serviceDisplayName(name) === event.name) this.#own.forget(name)
     } else return
     this.#reviewSoon('own')
   }
@@ -214,7 +219,7 @@ class Services implements FeaturePart {
   }
 
   /** Takes over the services that only a departed node had listed, if this is the live node with the lowest id. */
-  #inherit(listings: readonly Listing[]): void {
+  #inherit(listings: readonly ServiceListing[]): void {
     if (!this.#support.hasLowestId) return
     this.#settle()
     for (const listing of listings)
@@ -265,7 +270,9 @@ class Services implements FeaturePart {
     }
     const { subnets } = this.#backends
     const ranges = this.#ranges.covering(subnets)
-    const uncovered = subnets.filter(({ family, first }) => !isIn(ranges, { family, value: first }))
+    const uncovered = subnets.filter(
+      ({ family, first }) => !isInRanges(ranges, { family, value: first }),
+    )
     const backends = backendsOf(this.#containers)
     // The route of the last run stays until the lists show that no service needs it.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
@@ -276,7 +283,7 @@ class Services implements FeaturePart {
       lan: this.#lan.layout,
       formerlyHeld: this.#lan.formerlyHeld,
       localCalls: this.#calls.all,
-      sides: this.#sides,
+      otherAddresses: this.#otherAddresses,
       subnets: kernel.subnets,
       mac: this.#observations.bridge.mac,
     })
@@ -290,23 +297,23 @@ class Services implements FeaturePart {
     const names = this.#directory.settle()
     if (names.length === 0) return
     this.#lookup.invalidate()
-    if (this.#backends.update(names)) this.#ruleset.spreadsChanged()
+    if (this.#backends.update(names)) this.#ruleset.backendSetsChanged()
     for (const name of names) this.#lan.requests.indexed(name)
     if (this.#own.touch(names)) this.#isStale.own = true
   }
 
   #reviewOwn(): void {
-    const { containers, problems, sides } = this.#ownContainers.evaluate(
+    const { containers, problems, otherAddresses } = this.#ownContainers.evaluate(
       this.#base.ipam.containers,
       this.#observations.findings,
     )
     const { removals } = this.#backends
     this.#containers = containers
-    this.#sides = sides
+    this.#otherAddresses = otherAddresses
     // Keep the previous run's list until both the leases and the kernel have been read.
     if (this.#base.ipam.isUnreadable || !this.#context.isMet('kernel')) return
     this.#lan.review(containers)
-    const { reviewed, refusals } = this.#own.update(containers, this.#lan.wordsOf)
+    const { reviewed, refusals } = this.#own.update(containers, this.#lan.listingFieldsOf)
     this.#calls.update(this.#own.byService, reviewed)
     this.#context.report('services/containers', ...problems, ...refusals)
     // Publish stopped containers urgently, so that they are not rate-limited behind started containers.

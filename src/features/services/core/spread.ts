@@ -4,11 +4,15 @@
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
-import { inBlocks } from '../../../core/kernel/tables/parts.ts'
-import { ip, type TableChain, type TableObjects } from '../../../core/kernel/tables/table.ts'
+import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
+import {
+  nftFamilyKeyword,
+  type TableChain,
+  type TableObjects,
+} from '../../../core/kernel/tables/table.ts'
 
 /** The backends of one service address, with the nftables fragments precomputed for them. */
-export interface Spread {
+export interface BackendSet {
   readonly address: Address
   readonly targets: readonly Address[]
   readonly verdict: string
@@ -23,10 +27,10 @@ export interface Spread {
  */
 const mapsMax = 32
 
-export function spreadOf(address: Address, targets: readonly Address[]): Spread {
+export function createBackendSet(address: Address, targets: readonly Address[]): BackendSet {
   const { family: v, value } = address
   if (targets.length > mapsMax) {
-    const chain = { name: `large${v}_${value.toString(16)}`, rules: drawAmong(targets) }
+    const chain = { name: `large${v}_${value.toString(16)}`, rules: randomDnatRules(targets) }
     return { address, targets, verdict: `goto ${chain.name}`, elements: [], chain }
   }
   const verdict = targets.length > 0 ? `goto ${pickChain(v, targets.length)}` : 'goto refuse'
@@ -38,11 +42,13 @@ export function spreadOf(address: Address, targets: readonly Address[]): Spread 
   }
 }
 
-export function spreadObjects(spreads: readonly Spread[], v: Family): TableObjects {
-  const blocks = blocksOfSpreads(spreads, v)
+export function buildBackendObjects(backendSets: readonly BackendSet[], v: Family): TableObjects {
+  const blocks = blocksOfBackendSets(backendSets, v)
   const counts = [...new Set(blocks.flatMap((block) => block.counts))].sort((a, b) => a - b)
   const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(v, at, []))
-  const lookups = maps.map(({ name }) => `dnat ${ip[v]} to ${ip[v]} daddr map @${name}`)
+  const lookups = maps.map(
+    ({ name }) => `dnat ${nftFamilyKeyword[v]} to ${nftFamilyKeyword[v]} daddr map @${name}`,
+  )
   return {
     sets: [serviceMap(v, []), ...maps],
     chains: counts.map((count) => ({
@@ -53,26 +59,26 @@ export function spreadObjects(spreads: readonly Spread[], v: Family): TableObjec
   }
 }
 
-const blocksOfSpreads = inBlocks(
-  ({ address }: Spread) => address.text,
-  (spreads, v: Family) => {
-    const counts = [...new Set(spreads.map(({ elements }) => elements.length).filter(Boolean))]
+const blocksOfBackendSets = memoizeInBlocks(
+  ({ address }: BackendSet) => address.text,
+  (backendSets, v: Family) => {
+    const counts = [...new Set(backendSets.map(({ elements }) => elements.length).filter(Boolean))]
     const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) =>
       backendMap(
         v,
         at,
-        spreads.flatMap(({ elements }) => elements[at] ?? []),
+        backendSets.flatMap(({ elements }) => elements[at] ?? []),
       ),
     )
-    const chains = spreads.flatMap(({ chain }) => chain ?? [])
-    return { counts, part: { sets: [serviceMap(v, spreads), ...maps], chains } }
+    const chains = backendSets.flatMap(({ chain }) => chain ?? [])
+    return { counts, part: { sets: [serviceMap(v, backendSets), ...maps], chains } }
   },
 )
 
-const serviceMap = (v: Family, spreads: readonly Spread[]) => ({
+const serviceMap = (v: Family, backendSets: readonly BackendSet[]) => ({
   name: `services${v}`,
   type: `type ipv${v}_addr : verdict`,
-  elements: spreads.map(({ address, verdict }) => `${address.text} : ${verdict}`),
+  elements: backendSets.map(({ address, verdict }) => `${address.text} : ${verdict}`),
 })
 
 const backendMap = (v: Family, position: number, elements: readonly string[]) => ({
@@ -81,8 +87,8 @@ const backendMap = (v: Family, position: number, elements: readonly string[]) =>
   elements,
 })
 
-export const drawAmong = (targets: readonly Address[]): string[] =>
-  draw(targets.map(({ family, text }) => `dnat ${ip[family]} to ${text}`))
+export const randomDnatRules = (targets: readonly Address[]): string[] =>
+  draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**
  * Builds rules that pick each statement with equal probability. The first statement is the final fallback, because a

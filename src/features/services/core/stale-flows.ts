@@ -2,23 +2,24 @@
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { Served } from './backends.ts'
-import { isIn } from './ranges.ts'
-import type { Layout } from './rules.ts'
+import type { ServedAddress } from './backends.ts'
+import { isInRanges } from './ranges.ts'
+import type { ServiceRulesLayout } from './rules.ts'
 
-export interface HostLayout extends Omit<Layout, 'families' | 'spreads' | 'bridge'> {
+export interface HostServiceLayout
+  extends Omit<ServiceRulesLayout, 'families' | 'backendSets' | 'bridge'> {
   /** The LAN addresses that this host has held. */
   readonly formerlyHeld: readonly Address[]
 }
 
-export interface Flow {
+export interface ConntrackFlow {
   readonly original: Readonly<Record<'from' | 'to', bigint>>
   readonly reply: Readonly<Record<'from' | 'to', bigint>>
   readonly protocol: number
   readonly isAnswered: boolean
 }
 
-type FamilyFlow = Flow & { readonly family: Family }
+type FamilyFlow = ConntrackFlow & { readonly family: Family }
 
 /** TCP and SCTP. */
 const connectionProtocols = [6, 132]
@@ -27,13 +28,17 @@ const connectionProtocols = [6, 132]
  * True if a conntrack entry must be deleted. An established TCP or SCTP connection is kept while its container exists.
  * Other flows are moved once their backend is not ready.
  */
-export function isStale(flow: FamilyFlow, layout: HostLayout, served: Served | undefined): boolean {
+export function isFlowStale(
+  flow: FamilyFlow,
+  layout: HostServiceLayout,
+  served: ServedAddress | undefined,
+): boolean {
   const { family, original, reply } = flow
   const isCalled = isAt(family, original.to)
-  if (isIn(layout.ranges, { family, value: original.to }))
+  if (isInRanges(layout.ranges, { family, value: original.to }))
     return (
       !served?.living.has(reply.from) ||
-      mustMove(flow, layout, localTargets(flow, layout) ?? served.spread.targets)
+      mustMove(flow, layout, localTargets(flow, layout) ?? served.backendSet.targets)
     )
   const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
   // The flow began while this host did not have the address.
@@ -43,11 +48,16 @@ export function isStale(flow: FamilyFlow, layout: HostLayout, served: Served | u
   return !layout.backends.some(isAt(family, reply.from)) || mustMove(flow, layout, targets)
 }
 
-function mustMove(flow: FamilyFlow, { sides }: HostLayout, targets: readonly Address[]): boolean {
+function mustMove(
+  flow: FamilyFlow,
+  { otherAddresses }: HostServiceLayout,
+  targets: readonly Address[],
+): boolean {
   const { family, original, reply, protocol, isAnswered } = flow
   if (isAnswered && connectionProtocols.includes(protocol)) return false
   const isCaller = isAt(family, original.from)
-  const [, own] = (isAnswered ? undefined : sides.find(([side]) => isCaller(side))) ?? []
+  const [, own] =
+    (isAnswered ? undefined : otherAddresses.find(([otherAddress]) => isCaller(otherAddress))) ?? []
   // The flow began before the rules knew the container's address on its other network.
   if (own && own.value !== reply.to && own.value !== reply.from) return true
   return !targets.some(isAt(family, reply.from))
@@ -59,7 +69,7 @@ function mustMove(flow: FamilyFlow, { sides }: HostLayout, targets: readonly Add
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,
-  { localCalls, subnets }: HostLayout,
+  { localCalls, subnets }: HostServiceLayout,
 ): readonly Address[] | undefined {
   if (isAnswered) return undefined
   return localCalls.find(

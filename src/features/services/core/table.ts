@@ -3,15 +3,15 @@
  * elsewhere.
  */
 
-import type { Table, TableContents } from '../../../core/kernel/tables/table.ts'
+import type { TableContents, TableDefinition } from '../../../core/kernel/tables/table.ts'
 
 /** `revision` must be the first property, so that comparing two different states stops before the large `contents`. */
-export interface TableState {
+export interface RevisionedTableState {
   readonly revision: number
   readonly contents: TableContents
 }
 
-export const servicesTable: Table<TableState> = {
+export const servicesTable: TableDefinition<RevisionedTableState> = {
   name: 'services',
   suffix: '-services',
   part: 'service addresses',
@@ -20,7 +20,7 @@ export const servicesTable: Table<TableState> = {
   contents: ({ contents }) => contents,
 }
 
-export const lanTable: Table<TableState> = {
+export const lanTable: TableDefinition<RevisionedTableState> = {
   name: 'lan',
   suffix: '-lan',
   part: 'LAN addresses',

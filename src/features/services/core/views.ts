@@ -4,15 +4,15 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { counted, listed } from '../../../core/text/listed.ts'
-import { shellWord } from '../../../core/text/shell-word.ts'
-import type { Translation } from '../../../core/view.ts'
+import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
+import { quoteShellWord } from '../../../core/text/shell-word.ts'
+import type { AddressTranslation } from '../../../core/view.ts'
 import type { ServiceView } from '../../offers.ts'
-import type { Backends } from './backends.ts'
-import type { Directory, Service } from './directory.ts'
-import { titleOf } from './labels.ts'
-import type { Requests } from './lan/requests.ts'
-import { type Backend, isConfirmed, type LanOffer } from './listing.ts'
+import type { ServiceBackends } from './backends.ts'
+import type { Service, ServiceDirectory } from './directory.ts'
+import { serviceDisplayName } from './labels.ts'
+import type { LanRequestIndex } from './lan/requests.ts'
+import { type Backend, isHoldConfirmed, type LanOffer } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([
@@ -29,17 +29,17 @@ const reasons = new Map([
 
 const unreadyShown = 5
 
-interface ViewSources {
+interface ServiceViewBuilderDeps {
   readonly base: Base
-  readonly directory: Directory
-  readonly backends: Backends
-  readonly requests: Requests
+  readonly directory: ServiceDirectory
+  readonly backends: ServiceBackends
+  readonly requests: LanRequestIndex
 }
 
-export class Views {
-  readonly #sources: ViewSources
+export class ServiceViewBuilder {
+  readonly #sources: ServiceViewBuilderDeps
 
-  constructor(sources: ViewSources) {
+  constructor(sources: ServiceViewBuilderDeps) {
     this.#sources = sources
   }
 
@@ -50,7 +50,7 @@ export class Views {
       lan.map((offer) => ({ ...offer, node })),
     )
     return {
-      name: titleOf(service.name),
+      name: serviceDisplayName(service.name),
       addresses: service.claims.map(({ address }) => address.text),
       containers: backends.containersOf(service).map(({ name, node, backends: all }) => ({
         name,
@@ -83,11 +83,11 @@ export class Views {
     })
   }
 
-  translationOf(address: Address): Translation | undefined {
+  translationOf(address: Address): AddressTranslation | undefined {
     const { backends, directory, requests } = this.#sources
     const served = backends.at(address)
     const service = served && directory.get(served.service)
-    if (service) return translation(this.of(service), served.spread.targets)
+    if (service) return translation(this.of(service), served.backendSet.targets)
     const offers = (requests.byAddress().get(address.text) ?? []).flatMap(
       ({ offer, node, service: name }) =>
         offer && !requests.isAway(node) ? { ...offer, node, name } : [],
@@ -112,7 +112,7 @@ export class Views {
     const { base, requests } = this.#sources
     const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
     const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')
-    const confirmed = alive.filter(({ tenure }) => tenure && isConfirmed(tenure))
+    const confirmed = alive.filter(({ tenure }) => tenure && isHoldConfirmed(tenure))
     return ([confirmed, alive].find(({ length }) => length > 0) ?? all).map(({ node }) => node)
   }
 }
@@ -125,18 +125,22 @@ function whyUnready({ containers, addresses }: ServiceView): string {
     ({ name, nodeName, reason }) =>
       `${name} on ${nodeName} (${reason || 'only in another family'})`,
   )
-  return `no container is ready: ${listed(each)}`
+  return `no container is ready: ${formatShortList(each)}`
 }
 
-function translation(view: ServiceView, targets: readonly Address[], place = ''): Translation {
+function translation(
+  view: ServiceView,
+  targets: readonly Address[],
+  place = '',
+): AddressTranslation {
   const where =
     targets.length > 0
-      ? `which leads to ${counted(targets.length, 'ready container')}: ${listed(targets.map(({ text }) => text))}`
+      ? `which leads to ${formatCountedNoun(targets.length, 'ready container')}: ${formatShortList(targets.map(({ text }) => text))}`
       : `which refuses connections, because ${whyUnready(view)}`
   return {
     text: `the ${place}address of the service ${view.name}, ${where}`,
     targets,
-    fix: `starling services ${shellWord(view.name)} shows its containers`,
+    fix: `starling services ${quoteShellWord(view.name)} shows its containers`,
   }
 }
 

@@ -4,10 +4,10 @@ import type { Address } from '../../../core/ip/address.ts'
 import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
-import { repeat } from '../../../ports/clock.ts'
-import { type Candidacy, Election } from '../core/lan/election.ts'
-import type { Contest } from '../core/lan/lan.ts'
-import { isConfirmed } from '../core/listing.ts'
+import { runRepeatedly } from '../../../ports/clock.ts'
+import { type LanCandidacy, LanElection } from '../core/lan/election.ts'
+import type { LanElectionInput } from '../core/lan/lan.ts'
+import { isHoldConfirmed } from '../core/listing.ts'
 import type { LanKernel } from './kernel.ts'
 
 interface ElectionDeps {
@@ -17,9 +17,9 @@ interface ElectionDeps {
 
 interface Running {
   readonly address: Address
-  readonly election: Election
+  readonly election: LanElection
   /** The candidacy that was passed to the election's last step. */
-  candidacy: Candidacy | undefined
+  candidacy: LanCandidacy | undefined
   observedAt: Millis
   /** A probe may not have been sent, so silence proves nothing. */
   hasFailed: boolean
@@ -32,12 +32,12 @@ const readMs = 30_000
 export function runElections(
   { operator, clock, deliver, wallMs, log }: DaemonContext,
   { kernel, guarded }: ElectionDeps,
-): { update(contests: readonly Contest[]): void; close(): Promise<void> } {
+): { update(contests: readonly LanElectionInput[]): void; close(): Promise<void> } {
   const running = new Map<string, Running>()
-  let contests: readonly Contest[] = []
+  let contests: readonly LanElectionInput[] = []
   let reported: unknown
   let read = { places: '', at: 0 }
-  let stepping: ReturnType<typeof repeat> | undefined
+  let stepping: ReturnType<typeof runRepeatedly> | undefined
 
   const report = (): void => {
     const now = clock.now()
@@ -53,12 +53,12 @@ export function runElections(
     deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
   })
 
-  const advance = async (one: Running, candidacy: Candidacy | undefined): Promise<void> => {
+  const advance = async (one: Running, candidacy: LanCandidacy | undefined): Promise<void> => {
     const { address, election, observedAt } = one
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return
     const { tenure } = election.outcome(now)
-    const isMuted = tenure !== undefined && !isConfirmed(tenure)
+    const isMuted = tenure !== undefined && !isHoldConfirmed(tenure)
     const observation = candidacy && (await kernel.observe(address, { since: observedAt, isMuted }))
     one.candidacy = candidacy
     one.observedAt = now
@@ -76,7 +76,7 @@ export function runElections(
     const all = contests
     const now = clock.now()
     for (const { address, earlier } of all.filter((each) => !running.has(each.address.text))) {
-      const election = new Election({ ...earlier, wallMs: wallMs() }, now)
+      const election = new LanElection({ ...earlier, wallMs: wallMs() }, now)
       running.set(address.text, {
         address,
         election,
@@ -103,7 +103,7 @@ export function runElections(
   return {
     update(latest) {
       contests = latest
-      stepping ??= repeat(clock, async () => {
+      stepping ??= runRepeatedly(clock, async () => {
         await step()
         if (running.size > 0 || contests.length > 0) return stepMs
         stepping = undefined

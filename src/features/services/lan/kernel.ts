@@ -1,24 +1,33 @@
 /** Adds and removes LAN addresses, and sends and reads their probes through the rules of probe-rules.ts. */
 
 import { readAddress, writeAddress } from '../../../adapters/netlink/address-message.ts'
-import { allOf, dump } from '../../../adapters/netlink/dump.ts'
-import { valueAt } from '../../../adapters/netlink/interner.ts'
+import { dumpObjects, dumpRequest } from '../../../adapters/netlink/dump.ts'
+import { readAddressValue } from '../../../adapters/netlink/interner.ts'
 import type { MessageWriter } from '../../../adapters/netlink/message.ts'
 import { writeNeighbourRequest } from '../../../adapters/netlink/neighbour-message.ts'
-import { macText } from '../../../adapters/netlink/port-reader.ts'
+import { formatMac } from '../../../adapters/netlink/port-reader.ts'
 import { dumpLinks } from '../../../adapters/netlink/reader.ts'
-import { gatewaysAt, readRoute } from '../../../adapters/netlink/route-message.ts'
+import { gatewayOffsets, readRoute } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
 import { dumpElements } from '../../../adapters/netlink/set-elements.ts'
-import { failureOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
-import { type Address, bitsOf } from '../../../core/ip/address.ts'
+import { kernelErrorOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
+import { type Address, addressBits } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { codeOf } from '../../../ports/thrown.ts'
-import { lifetimeMs, type Move, type Observation } from '../core/lan/election.ts'
+import { errorCodeOf } from '../../../ports/thrown.ts'
+import {
+  type LanElectionAction,
+  type LanObservation,
+  lanAddressLifetimeMs,
+} from '../core/lan/election.ts'
 import type { LanFacts } from '../core/lan/lan.ts'
-import { type Collected, collectedMs, placeholderOf, setName } from '../core/lan/probe-rules.ts'
+import {
+  type MacSetKind,
+  macSetName,
+  macSetTimeoutMs,
+  placeholderAddressOf,
+} from '../core/lan/probe-rules.ts'
 import { lanTable } from '../core/table.ts'
 
 interface LanKernelDeps {
@@ -52,16 +61,16 @@ export class LanKernel {
     const { socket } = this.#deps
     const gateways = new Set<Address>()
     for (const [family, wanted] of Map.groupBy(addresses, (each) => each.family)) {
-      await dump(socket, allOf(rt.messageType.getRoute, family, 0, 0), (message) => {
+      await dumpObjects(socket, dumpRequest(rt.messageType.getRoute, family, 0, 0), (message) => {
         const route = readRoute(message)
         if (route?.family !== family) return
-        const places = [route.gatewayAt, ...gatewaysAt(route)].filter(Boolean)
-        const values = places.map((at) => valueAt(message.data, family, at))
+        const places = [route.gatewayAt, ...gatewayOffsets(route)].filter(Boolean)
+        const values = places.map((at) => readAddressValue(message.data, family, at))
         for (const each of wanted) if (values.includes(each.value)) gateways.add(each)
       })
     }
     const links = await dumpLinks(socket)
-    const macs = new Map(links.map(({ ifindex, mac }) => [ifindex, macText(mac)]))
+    const macs = new Map(links.map(({ ifindex, mac }) => [ifindex, formatMac(mac)]))
     return { macs, gateways: [...gateways] }
   }
 
@@ -69,19 +78,19 @@ export class LanKernel {
   async observe(
     address: Address,
     { since, isMuted }: { since: Millis; isMuted: boolean },
-  ): Promise<Observation | undefined> {
+  ): Promise<LanObservation | undefined> {
     const { clock, protocol } = this.#deps
     const table = firewallName(protocol) + lanTable.suffix
-    const macsIn = async (family: 'arp' | 'inet', kind: Collected): Promise<string[]> => {
+    const macsIn = async (family: 'arp' | 'inet', kind: MacSetKind): Promise<string[]> => {
       this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.protocolNetfilter })
       const all = await dumpElements(this.#netfilter, {
         family,
         table,
-        set: setName(kind, address),
+        set: macSetName(kind, address),
       })
       const ageMsMax = clock.now() - since + tickMs
       return all.flatMap(({ key, leftMs }) =>
-        collectedMs - leftMs <= ageMsMax ? macText(key) : [],
+        macSetTimeoutMs - leftMs <= ageMsMax ? formatMac(key) : [],
       )
     }
     const family = address.family === 4 ? 'arp' : 'inet'
@@ -91,20 +100,27 @@ export class LanKernel {
         isCalled ||= (await macsIn(each, 'callers')).length > 0
       return { claims: await macsIn(family, 'claims'), isCalled }
     } catch (thrown) {
-      if (codeOf(thrown) === 'ENOENT') return undefined
+      if (errorCodeOf(thrown) === 'ENOENT') return undefined
       throw thrown
     }
   }
 
-  async perform(move: Move, { address, ifindex }: Neighbour): Promise<void> {
+  async perform(move: LanElectionAction, { address, ifindex }: Neighbour): Promise<void> {
     const { socket, protocol } = this.#deps
     if (move === 'probe' || move === 'announce')
-      return this.#solicit({ address: placeholderOf(address, move), ifindex })
-    const length = bitsOf(address.family)
-    const own = { ...address, ifindex, length, protocol, role: 'floating', lifetimeMs } as const
-    if (move === 'release') return socket.ask((writer) => writeAddress(writer, 'remove', own))
+      return this.#solicit({ address: placeholderAddressOf(address, move), ifindex })
+    const length = addressBits(address.family)
+    const own = {
+      ...address,
+      ifindex,
+      length,
+      protocol,
+      role: 'floating',
+      lifetimeMs: lanAddressLifetimeMs,
+    } as const
+    if (move === 'release') return socket.request((writer) => writeAddress(writer, 'remove', own))
     if (await this.#comesFirst({ address, ifindex }))
-      await socket.askEach(['remove', 'add'] as const, (writer, action) =>
+      await socket.requestEach(['remove', 'add'] as const, (writer, action) =>
         writeAddress(writer, action, own),
       )
     await socket.perform(address.text, (writer) => writeAddress(writer, 'add', own))
@@ -120,11 +136,15 @@ export class LanKernel {
    */
   async #comesFirst({ address, ifindex }: Neighbour): Promise<boolean> {
     if (address.family === 6) return false
-    const all = await dump(this.#deps.socket, allOf(rt.messageType.getAddress, 4, 0), (message) => {
-      const facts = readAddress(message)
-      if (facts?.ifindex !== ifindex) return undefined
-      return { ...facts, value: valueAt(message.data, 4, facts.addressAt) }
-    })
+    const all = await dumpObjects(
+      this.#deps.socket,
+      dumpRequest(rt.messageType.getAddress, 4, 0),
+      (message) => {
+        const facts = readAddress(message)
+        if (facts?.ifindex !== ifindex) return undefined
+        return { ...facts, value: readAddressValue(message.data, 4, facts.addressAt) }
+      },
+    )
     const place = all.findIndex(({ value }) => value === address.value)
     const ofHost = all.findIndex(
       ({ length, scope }) => length < 32 && scope === rt.routeScope.universe,
@@ -138,14 +158,14 @@ export class LanKernel {
    */
   async #solicit(neighbour: Neighbour): Promise<void> {
     let failure: string | undefined
-    await this.#deps.socket.askEach(
+    await this.#deps.socket.requestEach(
       ['use', 'remove'],
       (writer, action) =>
         action === 'use'
           ? writeSolicitation(writer, neighbour)
           : writeNeighbourRequest(writer, 'delNeighbour', neighbour),
       (message) => {
-        failure ??= failureOf(message)
+        failure ??= kernelErrorOf(message)
       },
     )
     if (failure) throw new NetlinkError(failure, 'the kernel sends no probe')

@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import {
-  doOwnSysctlsForward,
+  isForwardingInOwnSysctlFile,
   isRouter,
-  wouldDockerDrop,
+  wouldDockerSetDropPolicy,
 } from '../../../../src/adapters/firewall/transit/host-settings.ts'
 
 function onHostWith<T>(files: Readonly<Record<string, string>>, read: (root: string) => T): T {
@@ -63,7 +63,10 @@ test('a file counts only while it is in effect', () => {
 })
 
 test("the sysctl file of 0.2.0 counts as starling's doing", () => {
-  const read = (root: string) => [doOwnSysctlsForward(4, root), doOwnSysctlsForward(6, root)]
+  const read = (root: string) => [
+    isForwardingInOwnSysctlFile(4, root),
+    isForwardingInOwnSysctlFile(6, root),
+  ]
   assert.deepEqual(
     onHostWith({ 'etc/sysctl.d/50-starling.conf': 'net.ipv4.ip_forward = 1' }, read),
     [true, false],
@@ -79,5 +82,5 @@ test('Docker would set no policy if its settings forbid it', () => {
     ['etc/default/docker', '#DOCKER_OPTS="--ip-forward=false"', true],
     ['etc/systemd/system/docker.service.d/own.conf', 'ExecStart=dockerd --ip-forward=false', false],
   ] as const)
-    assert.equal(onHostWith({ [file]: text }, wouldDockerDrop), drops, text)
+    assert.equal(onHostWith({ [file]: text }, wouldDockerSetDropPolicy), drops, text)
 })

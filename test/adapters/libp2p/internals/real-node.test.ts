@@ -11,8 +11,12 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { Accounts } from '../../../../src/adapters/libp2p/accounts.ts'
-import { Gate, type GateLimits, gateLimits } from '../../../../src/adapters/libp2p/gate.ts'
+import { PeerAccounts } from '../../../../src/adapters/libp2p/accounts.ts'
+import {
+  ConnectionGate,
+  type GateLimits,
+  gateLimits,
+} from '../../../../src/adapters/libp2p/gate.ts'
 import { asConnection, socketOf } from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { handshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
 import { assumeProtocol } from '../../../../src/adapters/libp2p/internals/identify.ts'
@@ -39,10 +43,10 @@ async function startNode(t: TestContext, options: Libp2pOptions = {}) {
   return node
 }
 
-function gateWith(limits: Partial<GateLimits>, clock = new FakeClock()): Gate {
+function gateWith(limits: Partial<GateLimits>, clock = new FakeClock()): ConnectionGate {
   const knows = () => true
-  const accounts = new Accounts({ clock, knows, joins: () => false, nodesMax: 8, report() {} })
-  return new Gate({ clock, accounts, knows }, { ...gateLimits, ...limits })
+  const accounts = new PeerAccounts({ clock, knows, joins: () => false, nodesMax: 8, report() {} })
+  return new ConnectionGate({ clock, accounts, knows }, { ...gateLimits, ...limits })
 }
 
 test('the gate closes a connection whose handshake exceeds the byte limit', async (t) => {

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../../../simulations/literal.ts'
 import type { WireguardPeer } from '../../../../src/core/kernel/resources.ts'
 import type { DevicePeer } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
-import { PeerChanges } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
+import { WireguardPeerPlanner } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 
 const at = (text: string) => ({ address: addressOf(text), port: 7873 })
 const first = at('10.0.0.1')
@@ -17,7 +17,7 @@ const found: DevicePeer = { ...common, endpoint: learned, receivedBytes: 100 }
 
 /** Returns the endpoint that each round writes. */
 function endpointsWritten(...rounds: readonly [Partial<WireguardPeer>, Partial<DevicePeer>][]) {
-  const changes = new PeerChanges()
+  const changes = new WireguardPeerPlanner()
   assert.deepEqual(changes.take([wanted], [found]), [])
   return rounds.map(
     ([desired, actual]) =>
@@ -74,7 +74,7 @@ describe("a peer's endpoint", () => {
 
 describe('a prefix', () => {
   it('goes without a change to its peer', () => {
-    const [moved, removed, ...rest] = new PeerChanges().take(
+    const [moved, removed, ...rest] = new WireguardPeerPlanner().take(
       [wanted],
       [{ ...found, allowed: [subnet, extra] }],
     )
@@ -84,7 +84,7 @@ describe('a prefix', () => {
   })
 
   it('reaches its new peer before the old one goes', () => {
-    const changes = new PeerChanges().take([{ ...wanted, publicKey: 'b' }], [found])
+    const changes = new WireguardPeerPlanner().take([{ ...wanted, publicKey: 'b' }], [found])
     assert.deepEqual(
       changes.map(({ publicKey, added }) => [publicKey, added]),
       [

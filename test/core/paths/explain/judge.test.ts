@@ -2,9 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type HostFacts, judgeHost } from '../../../../src/core/paths/explain/judge.ts'
+import {
+  type HostPacketFacts,
+  tracePacketOnHost,
+} from '../../../../src/core/paths/explain/judge.ts'
 import type { RouteLookup } from '../../../../src/core/paths/explain/lookup.ts'
-import { conclude, type Hop, type Step } from '../../../../src/core/paths/explain/step.ts'
+import {
+  concludeTrace,
+  type TraceHop,
+  type TraceStep,
+} from '../../../../src/core/paths/explain/step.ts'
 import { addressOf } from '../../../cli/fake-agent.ts'
 
 const lookupOf = (given: Partial<RouteLookup>): RouteLookup => ({
@@ -28,7 +35,7 @@ const uplink = lookupOf({
 })
 
 /** The sender's host. */
-const near: HostFacts = {
+const near: HostPacketFacts = {
   from: addressOf('172.16.0.9'),
   to: addressOf('172.16.4.7'),
   ends: { from: true, to: false },
@@ -44,7 +51,7 @@ const near: HostFacts = {
   routing: { reason: '', mend: '' },
 }
 /** The receiver's host. */
-const far: HostFacts = {
+const far: HostPacketFacts = {
   ...near,
   ends: { from: false, to: true },
   subnet: '172.16.4.0/22',
@@ -53,10 +60,10 @@ const far: HostFacts = {
   lease: '172.16.4.7 is held by cni',
 }
 
-const words = (facts: HostFacts) =>
-  judgeHost(facts).map(({ code, verdict }) => `${code} ${verdict}`)
-const wrong = (facts: HostFacts): Step => {
-  const [first] = judgeHost(facts).filter(({ verdict }) => verdict !== 'ok')
+const words = (facts: HostPacketFacts) =>
+  tracePacketOnHost(facts).map(({ code, verdict }) => `${code} ${verdict}`)
+const wrong = (facts: HostPacketFacts): TraceStep => {
+  const [first] = tracePacketOnHost(facts).filter(({ verdict }) => verdict !== 'ok')
   assert.ok(first)
   return first
 }
@@ -97,7 +104,14 @@ describe('a host on the path', () => {
     ])
   })
 
-  const cases: readonly [string, HostFacts, Step['code'], Step['verdict'], RegExp, RegExp][] = [
+  const cases: readonly [
+    string,
+    HostPacketFacts,
+    TraceStep['code'],
+    TraceStep['verdict'],
+    RegExp,
+    RegExp,
+  ][] = [
     [
       'a route that is missing, with what the agent says of it',
       {
@@ -228,9 +242,9 @@ describe('a host on the path', () => {
 describe('the conclusion', () => {
   const hop = (
     name: string,
-    verdicts: readonly Step['verdict'][],
-    more: Partial<Hop> = {},
-  ): Hop => ({
+    verdicts: readonly TraceStep['verdict'][],
+    more: Partial<TraceHop> = {},
+  ): TraceHop => ({
     direction: 'there',
     name,
     unanswered: '',
@@ -245,12 +259,12 @@ describe('the conclusion', () => {
       message: 'b, on the way back: wrong here',
       mend: 'mend it',
     }
-    assert.deepEqual(conclude(hops), expected)
+    assert.deepEqual(concludeTrace(hops), expected)
   })
 
   it('is unknown if a host does not answer, and good if all is well', () => {
     const silent = hop('b', [], { unanswered: 'unknown: it does not answer' })
-    assert.equal(conclude([hop('a', ['ok']), silent]).verdict, 'unknown')
-    assert.equal(conclude([hop('a', ['ok'])]).verdict, 'ok')
+    assert.equal(concludeTrace([hop('a', ['ok']), silent]).verdict, 'unknown')
+    assert.equal(concludeTrace([hop('a', ['ok'])]).verdict, 'ok')
   })
 })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ownerOf } from '../../../../src/core/paths/explain/owner.ts'
+import { findAddressOwner } from '../../../../src/core/paths/explain/owner.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import { addressOf, healthyView } from '../../../cli/fake-agent.ts'
 
@@ -15,7 +15,7 @@ const keptIn = (lostTo: string): AgentView => ({
 
 test('a lease makes its node the owner of the address, unless another node keeps it', () => {
   const { self } = healthyView()
-  assert.equal(ownerOf(healthyView(), address)?.name, 'b')
-  assert.equal(ownerOf(keptIn(''), address)?.origin, self)
-  assert.equal(ownerOf(keptIn('b'), address)?.name, 'b')
+  assert.equal(findAddressOwner(healthyView(), address)?.name, 'b')
+  assert.equal(findAddressOwner(keptIn(''), address)?.origin, self)
+  assert.equal(findAddressOwner(keptIn('b'), address)?.name, 'b')
 })

@@ -4,14 +4,20 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { until, unusedBlock } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually, type Machine } from '../../../runtimes/machine.ts'
-import { addressIn, onBoth, sourceSeen, startPrinted, withPair } from '../../../runtimes/pair.ts'
+import {
+  addressIn,
+  observedSourceAddress,
+  runOnBothMachines,
+  startAgentWithPrintedCommand,
+  withPair,
+} from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
-import { configureNomad, startNomad, takeTurnWithNomad } from '../../cni/runtimes/nomad.ts'
+import { acquireNomadLock, configureNomad, startNomad } from '../../cni/runtimes/nomad.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/policy.md')
+const guide = guideCodeBlock.bind(null, 'docs/guides/policy.md')
 const serving =
   'trap exit TERM; httpd -p 0.0.0.0:81 -h /www; httpd -p 0.0.0.0:5432 -h /www; httpd -f -p 0.0.0.0:80 -h /www & wait'
 /** Tries once, as the container's first act. */
@@ -34,22 +40,25 @@ async function problemsOf(machine: Machine): Promise<string> {
     .join('\n')
 }
 
-await takeTurnWithNomad()
+await acquireNomadLock()
 
 test('projects', (t) =>
   withPair('projects', {}, async (pair, images) => {
     const [h1, h2] = pair
-    await onBoth(pair, async (each) => {
+    await runOnBothMachines(pair, async (each) => {
       await startDockerd(each, images)
       await configurePodman(each, images)
       await each.installStarling()
       await each.sh('sysctl -w net.bridge.bridge-nf-call-ip{,6}tables=0')
     })
     const [first = '', second = ''] = guide('Projects').replace(/h\d# /g, '').split('\n')
-    const printed = await startPrinted(h1, `${first} --dns=false`)
+    const printed = await startAgentWithPrintedCommand(h1, `${first} --dns=false`)
     const invitation = /starling-invitation:\S+/.exec(printed)?.[0] ?? ''
-    await startPrinted(h2, `${second.replace('INVITATION', invitation)} --dns=false`)
-    await onBoth(pair, (each) => each.sh('starling up; starling cni install'))
+    await startAgentWithPrintedCommand(
+      h2,
+      `${second.replace('INVITATION', invitation)} --dns=false`,
+    )
+    await runOnBothMachines(pair, (each) => each.sh('starling up; starling cni install'))
     const addressOf = async (machine: Machine, name: string): Promise<string> =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
     const { claims } = JSON.parse(await h2.sh('starling status --json'))
@@ -69,7 +78,7 @@ test('projects', (t) =>
 
     await t.test('of Compose are closed to others from their first moment', async () => {
       const pinging = `for to in ${db} ${podmanDb}; do ping -i 0.01 $to >> /tmp/pings 2>&1 & done; ${serving}`
-      await onBoth(pair, (each) =>
+      await runOnBothMachines(pair, (each) =>
         compose(each, 'blog', 'web', `networks: [starling]\n${command(pinging)}`),
       )
       const networks = `networks: { default: {}, starling: { ipv4_address: ${db} } }`
@@ -81,7 +90,7 @@ test('projects', (t) =>
         `${networks}\nports: ['8080:80']\n${command(serving)}\n${label}`,
       )
       await eventually(h2, 'starling policy', /shop-db-1.*\n.*isolated, [1-9]\d+ packets dropped/)
-      await onBoth(pair, (each) => assertDropped(each, 'docker exec blog-web-1', db))
+      await runOnBothMachines(pair, (each) => assertDropped(each, 'docker exec blog-web-1', db))
     })
 
     await t.test(
@@ -91,7 +100,10 @@ test('projects', (t) =>
         assert.match(await h1.sh('docker exec shop-web-1 ip route'), /default via \S+ dev eth0/)
         const own = await addressOf(h1, 'web.shop')
         assert.ok((await firstCall(h1, 'docker exec shop-web-1')).includes(` ${own}\n`))
-        assert.equal(await sourceSeen(h2, { exec: 'docker exec shop-db-1', target: own }), db)
+        assert.equal(
+          await observedSourceAddress(h2, { exec: 'docker exec shop-db-1', target: own }),
+          db,
+        )
       },
     )
 
@@ -101,9 +113,12 @@ test('projects', (t) =>
         await compose(h1, 'ops', 'backup', `${bothNetworks}\n${command(calling(`${db}:5432`))}`)
         assert.match(await firstCall(h1, 'docker exec ops-backup-1'), / \d+\.\d+\.\d+\.\d+\n/)
         await assertDropped(h1, 'docker exec ops-backup-1', db)
-        await sourceSeen(h1, { target: `${db}:81` })
-        await sourceSeen(h2, { target: db })
-        await sourceSeen(h1, { exec: 'docker exec blog-web-1', target: `${h2.host.address}:8080` })
+        await observedSourceAddress(h1, { target: `${db}:81` })
+        await observedSourceAddress(h2, { target: db })
+        await observedSourceAddress(h1, {
+          exec: 'docker exec blog-web-1',
+          target: `${h2.host.address}:8080`,
+        })
         assert.match(
           await h1.sh('starling explain backup db --port 5432'),
           /its label starling.allow lets/,
@@ -113,18 +128,21 @@ test('projects', (t) =>
 
     await t.test('take a one-off container of Compose for its service', async () => {
       const run = `docker compose -p ops -f ops-backup.yml run --rm -T backup`
-      await sourceSeen(h1, { exec: run, target: `${db}:5432` })
+      await observedSourceAddress(h1, { exec: run, target: `${db}:5432` })
     })
 
     await t.test("take nothing from an image's labels, and status says so", async () => {
       await h1.sh(`docker commit --change 'LABEL starling.allow=*' shop-web-1 copy:1
         docker run -d --network starling --name copy copy:1 sh -c '${serving}'`)
-      await sourceSeen(h2, { exec: 'docker exec blog-web-1', target: await addressOf(h1, 'copy') })
+      await observedSourceAddress(h2, {
+        exec: 'docker exec blog-web-1',
+        target: await addressOf(h1, 'copy'),
+      })
       await assertDropped(h1, 'docker exec copy', db)
       // Compose sets the same project and service as the image has.
       await h1.sh(`docker rm -f copy; sed -i 's/image: .*/image: copy:1/' shop-web.yml
         docker compose -p shop -f shop-web.yml up -d`)
-      await sourceSeen(h1, { exec: 'docker exec shop-web-1', target: db })
+      await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target: db })
       await assertDropped(h2, 'docker exec blog-web-1', await addressOf(h1, 'web.shop'))
       assert.match(await problemsOf(h1), /image-label-ignored .*starling.allow.* shop-web-1/)
       await h1.sh(`sed -i 's/image: .*/image: ${webImage}/' shop-web.yml
@@ -155,7 +173,10 @@ test('projects', (t) =>
           "5432'": `5432,ip=${podmanDb}'`,
         }),
       )
-      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${podmanDb}:5432` })
+      await observedSourceAddress(h1, {
+        exec: 'docker exec ops-backup-1',
+        target: `${podmanDb}:5432`,
+      })
       await assertDropped(h1, 'docker exec shop-web-1', `${podmanDb}:5432`)
       await h1.sh(
         `podman run -d --network starling --name shop_job_1 --network-alias job ${webImage} sh -c '${calling(db)}'`,
@@ -168,7 +189,7 @@ test('projects', (t) =>
       await h2.sh(guide('Admit others', 3))
       await h2.sh(`podman run -d --network closed --name cache ${webImage} sh -c '${serving}'`)
       const target = await addressOf(h2, 'cache')
-      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target })
+      await observedSourceAddress(h1, { exec: 'docker exec ops-backup-1', target })
       await assertDropped(h1, 'docker exec shop-web-1', target)
       await h2.sh(`echo starling.allow=shop > labels
         podman run -d --network closed --name filed --label-file labels ${webImage}`)
@@ -188,18 +209,21 @@ test('projects', (t) =>
         )
         await h2.sh('podman-compose -p files -f files.yml up -d')
         const target = await addressOf(h2, 'store.files')
-        await sourceSeen(h2, { exec: 'podman exec files_web_1', target })
-        await sourceSeen(h2, {
+        await observedSourceAddress(h2, { exec: 'podman exec files_web_1', target })
+        await observedSourceAddress(h2, {
           exec: 'podman exec vault',
           target: await addressOf(h2, 'web.files'),
         })
-        await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:81` })
+        await observedSourceAddress(h1, {
+          exec: 'docker exec ops-backup-1',
+          target: `${target}:81`,
+        })
         await assertDropped(h1, 'docker exec ops-backup-1', target)
       },
     )
 
     await t.test('of Nomad are its jobs, with an argument as their label', async () => {
-      await onBoth(pair, async (each) => {
+      await runOnBothMachines(pair, async (each) => {
         await configureNomad(each, h1.host.address)
         await startNomad(each)
       })
@@ -216,11 +240,14 @@ test('projects', (t) =>
       const store = group('store', h2, serving)
       await run(store)
       const target = await addressOf(h1, 'store.wiki')
-      await sourceSeen(h2, { target })
+      await observedSourceAddress(h2, { target })
       await run(store, group('front', h1, calling(target)))
       const inFront = 'docker exec $(docker ps -q --filter name=^front-)'
       assert.match(await firstCall(h1, inFront), / \d+\.\d+\.\d+\.\d+\n/)
-      await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:5432` })
+      await observedSourceAddress(h1, {
+        exec: 'docker exec ops-backup-1',
+        target: `${target}:5432`,
+      })
       await assertDropped(h1, 'docker exec ops-backup-1', target)
       await assertDropped(h1, inFront, db)
     })
@@ -235,11 +262,11 @@ test('projects', (t) =>
         '\n',
       )
       const target = await addressIn(h1, `docker exec ${first}`)
-      await sourceSeen(h1, { exec: `docker exec ${second}`, target })
+      await observedSourceAddress(h1, { exec: `docker exec ${second}`, target })
       await assertDropped(h1, 'docker exec blog-web-1', target)
     })
 
-    const ofServices = blockOf.bind(null, 'docs/guides/services.md')
+    const ofServices = guideCodeBlock.bind(null, 'docs/guides/services.md')
     const shows = (service: string, text: RegExp) =>
       eventually(h1, `starling services ${service}`, text)
     /** Resolves with the address once so many containers are ready. */
@@ -254,12 +281,15 @@ test('projects', (t) =>
         await compose(h1, 'shop', 'api', `${bothNetworks}\n${command(serving)}\n${labels}`)
         const target = await ready('api.shop', 1)
         assert.equal(
-          await sourceSeen(h1, { exec: 'docker exec shop-web-1', target }),
+          await observedSourceAddress(h1, { exec: 'docker exec shop-web-1', target }),
           await addressOf(h1, 'web.shop'),
         )
-        assert.equal(await sourceSeen(h2, { exec: 'docker exec shop-db-1', target }), db)
-        await sourceSeen(h1, { exec: 'docker exec shop-api-1', target })
-        await sourceSeen(h1, { exec: 'docker exec ops-backup-1', target: `${target}:81` })
+        assert.equal(await observedSourceAddress(h2, { exec: 'docker exec shop-db-1', target }), db)
+        await observedSourceAddress(h1, { exec: 'docker exec shop-api-1', target })
+        await observedSourceAddress(h1, {
+          exec: 'docker exec ops-backup-1',
+          target: `${target}:81`,
+        })
         for (const name of ['ops-backup-1', 'blog-web-1'])
           await assertDropped(h1, `docker exec ${name}`, target)
         await assertDropped(h2, 'docker exec blog-web-1', target)
@@ -293,7 +323,10 @@ test('projects', (t) =>
       )
       await shows('queue', /not ready +queue1 on h2 .*health check has not passed yet/)
       await h2.sh('podman exec queue1 touch /tmp/well; podman healthcheck run queue1')
-      await sourceSeen(h1, { exec: 'docker exec blog-web-1', target: await ready('queue', 1) })
+      await observedSourceAddress(h1, {
+        exec: 'docker exec blog-web-1',
+        target: await ready('queue', 1),
+      })
       await h2.sh('podman exec queue1 rm /tmp/well; podman healthcheck run queue1 || true')
       await shows('queue', /health check fails/)
       const stop = h2.sh('podman stop --time 60 queue1')
@@ -319,7 +352,7 @@ test('projects', (t) =>
     })
 
     await t.test('never answered the container that called them all the time', async () => {
-      await onBoth(pair, async (each) => {
+      await runOnBothMachines(pair, async (each) => {
         const pings = await each.sh(
           "docker exec blog-web-1 sh -c 'killall -INT ping; sleep .2; cat /tmp/pings'",
         )

@@ -1,23 +1,23 @@
 /** Tests what the doctor concludes from CNI's networks and plugins. */
 
-import { known } from '../../../../src/adapters/doctor/fact.ts'
+import { knownFact } from '../../../../src/adapters/doctor/fact.ts'
 import { type CniFacts, checks } from '../../../../src/features/cni/cli/checks.ts'
-import { type Case, testChecks, unseen } from '../../../cli/doctor/cases.ts'
-import { soundFacts } from '../../../cli/doctor/facts.ts'
+import { type DoctorCase, testChecks, unreadableFact } from '../../../cli/doctor/cases.ts'
+import { healthyFacts } from '../../../cli/doctor/facts.ts'
 
 const sound = (): CniFacts => ({
-  ...soundFacts(),
+  ...healthyFacts(),
   cniConfDir: '',
-  cni: known({ files: [], ours: [], unread: [], versions: [], plugin: 'unknown' }),
+  cni: knownFact({ files: [], ours: [], unread: [], versions: [], plugin: 'unknown' }),
 })
 
-const cases: readonly Case<CniFacts>[] = [
+const cases: readonly DoctorCase<CniFacts>[] = [
   [
     'cni-network',
     'warn',
     /00-a\.conf comes before/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/00-a.conf', '/c/10-starling.conflist'],
         ours: ['/c/10-starling.conflist'],
         unread: [],
@@ -31,7 +31,7 @@ const cases: readonly Case<CniFacts>[] = [
     'warn',
     /cannot read \/c\/1: it is not JSON/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/1'],
         ours: [],
         unread: [{ path: '/c/1', why: 'it is not JSON: line 1, column 5' }],
@@ -41,13 +41,13 @@ const cases: readonly Case<CniFacts>[] = [
     },
   ],
   ['cni-network', 'fail', /is not there/, { cniConfDir: '/c' }],
-  ['cni-network', 'unknown', /not to be seen/, { cni: unseen }],
+  ['cni-network', 'unknown', /not to be seen/, { cni: unreadableFact }],
   [
     'cni-plugins',
     'fail',
     /no bridge/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/10-starling.conflist'],
         ours: ['/c/10-starling.conflist'],
         unread: [],
@@ -62,7 +62,7 @@ const cases: readonly Case<CniFacts>[] = [
     'fail',
     /starling-ipam is missing/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/1'],
         ours: ['/c/1'],
         unread: [],
@@ -76,7 +76,7 @@ const cases: readonly Case<CniFacts>[] = [
     'warn',
     /not the plugin of this/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/1'],
         ours: ['/c/1'],
         unread: [],
@@ -90,7 +90,7 @@ const cases: readonly Case<CniFacts>[] = [
     'ok',
     /CNI 1\.0\.0/,
     {
-      cni: known({
+      cni: knownFact({
         files: ['/c/1'],
         ours: ['/c/1'],
         unread: [],

@@ -21,15 +21,15 @@ import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
   commonVersions,
-  conflistText,
   crashesAtCheck,
-  knownVersions,
-  ownName,
-  unreadable,
+  formatConflist,
+  ownNetworkName,
+  parseSupportedVersions,
+  whyUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
-import { versions } from '../../../../src/features/cni/wire/netconf.ts'
+import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from '../../../cli/fake-agent.ts'
-import { run } from '../../../cli/run.ts'
+import { runCliProcess } from '../../../cli/run.ts'
 import { fakePlugin, requireNative } from '../wire/plugins.ts'
 
 let agent: FakeAgent
@@ -50,7 +50,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
 const cni = (command: string, ...words: string[]) =>
-  run(['cni', command, '--bin-dir', binDir, '--conf-dir', confDir, ...words], {
+  runCliProcess(['cni', command, '--bin-dir', binDir, '--conf-dir', confDir, ...words], {
     STARLING_SOCKET: agent.socket,
   })
 
@@ -98,7 +98,7 @@ describe('starling cni install', () => {
     const binary = join(binDir, 'starling-ipam')
     assert.equal(statSync(binary).mode & 0o777, 0o755)
     const { stdout } = spawnSync(binary, { env: { CNI_COMMAND: 'VERSION' }, encoding: 'utf8' })
-    assert.deepEqual(knownVersions(stdout), versions)
+    assert.deepEqual(parseSupportedVersions(stdout), cniVersions)
     // The agent's socket is not at the plugin's default path.
     const socket = join(dirname(agent.socket), 'cni.sock')
     assert.equal(readFileSync(`${binary}.socket`, 'utf8'), `${socket}\n`)
@@ -106,7 +106,7 @@ describe('starling cni install', () => {
   })
 
   it('omits the newest version for runtimes that know it, if all plugins do', async () => {
-    for (const name of ['bridge', 'portmap', 'bandwidth']) plugin(name, versions)
+    for (const name of ['bridge', 'portmap', 'bandwidth']) plugin(name, cniVersions)
     assert.equal((await cni('install')).code, 0)
     assert.equal(conflist().cniVersion, '1.0.0')
     assert.deepEqual(conflist().cniVersions, ['1.0.0', '1.1.0'])
@@ -114,7 +114,7 @@ describe('starling cni install', () => {
   })
 
   it('uses the highest version that all of them know', async () => {
-    plugin('bridge', versions)
+    plugin('bridge', cniVersions)
     plugin('portmap', ['0.3.1', '0.4.0'])
     plugin('bandwidth', ['0.4.0', '1.0.0'])
     const { code, out } = await cni('install', '--json')
@@ -179,7 +179,7 @@ describe('starling cni install', () => {
     assert.match(out, /^wrote .*\/bin\/starling-ipam\n$/)
     assert.deepEqual(readdirSync(binDir), ['starling-ipam'])
     assert.equal(existsSync(confDir), false)
-    const { code: refused, err: why } = await run(['cni', 'install', '--plugin-only'])
+    const { code: refused, err: why } = await runCliProcess(['cni', 'install', '--plugin-only'])
     assert.equal(refused, 2)
     assert.match(why, /--plugin-only needs --bin-dir/)
   })
@@ -231,7 +231,7 @@ describe('starling cni uninstall', () => {
       ['12-broken.conflist', '{'],
     ] as const)
       writeFileSync(join(confDir, name), text)
-    plugin('bridge', versions)
+    plugin('bridge', cniVersions)
     // These are remains of a killed installation.
     for (const each of [binDir, confDir])
       writeFileSync(join(each, `.${crypto.randomUUID()}.starling-ipam`), 'half')
@@ -247,10 +247,10 @@ describe('starling cni uninstall', () => {
 
 describe('the format of a network', () => {
   it('uses a version that all plugins support', () => {
-    assert.deepEqual(commonVersions([versions, ['1.0.0', '0.4.0', '9.0.0']]), ['0.4.0', '1.0.0'])
-    assert.deepEqual(commonVersions([versions, []]), [])
+    assert.deepEqual(commonVersions([cniVersions, ['1.0.0', '0.4.0', '9.0.0']]), ['0.4.0', '1.0.0'])
+    assert.deepEqual(commonVersions([cniVersions, []]), [])
     for (const answer of ['', '{', '[]', 'null', '{"supportedVersions":{}}']) {
-      assert.deepEqual(knownVersions(answer), [], answer)
+      assert.deepEqual(parseSupportedVersions(answer), [], answer)
     }
   })
 
@@ -262,14 +262,14 @@ describe('the format of a network', () => {
   })
 
   it('is explained if runtimes cannot read it', () => {
-    assert.equal(unreadable(Buffer.from('{"name": "ü"}\r\n')), undefined)
-    assert.equal(unreadable(Buffer.from('{"a"}')), 'it is not JSON: line 1, column 5')
+    assert.equal(whyUnreadable(Buffer.from('{"name": "ü"}\r\n')), undefined)
+    assert.equal(whyUnreadable(Buffer.from('{"a"}')), 'it is not JSON: line 1, column 5')
     for (const file of [Buffer.from('\uFEFF{}'), Buffer.from('{}', 'utf16le')])
-      assert.match(unreadable(file) ?? '', /not plain UTF-8: line 1, column \d$/)
+      assert.match(whyUnreadable(file) ?? '', /not plain UTF-8: line 1, column \d$/)
   })
 
   it("leaves out an unknown MTU, and is still recognised as starling's", () => {
-    const text = conflistText({
+    const text = formatConflist({
       name: 'pods',
       bridge: 'br1',
       mtu: undefined,
@@ -279,9 +279,9 @@ describe('the format of a network', () => {
     })
     assert.doesNotMatch(text, /mtu/)
     assert.match(text, /"cniVersion": "1\.1\.0"/)
-    assert.equal(ownName(text), 'pods')
+    assert.equal(ownNetworkName(text), 'pods')
     for (const other of ['', '[]', 'null', '{"plugins":[null]}', '{"name":"x","plugins":[{}]}']) {
-      assert.equal(ownName(other), undefined, other)
+      assert.equal(ownNetworkName(other), undefined, other)
     }
   })
 })

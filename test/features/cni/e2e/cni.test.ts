@@ -19,19 +19,23 @@ import {
 import { Container } from '../../../../simulations/lab/container.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { ip, pidsIn } from '../../../../simulations/lab/iproute.ts'
-import { holds, parseInterface, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
-  converged,
+  containsAddress,
+  parseInterfaceAddress,
+  parsePrefix,
+} from '../../../../src/core/ip/prefix.ts'
+import {
   leasedTo,
   leases,
   ownSubnets,
-  ready,
   shell,
   startHosts,
   statusOf,
   subnetOf,
   until,
   unusedBlock,
+  waitForConvergence,
+  waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
 
@@ -55,7 +59,7 @@ const codeIn = (stdout: string): number => (JSON.parse(stdout) as { code: number
 
 test('containers get addresses through the bridge plugin, reach each other, and are removed again', (t) =>
   withLab('cnibridge', async (lab) => {
-    const hosts = await ready(await startHosts(lab, 2, pools))
+    const hosts = await waitUntilReady(await startHosts(lab, 2, pools))
     const runtimes = hosts.map((host) => new CniRuntime(host))
     for (const runtime of runtimes) await runtime.install()
     const [h1, h2] = hosts
@@ -77,9 +81,9 @@ test('containers get addresses through the bridge plugin, reach each other, and 
         const addresses = addressesIn(result)
         const subnets = (await ownSubnets(runtime.host)).map(parsePrefix)
         for (const [index, { address, gateway }] of result.ips.entries()) {
-          const parsed = parseInterface(address)
+          const parsed = parseInterfaceAddress(address)
           const subnet = subnets[index]
-          assert.ok(parsed && subnet && holds(subnet, parsed.address), address)
+          assert.ok(parsed && subnet && containsAddress(subnet, parsed.address), address)
           assert.equal(parsed.prefix.text, subnet.text)
           assert.ok(gateway?.endsWith('1'), gateway)
         }
@@ -190,7 +194,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       assert.equal(await h1.stopAgent(), 'SIGTERM')
       await h1.startAgent(['--seed', h2.address, ...pools])
       await until('CHECK is answered by an agent', () => statusOf(h1))
-      await converged(h1)
+      await waitForConvergence(h1)
       assert.equal(await one.check(attachment, result), undefined)
       assert.deepEqual(await leasedTo(h1, 'checked'), addressesIn(result))
 
@@ -225,7 +229,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
 
 test('200 ADDs at once get 200 addresses, and every DEL frees one', () =>
   withLab('cniburst', async (lab) => {
-    const [host] = await ready(await startHosts(lab, 1))
+    const [host] = await waitUntilReady(await startHosts(lab, 1))
     assert.ok(host)
     const runtime = new CniRuntime(host)
     await runtime.install()
@@ -242,7 +246,7 @@ test('200 ADDs at once get 200 addresses, and every DEL frees one', () =>
 
 test('an agent that is stopped, killed or started late loses nothing, and frees nothing twice', () =>
   withLab('cnidown', async (lab) => {
-    const [host] = await ready(await startHosts(lab, 1))
+    const [host] = await waitUntilReady(await startHosts(lab, 1))
     assert.ok(host)
     const runtime = new CniRuntime(host)
     await runtime.install()
@@ -256,7 +260,7 @@ test('an agent that is stopped, killed or started late loses nothing, and frees 
     const restart = async () => {
       await host.startAgent(['--seed', host.address])
       await until('an agent answers', () => statusOf(host))
-      await converged(host)
+      await waitForConvergence(host)
       await until('plugins are heard', async () => (await ask('STATUS', nobody)).exitCode === 0)
     }
 

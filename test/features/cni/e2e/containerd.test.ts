@@ -8,8 +8,8 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { ended } from '../../../../simulations/lab/programs.ts'
-import { destinations, leasedTo, leases, problems, statusOf, until } from '../../../e2e/lab.ts'
+import { waitForExit } from '../../../../simulations/lab/programs.ts'
+import { leasedTo, leases, problems, routeDestinations, statusOf, until } from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'
 
 test('containers of two containerds ping each other, and disappear with their leases', () =>
@@ -34,7 +34,7 @@ test('containers of two containerds ping each other, and disappear with their le
     // A container ends while no agent runs, and its lease ends with the next agent.
     await h2.stopAgent('SIGKILL')
     for (const containerd of containerds) await containerd.ctr('task', 'kill', '-s', 'KILL', 'web')
-    for (const child of running) assert.equal(await ended(child), 137)
+    for (const child of running) assert.equal(await waitForExit(child), 137)
     assert.deepEqual(await leases(h1), [])
     await h2.startAgent(['--seed', h1.address])
     await until('an agent answers', () => statusOf(h2))
@@ -45,10 +45,10 @@ test('a new container with the name of one that nobody deleted gets its own leas
   withContainerds('containerds', [], async ([host], [containerd]) => {
     assert.ok(host && containerd)
     // With --detach, ctr never calls DEL.
-    assert.equal(await ended(containerd.run('db', '--detach')), 0)
+    assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
     const [former] = await leases(host)
     await containerd.drop('db')
-    assert.equal(await ended(containerd.run('db', '--detach')), 0)
+    assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
     const [lease, ...more] = await leases(host)
     assert.deepEqual(more, [])
     assert.equal(lease?.address, former?.address)
@@ -63,7 +63,7 @@ test("lost leases are adopted from CNI's cache", () =>
     const [one, two] = containerds
     assert.ok(h1 && h2 && one && two)
     for (const containerd of containerds)
-      assert.equal(await ended(containerd.run('web', '--detach')), 0)
+      assert.equal(await waitForExit(containerd.run('web', '--detach')), 0)
     const [kept = ''] = await leasedTo(h1, 'default-web')
     const [remote = ''] = await leasedTo(h2, 'default-web')
     const web = await one.join('web', kept)
@@ -75,18 +75,18 @@ test("lost leases are adopted from CNI's cache", () =>
     await h1.startAgent(['--seed', h2.address])
     await h1.note('in-sync', { after })
 
-    assert.notEqual(await ended(one.run('refused', '--rm')), 0)
+    assert.notEqual(await waitForExit(one.run('refused', '--rm')), 0)
     assert.match((await problems(h1)).get('leases-unreadable') ?? '', /starling ip adopt/)
     assert.deepEqual(await leases(h1), [])
     assert.equal((await h2.cli('announce', '10.70.0.0/24')).exitCode, 0)
-    await until('routes go on', async () => (await destinations(h1)).includes('10.70.0.0/24'))
+    await until('routes go on', async () => (await routeDestinations(h1)).includes('10.70.0.0/24'))
     assert.equal((await web.ping(far)).received, 3)
 
     const adopted = await h1.cli('ip', 'adopt', '--from', one.cacheDir)
     assert.equal(adopted.exitCode, 0, adopted.stderr)
     assert.deepEqual(await leasedTo(h1, 'default-web'), [kept])
     assert.equal((await problems(h1)).has('leases-unreadable'), false)
-    assert.equal(await ended(one.run('next', '--detach')), 0)
+    assert.equal(await waitForExit(one.run('next', '--detach')), 0)
     const [next = ''] = await leasedTo(h1, 'default-next')
     assert.notEqual(next, kept)
     assert.equal((await web.ping(await one.join('next', next))).received, 3)

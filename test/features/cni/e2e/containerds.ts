@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { LabContainerd } from '../../../../simulations/lab/containerd.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { requirePackages } from '../../../../simulations/lab/programs.ts'
-import { ready, startHosts, withLab } from '../../../e2e/lab.ts'
+import { startHosts, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 
 export async function withContainerds(
   name: string,
@@ -17,7 +17,7 @@ export async function withContainerds(
     const containerds = hosts.map((host) => new LabContainerd(host))
     try {
       await Promise.all(containerds.map((containerd) => containerd.start()))
-      await ready(hosts)
+      await waitUntilReady(hosts)
       for (const [index, host] of hosts.entries()) {
         const { binDir, confDir } = containerds[index] as LabContainerd
         const places = ['--bin-dir', binDir, '--conf-dir', confDir]

@@ -12,11 +12,19 @@ import grpc from '@grpc/grpc-js'
 import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
-import { ended } from '../../../../simulations/lab/programs.ts'
+import { waitForExit } from '../../../../simulations/lab/programs.ts'
 import { readProto } from '../../../../src/api/read-proto.ts'
 import { loadService } from '../../../../src/api/service.ts'
 import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
-import { converged, leases, ready, shell, startHosts, until, withLab } from '../../../e2e/lab.ts'
+import {
+  leases,
+  shell,
+  startHosts,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'
 
 const network = readProto(
@@ -39,7 +47,7 @@ function suite(): void {
       assert.ok(host && containerd)
       await forgetSoon(host)
       const start = async (id: string) =>
-        assert.equal(await ended(containerd.run(id, '--detach')), 0, id)
+        assert.equal(await waitForExit(containerd.run(id, '--detach')), 0, id)
       for (const id of ['runs', 'paused', 'dropped']) await start(id)
       await containerd.ctr('task', 'pause', 'paused')
       assert.equal((await host.cli('ip', 'allocate', 'by-hand')).exitCode, 0)
@@ -178,7 +186,7 @@ class Stage {
     const after = this.host.lines.length
     await this.host.startAgent([...soon, '--seed', this.host.address], program)
     await this.host.note('in-sync', { after })
-    await converged(this.host)
+    await waitForConvergence(this.host)
   }
 
   async restart(program?: string): Promise<void> {
@@ -227,7 +235,7 @@ class Stage {
 
 function withStage(name: string, use: (stage: Stage) => Promise<void>): Promise<void> {
   return withLab(name, async (lab) => {
-    const [host] = await ready(await startHosts(lab, 1, soon))
+    const [host] = await waitUntilReady(await startHosts(lab, 1, soon))
     assert.ok(host)
     const stage = new Stage(host)
     try {

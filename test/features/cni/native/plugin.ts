@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { compileNative } from '../../../../packaging/native.ts'
 
-export interface Ended {
+export interface PluginResult {
   readonly exitCode: number | null
   readonly stdout: string
   readonly stderr: string
@@ -18,7 +18,7 @@ export interface Ended {
 
 const project = new URL('../../../..', import.meta.url).pathname
 
-export class Plugin {
+export class PluginFixture {
   readonly directory = mkdtempSync(join(tmpdir(), 'starling-plugin-'))
   readonly socket = join(this.directory, 'cni.sock')
   readonly queue = join(this.directory, 'del')
@@ -48,10 +48,10 @@ export class Plugin {
     env: Readonly<Record<string, string>>,
     stdin: string | Buffer = '{}',
     program = this.program,
-  ): Promise<Ended> {
+  ): Promise<PluginResult> {
     const child = this.start(env, program)
     child.stdin?.end(stdin)
-    return ended(child)
+    return waitForPlugin(child)
   }
 
   remove(): void {
@@ -59,7 +59,7 @@ export class Plugin {
   }
 }
 
-export async function ended(child: ChildProcess): Promise<Ended> {
+export async function waitForPlugin(child: ChildProcess): Promise<PluginResult> {
   const began = performance.now()
   assert.ok(child.stdin && child.stdout && child.stderr)
   // Ignore write errors, because the plugin may exit before reading all its input.

@@ -19,9 +19,9 @@ import { join } from 'node:path'
 import { after, afterEach, before, describe, it } from 'node:test'
 import { platforms } from '../../../../packaging/native.ts'
 import { parseCall } from '../../../../src/features/cni/wire/call.ts'
-import { ended, Plugin } from './plugin.ts'
+import { PluginFixture, waitForPlugin } from './plugin.ts'
 
-const plugin = new Plugin()
+const plugin = new PluginFixture()
 before(() => plugin.compile())
 after(() => plugin.remove())
 
@@ -181,7 +181,7 @@ describe('starling-ipam with an agent', () => {
     const env = { ...add, STARLING_CNI_SOCKET: plugin.socket }
     const child = spawn('sh', ['-c', `exec ${plugin.program} >&-`], { env, stdio: 'pipe' })
     child.stdin.end(config)
-    assert.equal((await ended(child)).exitCode, 1)
+    assert.equal((await waitForPlugin(child)).exitCode, 1)
     assert.equal(calls, 0)
   })
 
@@ -211,7 +211,7 @@ describe('starling-ipam without an agent', () => {
 
   it('answers VERSION without reading stdin', async () => {
     const child = plugin.start({ CNI_COMMAND: 'VERSION' })
-    const { exitCode, stdout, ms } = await ended(child)
+    const { exitCode, stdout, ms } = await waitForPlugin(child)
     assert.equal(exitCode, 0)
     assert.ok(ms < promptly)
     const { supportedVersions } = JSON.parse(stdout) as { supportedVersions: string[] }
@@ -312,7 +312,7 @@ describe('starling-ipam without an agent', () => {
   it('ends within its deadline if stdin has no end, or nobody reads its output', async () => {
     const endless = plugin.start(add)
     endless.stdin?.write('{')
-    const { exitCode, stdout, ms } = await ended(endless)
+    const { exitCode, stdout, ms } = await waitForPlugin(endless)
     assert.equal(exitCode, 1)
     assert.equal(errorIn(stdout).code, 5)
     assert.ok(ms < deadlineMs, `${ms} ms`)

@@ -4,33 +4,33 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDnsmasq } from '../../../../simulations/lab/dns.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertFoundSoon } from '../../../runtimes/names.ts'
 import {
   assertConnected,
   exampleSeeds,
-  onBoth,
   prepareHost,
+  runOnBothMachines,
   withPair,
 } from '../../../runtimes/pair.ts'
 import { project } from '../../../tiers.ts'
-import { configureNomad, startNomad, takeTurnWithNomad } from './nomad.ts'
+import { acquireNomadLock, configureNomad, startNomad } from './nomad.ts'
 
 const page = 'docs/guides/nomad.md'
 const inWeb = 'docker exec $(docker ps -q --filter name=^web-)'
 const agent = 'docker ps -q --filter name=^starling-'
 const status = `docker exec $(${agent}) starling status`
 const cni = (verb: string): string =>
-  blockOf('docs/guides/cni.md', 'From the image', 0, {
+  guideCodeBlock('docs/guides/cni.md', 'From the image', 0, {
     'starling cni install': `${starlingImage} cni ${verb}`,
   })
 
 const jobOf = (name: string, placement: string): string => `job "${name}" {
   ${placement}
   group "${name}" {
-    ${blockOf(page, 'Connect jobs')}
+    ${guideCodeBlock(page, 'Connect jobs')}
     task "${name}" {
       driver = "docker"
       config { image = "${webImage}" }
@@ -38,17 +38,17 @@ const jobOf = (name: string, placement: string): string => `job "${name}" {
   }
 }`
 
-await takeTurnWithNomad()
+await acquireNomadLock()
 
 test('Nomad', (t) =>
   withPair('nomad', { [starlingImage]: project }, async (pair, images) => {
     const [h1, h2] = pair
-    const start = blockOf(page, 'Start', 0, {
+    const start = guideCodeBlock(page, 'Start', 0, {
       IMAGE: starlingImage,
       [exampleSeeds]: h1.host.address,
     })
     await using _resolver = await startDnsmasq(h1.host, h1.host.address, [])
-    await onBoth(pair, async (each) => {
+    await runOnBothMachines(pair, async (each) => {
       await each.write('/etc/resolv.conf', `nameserver ${h1.host.address}\n`)
       await startDockerd(each, images)
       await prepareHost(each)
@@ -59,8 +59,8 @@ test('Nomad', (t) =>
 
     await t.test('runs agents with a key that the job does not show', async () => {
       await h1.sh(start)
-      await onBoth(pair, (each) => eventually(each, status, /1 connected/))
-      await eventually(h1, blockOf(page, 'Start', 1), /^admission .*key/m)
+      await runOnBothMachines(pair, (each) => eventually(each, status, /1 connected/))
+      await eventually(h1, guideCodeBlock(page, 'Start', 1), /^admission .*key/m)
       const key = await h1.sh('nomad var get -item STARLING_CLUSTER_KEY nomad/jobs/starling')
       assert.match(key, /^[0-9a-f]{64}$/)
       assert.ok(!(await h1.sh('nomad job inspect starling')).includes(key))
@@ -69,9 +69,9 @@ test('Nomad', (t) =>
     await t.test(
       'connects jobs, and keeps the agents when server and clients restart',
       async () => {
-        const before = await onBoth(pair, (each) => each.sh(agent))
-        await onBoth(pair, (each) => each.sh(cni('install')))
-        await onBoth(pair, (each) => each.stop('nomad'))
+        const before = await runOnBothMachines(pair, (each) => each.sh(agent))
+        await runOnBothMachines(pair, (each) => each.sh(cni('install')))
+        await runOnBothMachines(pair, (each) => each.stop('nomad'))
         // The second client restores its tasks while there is no server.
         await h2.sh(': > /var/log/nomad.log')
         await startNomad(h2)
@@ -84,7 +84,7 @@ test('Nomad', (t) =>
         await h1.write('/srv/web.hcl', jobOf('web', 'type = "system"'))
         await eventually(h1, 'nomad job run -detach web.hcl')
         await assertConnected(pair, inWeb)
-        assert.deepEqual(await onBoth(pair, (each) => each.sh(agent)), before)
+        assert.deepEqual(await runOnBothMachines(pair, (each) => each.sh(agent)), before)
       },
     )
 
@@ -109,11 +109,11 @@ test('Nomad', (t) =>
     })
 
     await t.test('upgrades the agents', async () => {
-      await onBoth(pair, (each) => each.sh(`docker tag ${starlingImage} starling:next`))
+      await runOnBothMachines(pair, (each) => each.sh(`docker tag ${starlingImage} starling:next`))
       await h1.sh(
         start.slice(start.indexOf('nomad job run')).replace(starlingImage, 'starling:next'),
       )
-      await onBoth(pair, (each) =>
+      await runOnBothMachines(pair, (each) =>
         eventually(each, `docker ps; ${status}`, /starling:next.*1 connected/s),
       )
       await assertConnected(pair, inWeb)
@@ -121,12 +121,12 @@ test('Nomad', (t) =>
 
     await t.test('removes them', async () => {
       await h1.sh('nomad job stop -detach -purge web')
-      await onBoth(pair, (each) => eventually(each, status, /: 0 used/))
-      await h1.sh(blockOf(page, 'Remove', 0))
-      await onBoth(pair, async (each) => {
+      await runOnBothMachines(pair, (each) => eventually(each, status, /: 0 used/))
+      await h1.sh(guideCodeBlock(page, 'Remove', 0))
+      await runOnBothMachines(pair, async (each) => {
         await each.sh(cni('uninstall'))
         await eventually(each, `${agent} --all`, /^$/)
-        await each.sh(blockOf(page, 'Remove', 1))
+        await each.sh(guideCodeBlock(page, 'Remove', 1))
         assert.doesNotMatch(
           await each.sh('ip route; docker volume ls; ls /usr/lib/cni /etc/cni/net.d'),
           /starling|proto 83/,

@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import { after } from 'node:test'
 import { until } from '../../../../simulations/lab/poll.ts'
 import { removeControlGroups } from '../../../../simulations/lab/remains.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { pauseImage } from '../../../runtimes/images.ts'
 import type { Machine } from '../../../runtimes/machine.ts'
 
@@ -48,7 +48,7 @@ client {
   const local = { 'config {': `config {\ninfra_image = "${pauseImage}"\ngc { image = false }` }
   await machine.write(
     '/etc/nomad.d/starling.hcl',
-    blockOf('docs/guides/nomad.md', 'Prepare each client', 0, local),
+    guideCodeBlock('docs/guides/nomad.md', 'Prepare each client', 0, local),
   )
 }
 
@@ -59,7 +59,7 @@ export const startNomad = (machine: Machine): Promise<void> =>
  * Takes a lock so that only one test file runs Nomad at a time, because Nomad creates cgroups outside the test
  * machine's. Removes those cgroups afterwards, unless they already existed and so belong to a real Nomad.
  */
-export async function takeTurnWithNomad(): Promise<void> {
+export async function acquireNomadLock(): Promise<void> {
   // The lock is an abstract socket, which the kernel releases when this process exits.
   const lock = createServer().unref()
   const isTaken = () => once(lock.listen('\0starling-nomad'), 'listening').catch(() => undefined)

@@ -3,25 +3,40 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { LeaseRefusal } from '../../../../src/core/addresses/lease.ts'
-import { isBlind, servesAll, serviceProblem } from '../../../../src/core/addresses/readiness.ts'
+import {
+  areLeasesUnreadable,
+  findReadinessProblem,
+  isFullyReady,
+} from '../../../../src/core/addresses/readiness.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
-  difference,
-  lossAmong,
-  resultText,
+  checkAgainstPrevResult,
+  checkForLostAddress,
+  formatAddResult,
   unusedLeases,
 } from '../../../../src/features/cni/wire/answers.ts'
-import { areDifferent, isNewer } from '../../../../src/features/cni/wire/call-time.ts'
-import { failureText, refusal } from '../../../../src/features/cni/wire/failure.ts'
-import { versions } from '../../../../src/features/cni/wire/netconf.ts'
-import { wrongLength } from '../../../../src/features/cni/wire/requested.ts'
+import {
+  areDifferentNamespaces,
+  isLeaseNewerThanCall,
+} from '../../../../src/features/cni/wire/call-time.ts'
+import { formatCniFailure, toCniFailure } from '../../../../src/features/cni/wire/failure.ts'
+import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
+import { checkPrefixLengths } from '../../../../src/features/cni/wire/requested.ts'
 import { healthyView } from '../../../cli/fake-agent.ts'
 import { addressOf, poolOf, prefixOf } from '../../../core/specimens.ts'
-import { bootId, conf, leaseOf, requestOf, v4, v6, witness } from './calls.ts'
+import {
+  bootId,
+  ipv4Lease,
+  ipv6Lease,
+  leaseOf,
+  netconfWith,
+  requestOf,
+  sampleNamespace,
+} from './calls.ts'
 
-const result = (leases: Parameters<typeof resultText>[0], fields: object): unknown =>
-  JSON.parse(resultText(leases, requestOf('add', conf(fields)).conf))
+const result = (leases: Parameters<typeof formatAddResult>[0], fields: object): unknown =>
+  JSON.parse(formatAddResult(leases, requestOf('add', netconfWith(fields)).conf))
 
 describe('the result of an ADD', () => {
   const routes = [
@@ -53,10 +68,10 @@ describe('the result of an ADD', () => {
     ...['1.0.0', '1.1.0'].map((version): [string, object] => [version, { ips, routes }]),
   ])
 
-  for (const cniVersion of versions) {
+  for (const cniVersion of cniVersions) {
     it(`has the shape of ${cniVersion}`, () => {
       const dns = { nameservers: ['10.0.0.1'], domain: 'x', search: ['y'], options: ['z'] }
-      assert.deepEqual(result([v4, v6], { cniVersion, dns }), {
+      assert.deepEqual(result([ipv4Lease, ipv6Lease], { cniVersion, dns }), {
         cniVersion,
         ...shapes.get(cniVersion),
         dns,
@@ -65,13 +80,13 @@ describe('the result of an ADD', () => {
   }
 
   it('has one family if there is one, and no dns if none is configured', () => {
-    assert.deepEqual(result([v4], {}), {
+    assert.deepEqual(result([ipv4Lease], {}), {
       cniVersion: '1.1.0',
       ips: ips.slice(0, 1),
       routes: routes.slice(0, 1),
       dns: {},
     })
-    assert.deepEqual(result([v6], { cniVersion: '0.2.0' }), {
+    assert.deepEqual(result([ipv6Lease], { cniVersion: '0.2.0' }), {
       cniVersion: '0.2.0',
       ip6: { ip: 'fd00:10::5/64', gateway: 'fd00:10::1', routes: routes.slice(1) },
       dns: {},
@@ -80,7 +95,7 @@ describe('the result of an ADD', () => {
 
   it('has one default route for two addresses of a family', () => {
     const second = leaseOf('172.16.8.6', '172.16.8.0/22')
-    const { ips: all, routes: one } = result([v4, second], {}) as {
+    const { ips: all, routes: one } = result([ipv4Lease, second], {}) as {
       ips: object[]
       routes: object[]
     }
@@ -94,7 +109,7 @@ describe('the result of an ADD', () => {
       { dst: 'fd00::/8', gw: 'fd00:10::1' },
     ]
     const withRoutes = (cniVersion: string, list: object[]) =>
-      result([v4, v6], { cniVersion, ipam: { type: 'x', routes: list } }) as {
+      result([ipv4Lease, ipv6Lease], { cniVersion, ipam: { type: 'x', routes: list } }) as {
         routes: object[]
         ip4: { routes: object[] }
         ip6: { routes: object[] }
@@ -105,7 +120,8 @@ describe('the result of an ADD', () => {
     assert.deepEqual(withRoutes('0.2.0', own).ip6.routes, own.slice(1))
   })
 
-  it('is one line', () => assert.match(resultText([v4], requestOf('add').conf), /^[^\n]+\n$/))
+  it('is one line', () =>
+    assert.match(formatAddResult([ipv4Lease], requestOf('add').conf), /^[^\n]+\n$/))
 })
 
 describe('the prefix length of a requested address', () => {
@@ -114,41 +130,50 @@ describe('the prefix length of a requested address', () => {
 
   it("may be the subnet's, a host's or missing", () => {
     for (const length of [22, 32, undefined]) {
-      assert.equal(wrongLength(asked('172.16.8.5', length), subnets), undefined)
+      assert.equal(checkPrefixLengths(asked('172.16.8.5', length), subnets), undefined)
     }
-    assert.equal(wrongLength(asked('fd00:10::5', 64), subnets), undefined)
-    assert.match(wrongLength(asked('172.16.8.5', 24), subnets)?.message ?? '', /\/24.*write \/22/)
+    assert.equal(checkPrefixLengths(asked('fd00:10::5', 64), subnets), undefined)
+    assert.match(
+      checkPrefixLengths(asked('172.16.8.5', 24), subnets)?.message ?? '',
+      /\/24.*write \/22/,
+    )
   })
 
   it("is not checked here if the address is in none of the agent's subnets", () => {
-    assert.equal(wrongLength(asked('10.0.0.1', 24), subnets), undefined)
+    assert.equal(checkPrefixLengths(asked('10.0.0.1', 24), subnets), undefined)
   })
 })
 
 describe('CHECK', () => {
   it("accepts what is leased and reported, and other plugins' addresses besides", () => {
-    const previous = [v4.address, v6.address, addressOf('10.0.0.1')]
-    assert.equal(difference([v4, v6], previous), undefined)
-    assert.equal(difference([v4], undefined), undefined)
+    const previous = [ipv4Lease.address, ipv6Lease.address, addressOf('10.0.0.1')]
+    assert.equal(checkAgainstPrevResult([ipv4Lease, ipv6Lease], previous), undefined)
+    assert.equal(checkAgainstPrevResult([ipv4Lease], undefined), undefined)
   })
 
   it('finds an address lost to another container after a partition, but no kept one', () => {
     const kept = [
-      { lease: v4, lostTo: '' },
-      { lease: v6, lostTo: 'h7' },
+      { lease: ipv4Lease, lostTo: '' },
+      { lease: ipv6Lease, lostTo: 'h7' },
     ]
-    assert.equal(lossAmong([v4], { kept }), undefined)
-    const loss = lossAmong([v4, v6], { kept })
+    assert.equal(checkForLostAddress([ipv4Lease], { kept }), undefined)
+    const loss = checkForLostAddress([ipv4Lease, ipv6Lease], { kept })
     assert.equal(loss?.kind, 'leaseDiffers')
     assert.match(loss?.message ?? '', /^fd00:10::5 is lost to a container of h7: recreate/)
   })
 
   it('finds addresses that are not leased, not reported, or reported but not leased', () => {
-    assert.match(difference([], [v4.address])?.message ?? '', /^no address is leased/)
-    assert.match(difference([v4, v6], [v4.address])?.message ?? '', /^fd00:10::5 is leased.*lacks/)
+    assert.match(
+      checkAgainstPrevResult([], [ipv4Lease.address])?.message ?? '',
+      /^no address is leased/,
+    )
+    assert.match(
+      checkAgainstPrevResult([ipv4Lease, ipv6Lease], [ipv4Lease.address])?.message ?? '',
+      /^fd00:10::5 is leased.*lacks/,
+    )
     const another = addressOf('172.16.8.9')
     assert.match(
-      difference([v4], [v4.address, another])?.message ?? '',
+      checkAgainstPrevResult([ipv4Lease], [ipv4Lease.address, another])?.message ?? '',
       /172\.16\.8\.9.*not leased/,
     )
   })
@@ -193,22 +218,39 @@ describe('the time of a call', () => {
 
   it('says whether a lease is newer', () => {
     const call = { bootId, uptimeMs: 50_000 }
-    assert.equal(isNewer(since(989_000), call, now), false)
-    assert.equal(isNewer(since(990_010), call, now), false, 'as exact as the clocks are')
-    assert.equal(isNewer(since(990_100), call, now), true)
+    assert.equal(isLeaseNewerThanCall(since(989_000), call, now), false)
+    assert.equal(
+      isLeaseNewerThanCall(since(990_010), call, now),
+      false,
+      'as exact as the clocks are',
+    )
+    assert.equal(isLeaseNewerThanCall(since(990_100), call, now), true)
   })
 
   it('is before everything if it is from another boot or unknown', () => {
     for (const other of ['', 'another']) {
-      assert.equal(isNewer(since(0), { bootId: other, uptimeMs: 60_000 }, now), true)
+      assert.equal(isLeaseNewerThanCall(since(0), { bootId: other, uptimeMs: 60_000 }, now), true)
     }
   })
 
   it('does not affect whether two namespaces are the same', () => {
-    assert.equal(areDifferent(witness, { ...witness, path: '/elsewhere' }), false)
-    assert.equal(areDifferent(witness, { ...witness, inode: '' }), false, 'unknown')
-    assert.equal(areDifferent(witness, { ...witness, inode: '4:1' }), true)
-    assert.equal(areDifferent(witness, { ...witness, bootId: 'another' }), true)
+    assert.equal(
+      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, path: '/elsewhere' }),
+      false,
+    )
+    assert.equal(
+      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, inode: '' }),
+      false,
+      'unknown',
+    )
+    assert.equal(
+      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, inode: '4:1' }),
+      true,
+    )
+    assert.equal(
+      areDifferentNamespaces(sampleNamespace, { ...sampleNamespace, bootId: 'another' }),
+      true,
+    )
   })
 })
 
@@ -222,7 +264,7 @@ describe('STATUS', () => {
   const dual = { ...healthy.own, pools: [...healthy.own.pools, poolOf('fd00::/48', 64)] }
   type Word = 'well' | 'passes' | 'lasts'
   const wordOf = (seen: AgentView): Word => {
-    const found = serviceProblem(seen)
+    const found = findReadinessProblem(seen)
     return found ? (found.isTemporary ? 'passes' : 'lasts') : 'well'
   }
 
@@ -259,12 +301,12 @@ describe('STATUS', () => {
   ]
   for (const [what, seen, word, serves] of cases) {
     it(`${word} if ${what}`, () =>
-      assert.deepEqual([wordOf(seen), servesAll(seen)], [word, serves]))
+      assert.deepEqual([wordOf(seen), isFullyReady(seen)], [word, serves]))
   }
 
   it('reports what CHECK cannot know', () => {
-    assert.equal(isBlind(healthy), false)
-    assert.equal(isBlind(ofProblem({ code: 'leases-unreadable', reason: 'x' })), true)
+    assert.equal(areLeasesUnreadable(healthy), false)
+    assert.equal(areLeasesUnreadable(ofProblem({ code: 'leases-unreadable', reason: 'x' })), true)
   })
 })
 
@@ -283,8 +325,8 @@ describe('a refusal by the agent', () => {
   ]
   for (const [code, expected] of codes) {
     it(`${code}: ${expected}`, () => {
-      const failure = refusal({ code, message: 'why' })
-      assert.deepEqual(JSON.parse(failureText(failure, '0.4.0')), {
+      const failure = toCniFailure({ code, message: 'why' })
+      assert.deepEqual(JSON.parse(formatCniFailure(failure, '0.4.0')), {
         cniVersion: '0.4.0',
         code: expected,
         msg: 'why',

@@ -1,20 +1,20 @@
 /** Creates calls and leases for tests, with plain defaults. */
 
 import assert from 'node:assert/strict'
-import type { Lease, Witness } from '../../../../src/core/addresses/lease.ts'
-import { type Call, parseCall } from '../../../../src/features/cni/wire/call.ts'
-import { Failure } from '../../../../src/features/cni/wire/failure.ts'
-import { parseRequest, type Request } from '../../../../src/features/cni/wire/request.ts'
+import type { Lease, NamespaceIdentity } from '../../../../src/core/addresses/lease.ts'
+import { type CniCall, parseCall } from '../../../../src/features/cni/wire/call.ts'
+import { CniFailure } from '../../../../src/features/cni/wire/failure.ts'
+import { type CniRequest, parseRequest } from '../../../../src/features/cni/wire/request.ts'
 import { addressOf, prefixOf } from '../../../core/specimens.ts'
 
 export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'
 
-export interface Given {
+export interface EnvOverrides {
   /** An override for an environment variable. Undefined unsets the variable. */
   readonly [variable: string]: string | undefined
 }
 
-export const conf = (fields: object = {}): object => ({
+export const netconfWith = (fields: object = {}): object => ({
   cniVersion: '1.1.0',
   name: 'net',
   type: 'bridge',
@@ -25,10 +25,10 @@ export const conf = (fields: object = {}): object => ({
 /** Encodes a call in the plugin's wire format, without the length prefix. */
 export function bodyOf(
   command: string,
-  config: object | string = conf(),
-  given: Given = {},
+  config: object | string = netconfWith(),
+  given: EnvOverrides = {},
 ): Buffer {
-  const variables: Given = {
+  const variables: EnvOverrides = {
     CNI_COMMAND: command,
     CNI_CONTAINERID: 'c1',
     CNI_IFNAME: 'eth0',
@@ -47,30 +47,38 @@ export function bodyOf(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function callOf(...given: Parameters<typeof bodyOf>): Call {
+export function callOf(...given: Parameters<typeof bodyOf>): CniCall {
   const call = parseCall(bodyOf(...given))
   assert.ok(call)
   return call
 }
 
-export function requestOf<Type extends Request['type']>(
+export function requestOf<Type extends CniRequest['type']>(
   type: Type,
   config?: object | string,
-  given?: Given,
-): Extract<Request, { type: Type }> {
+  given?: EnvOverrides,
+): Extract<CniRequest, { type: Type }> {
   const request = parseRequest(callOf(type.toUpperCase(), config, given))
-  assert.ok(!(request instanceof Failure), request instanceof Failure ? request.message : '')
+  assert.ok(!(request instanceof CniFailure), request instanceof CniFailure ? request.message : '')
   assert.equal(request.type, type)
-  return request as Extract<Request, { type: Type }>
+  return request as Extract<CniRequest, { type: Type }>
 }
 
-export function failureOf(command: string, config?: object | string, given?: Given): Failure {
+export function failureOf(
+  command: string,
+  config?: object | string,
+  given?: EnvOverrides,
+): CniFailure {
   const request = parseRequest(callOf(command, config, given))
-  assert.ok(request instanceof Failure, JSON.stringify(request))
+  assert.ok(request instanceof CniFailure, JSON.stringify(request))
   return request
 }
 
-export const witness: Witness = { bootId, path: '/run/netns/c1', inode: '4:4026532281' }
+export const sampleNamespace: NamespaceIdentity = {
+  bootId,
+  path: '/run/netns/c1',
+  inode: '4:4026532281',
+}
 
 export function leaseOf(address: string, subnet: string, more: Partial<Lease> = {}): Lease {
   return {
@@ -79,12 +87,12 @@ export function leaseOf(address: string, subnet: string, more: Partial<Lease> = 
     subnet: prefixOf(subnet),
     name: '',
     sinceMs: 0,
-    witness,
+    witness: sampleNamespace,
     seenBy: '',
     mac: '',
     ...more,
   }
 }
 
-export const v4 = leaseOf('172.16.8.5', '172.16.8.0/22')
-export const v6 = leaseOf('fd00:10::5', 'fd00:10::/64')
+export const ipv4Lease = leaseOf('172.16.8.5', '172.16.8.0/22')
+export const ipv6Lease = leaseOf('fd00:10::5', 'fd00:10::/64')

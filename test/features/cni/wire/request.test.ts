@@ -3,11 +3,20 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseCall } from '../../../../src/features/cni/wire/call.ts'
-import { failureText } from '../../../../src/features/cni/wire/failure.ts'
-import { versionIn, versions } from '../../../../src/features/cni/wire/netconf.ts'
+import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
+import { cniVersions, responseVersionOf } from '../../../../src/features/cni/wire/netconf.ts'
 import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
-import { savings } from '../../../wire/files/savings.ts'
-import { bodyOf, bootId, callOf, conf, failureOf, type Given, requestOf, witness } from './calls.ts'
+import { textEncodings } from '../../../wire/files/savings.ts'
+import {
+  bodyOf,
+  bootId,
+  callOf,
+  type EnvOverrides,
+  failureOf,
+  netconfWith,
+  requestOf,
+  sampleNamespace,
+} from './calls.ts'
 
 describe('the body of a call', () => {
   it('has entries, an empty one, and the unchanged configuration', () => {
@@ -30,38 +39,40 @@ describe('the body of a call', () => {
 })
 
 describe('the configuration of a call', () => {
-  for (const [way, save] of savings) {
+  for (const [way, save] of textEncodings) {
     it(`may be saved ${way}`, () => {
       const entries = Buffer.from(bodyOf('ADD', ''))
-      const call = parseCall(Buffer.concat([entries, save(JSON.stringify(conf(), null, 2))]))
-      assert.deepEqual(JSON.parse(call?.config ?? ''), conf())
+      const call = parseCall(Buffer.concat([entries, save(JSON.stringify(netconfWith(), null, 2))]))
+      assert.deepEqual(JSON.parse(call?.config ?? ''), netconfWith())
     })
   }
 })
 
 describe('an ADD', () => {
   it('names its attachment, its namespace and its time', () => {
-    const { attachment, witness: seen, name, asked } = requestOf('add')
+    const { attachment, witness: seen, name, requested } = requestOf('add')
     assert.deepEqual(attachment, { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' })
-    assert.deepEqual(seen, witness)
+    assert.deepEqual(seen, sampleNamespace)
     assert.equal(name, '')
-    assert.deepEqual(asked, [])
+    assert.deepEqual(requested, [])
     assert.deepEqual(callTimeOf(callOf('ADD')), { bootId, uptimeMs: 1_000 })
   })
 
   it('is accepted in every version, and without a version counts as the first', () => {
-    for (const cniVersion of versions) {
-      assert.equal(requestOf('add', conf({ cniVersion })).conf.version, cniVersion)
+    for (const cniVersion of cniVersions) {
+      assert.equal(requestOf('add', netconfWith({ cniVersion })).conf.version, cniVersion)
     }
     for (const cniVersion of [undefined, '']) {
-      assert.equal(requestOf('add', conf({ cniVersion })).conf.version, '0.1.0')
+      assert.equal(requestOf('add', netconfWith({ cniVersion })).conf.version, '0.1.0')
     }
   })
 
   it('may have an id of up to 256 characters', () => {
     const id = 'a'.repeat(256)
-    assert.equal(requestOf('add', conf(), { CNI_CONTAINERID: id }).attachment.id, id)
-    const { kind, message } = failureOf('ADD', conf(), { CNI_CONTAINERID: 'a'.repeat(10_000) })
+    assert.equal(requestOf('add', netconfWith(), { CNI_CONTAINERID: id }).attachment.id, id)
+    const { kind, message } = failureOf('ADD', netconfWith(), {
+      CNI_CONTAINERID: 'a'.repeat(10_000),
+    })
     assert.equal(kind, 'environment')
     assert.ok(message.length < 300, message)
   })
@@ -72,7 +83,9 @@ describe('the requested addresses', () => {
     'io.kubernetes.cri.pod-annotations': { 'starling/ips': ips },
   })
   const asked = (config: object, args?: string): string[] =>
-    requestOf('add', conf(config), { CNI_ARGS: args }).asked.map(({ address }) => address.text)
+    requestOf('add', netconfWith(config), { CNI_ARGS: args }).requested.map(
+      ({ address }) => address.text,
+    )
 
   it("come from the capability, the network's args, CNI_ARGS and the annotation", () => {
     assert.deepEqual(asked({ runtimeConfig: { ips: ['172.16.8.5/22', 'fd00::5'] } }), [
@@ -117,14 +130,14 @@ describe('the requested addresses', () => {
   ]
   for (const [kind, config, args] of wrong) {
     it(`are refused as ${kind}: ${JSON.stringify(config).slice(0, 80)} ${args ?? ''}`, () => {
-      assert.equal(failureOf('ADD', conf(config), { CNI_ARGS: args }).kind, kind)
+      assert.equal(failureOf('ADD', netconfWith(config), { CNI_ARGS: args }).kind, kind)
     })
   }
 })
 
 describe('the name by which a container is recognised', () => {
   const name = (args: string, ifname = 'eth0') =>
-    requestOf('add', conf(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
+    requestOf('add', netconfWith(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
 
   it("is its Pod's, with the namespace if there is one", () => {
     const pod = 'K8S_POD_INFRA_CONTAINER_ID=4f;K8S_POD_NAME=web-0;K8S_POD_NAMESPACE=shop'
@@ -149,13 +162,13 @@ describe('the name by which a container is recognised', () => {
 
 describe('the other commands', () => {
   it('DEL needs no namespace', () => {
-    const { attachment } = requestOf('del', conf(), { CNI_NETNS: '' })
+    const { attachment } = requestOf('del', netconfWith(), { CNI_NETNS: '' })
     assert.equal(attachment.id, 'c1')
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
-    const addresses = (ips: unknown, given: Given = {}) =>
-      requestOf('del', conf({ prevResult: { ips } }), given).previous.map(({ text }) => text)
+    const addresses = (ips: unknown, given: EnvOverrides = {}) =>
+      requestOf('del', netconfWith({ prevResult: { ips } }), given).previous.map(({ text }) => text)
     const ips = [{ address: '172.16.8.5/22' }]
     assert.deepEqual(addresses(ips), ['172.16.8.5'])
     assert.deepEqual(addresses(ips, { STARLING_NETNS: undefined }), [])
@@ -165,7 +178,7 @@ describe('the other commands', () => {
   it('CHECK compares with the previous result, if there is one', () => {
     assert.equal(requestOf('check').previous, undefined)
     const ips = [{ address: '172.16.8.5/22' }, { address: 'fd00::5/64', interface: 2 }]
-    const { previous } = requestOf('check', conf({ prevResult: { ips } }))
+    const { previous } = requestOf('check', netconfWith({ prevResult: { ips } }))
     assert.deepEqual(
       previous?.map(({ text }) => text),
       ['172.16.8.5', 'fd00::5'],
@@ -174,7 +187,7 @@ describe('the other commands', () => {
 
   it('GC may have a list, an empty one, null, or none, with different meanings', () => {
     const valid = (fields: object) => {
-      const request = requestOf('gc', conf(fields))
+      const request = requestOf('gc', netconfWith(fields))
       return request.valid && [...request.valid]
     }
     const one = [{ containerID: 'c1', ifname: 'eth0' }]
@@ -202,83 +215,93 @@ describe('a wrong call', () => {
     ['nothing', ['DEL', ''], 6, /not JSON/],
     [
       'a version of another time',
-      ['ADD', conf({ cniVersion: '2.0.0' })],
+      ['ADD', netconfWith({ cniVersion: '2.0.0' })],
       1,
       /2\.0\.0.*0\.1\.0.*1\.1\.0/,
     ],
-    ['a version that is none', ['ADD', conf({ cniVersion: 1 })], 1, /configuration is 1,/],
-    ['no name', ['ADD', conf({ name: undefined })], 7, /no name/],
-    ['a name with a slash', ['ADD', conf({ name: 'a/b' })], 7, /"a\/b"/],
-    ['an ipam that is none', ['ADD', conf({ ipam: 'starling-ipam' })], 7, /ipam/],
+    ['a version that is none', ['ADD', netconfWith({ cniVersion: 1 })], 1, /configuration is 1,/],
+    ['no name', ['ADD', netconfWith({ name: undefined })], 7, /no name/],
+    ['a name with a slash', ['ADD', netconfWith({ name: 'a/b' })], 7, /"a\/b"/],
+    ['an ipam that is none', ['ADD', netconfWith({ ipam: 'starling-ipam' })], 7, /ipam/],
     [
       'resolvConf',
-      ['ADD', conf({ ipam: { resolvConf: '/etc/resolv.conf' } })],
+      ['ADD', netconfWith({ ipam: { resolvConf: '/etc/resolv.conf' } })],
       2,
       /ipam\.resolvConf "\/etc/,
     ],
-    ['ranges', ['ADD', conf({ ipam: { ranges: [[]] } })], 2, /ipam\.ranges \[\[\]\]/],
+    ['ranges', ['ADD', netconfWith({ ipam: { ranges: [[]] } })], 2, /ipam\.ranges \[\[\]\]/],
     [
       'a route that is none',
-      ['ADD', conf({ ipam: { routes: [{ dst: 'x' }] } })],
+      ['ADD', netconfWith({ ipam: { routes: [{ dst: 'x' }] } })],
       7,
       /ipam\.routes/,
     ],
     [
       'a field of a route',
-      ['ADD', conf({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
+      ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
       2,
       /"via"/,
     ],
     [
       'a number of a route that is none',
-      ['ADD', conf({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
+      ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
       7,
       /"mtu":"1400"/,
     ],
-    ['a dns that is none', ['ADD', conf({ dns: { nameservers: 'x' } })], 7, /dns\.nameservers/],
+    [
+      'a dns that is none',
+      ['ADD', netconfWith({ dns: { nameservers: 'x' } })],
+      7,
+      /dns\.nameservers/,
+    ],
     [
       'an id with a slash',
-      ['ADD', conf(), { CNI_CONTAINERID: '../../etc' }],
+      ['ADD', netconfWith(), { CNI_CONTAINERID: '../../etc' }],
       4,
       /CNI_CONTAINERID "\.\./,
     ],
-    ['an interface of 16', ['ADD', conf(), { CNI_IFNAME: 'a'.repeat(16) }], 4, /CNI_IFNAME/],
-    ['an interface with a colon', ['ADD', conf(), { CNI_IFNAME: 'eth0:1' }], 4, /CNI_IFNAME/],
-    ['the interface ..', ['ADD', conf(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
-    ['another command', ['GET', conf()], 4, /unknown CNI_COMMAND "GET"/],
+    ['an interface of 16', ['ADD', netconfWith(), { CNI_IFNAME: 'a'.repeat(16) }], 4, /CNI_IFNAME/],
+    [
+      'an interface with a colon',
+      ['ADD', netconfWith(), { CNI_IFNAME: 'eth0:1' }],
+      4,
+      /CNI_IFNAME/,
+    ],
+    ['the interface ..', ['ADD', netconfWith(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
+    ['another command', ['GET', netconfWith()], 4, /unknown CNI_COMMAND "GET"/],
     [
       'CHECK before it was there',
-      ['CHECK', conf({ cniVersion: '0.3.1' })],
+      ['CHECK', netconfWith({ cniVersion: '0.3.1' })],
       1,
       /0\.3\.1 does not allow CHECK/,
     ],
     [
       'GC before it was there',
-      ['GC', conf({ cniVersion: '1.0.0' })],
+      ['GC', netconfWith({ cniVersion: '1.0.0' })],
       1,
       /1\.0\.0 does not allow GC/,
     ],
     [
       'STATUS before it was there',
-      ['STATUS', conf({ cniVersion: '1.0.0' })],
+      ['STATUS', netconfWith({ cniVersion: '1.0.0' })],
       1,
       /does not allow STATUS/,
     ],
     [
       'valid attachments that are none',
-      ['GC', conf({ 'cni.dev/valid-attachments': 'x' })],
+      ['GC', netconfWith({ 'cni.dev/valid-attachments': 'x' })],
       7,
       /not a list/,
     ],
     [
       'one that names no interface',
-      ['GC', conf({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
+      ['GC', netconfWith({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
       7,
       /ifname/,
     ],
     [
       'a previous result that is none',
-      ['CHECK', conf({ prevResult: { ips: [{ address: 1 }] } })],
+      ['CHECK', netconfWith({ prevResult: { ips: [{ address: 1 }] } })],
       7,
       /prevResult/,
     ],
@@ -286,14 +309,17 @@ describe('a wrong call', () => {
   for (const [what, [command, config, given], code, text] of cases) {
     it(`${what}: code ${code}`, () => {
       const failure = failureOf(command, config, given)
-      const printed = JSON.parse(failureText(failure, '1.0.0')) as { code: number; msg: string }
+      const printed = JSON.parse(formatCniFailure(failure, '1.0.0')) as {
+        code: number
+        msg: string
+      }
       assert.equal(printed.code, code, printed.msg)
       assert.match(printed.msg, text)
     })
   }
 
   it('names the command that replaces a plugin of another version', () => {
-    const { kind, message } = failureOf('ADD', conf(), { STARLING_PROTOCOL: '2' })
+    const { kind, message } = failureOf('ADD', netconfWith(), { STARLING_PROTOCOL: '2' })
     assert.equal(kind, 'environment')
     assert.match(message, /starling cni install/)
   })
@@ -306,7 +332,7 @@ describe('a wrong call', () => {
       CNI_PATH: undefined,
     }
     const messages = ['ADD', 'CHECK', 'DEL', 'GC', 'STATUS'].map(
-      (command) => failureOf(command, conf(), none).message,
+      (command) => failureOf(command, netconfWith(), none).message,
     )
     assert.deepEqual(messages, [
       'ADD needs CNI_CONTAINERID, CNI_NETNS, CNI_IFNAME, CNI_PATH',
@@ -320,10 +346,10 @@ describe('a wrong call', () => {
   it('never fails a DEL with words that go-cni takes for success', () => {
     for (const words of ['not found', 'no such file or directory', 'Not Found']) {
       for (const failure of [
-        failureOf('DEL', conf({ name: words })),
-        failureOf('DEL', conf({ ipam: { resolvConf: words } })),
-        failureOf('DEL', conf(), { CNI_CONTAINERID: words }),
-        failureOf('DEL', conf({ cniVersion: words })),
+        failureOf('DEL', netconfWith({ name: words })),
+        failureOf('DEL', netconfWith({ ipam: { resolvConf: words } })),
+        failureOf('DEL', netconfWith(), { CNI_CONTAINERID: words }),
+        failureOf('DEL', netconfWith({ cniVersion: words })),
       ]) {
         assert.doesNotMatch(failure.message, /not found|no such file or directory/i)
       }
@@ -331,10 +357,10 @@ describe('a wrong call', () => {
   })
 
   it('is answered in the version of its configuration, if that is valid', () => {
-    assert.equal(versionIn('{"cniVersion":"0.4.0"}'), '0.4.0')
-    assert.equal(versionIn('{}'), '0.1.0')
+    assert.equal(responseVersionOf('{"cniVersion":"0.4.0"}'), '0.4.0')
+    assert.equal(responseVersionOf('{}'), '0.1.0')
     for (const config of ['{', '[]', '{"cniVersion":"9.9.9"}'])
-      assert.equal(versionIn(config), '1.0.0')
+      assert.equal(responseVersionOf(config), '1.0.0')
   })
 
   it('never causes an exception, whatever it contains', () => {
@@ -343,9 +369,9 @@ describe('a wrong call', () => {
     for (const command of ['ADD', 'DEL', 'CHECK', 'GC', 'STATUS']) {
       for (const field of fields) {
         for (const value of values) {
-          const body = bodyOf(command, conf({ [field]: value }))
+          const body = bodyOf(command, netconfWith({ [field]: value }))
           assert.doesNotThrow(() => callOf(command, body.toString()))
-          assert.doesNotThrow(() => failureOrRequest(command, conf({ [field]: value })))
+          assert.doesNotThrow(() => failureOrRequest(command, netconfWith({ [field]: value })))
         }
       }
     }

@@ -10,13 +10,13 @@ import { promisify } from 'node:util'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import type { Lab } from '../../../../simulations/lab/topology.ts'
 import {
-  converged,
   peerNames,
   problems,
-  ready,
   shell,
   subnetOf,
   until,
+  waitForConvergence,
+  waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
 
@@ -33,7 +33,7 @@ test('agents without seeds find each other on their uplink, and nowhere else', (
     const blocker = await listenOn5353(stranger, { shared: false })
 
     await Promise.all([h1.startAgent(key), h2.startAgent(key), stranger.startAgent(otherKey)])
-    await ready([h1, h2])
+    await waitUntilReady([h1, h2])
     await met(h1, h2)
     assert.match(
       (await h1.cli('status')).stdout,
@@ -68,7 +68,7 @@ test('hosts with only IPv6 find each other, too', () =>
     for (const host of hosts)
       await until('its addresses stand', async () => !(await stateOf(host)).includes('tentative'))
     for (const host of hosts) await host.startAgent([...pool, ...key])
-    await ready(hosts)
+    await waitUntilReady(hosts)
     await met(...hosts)
     for (const host of hosts) {
       assert.match(await shell(host, 'ip maddr show dev eth0'), /ff02::fb/)
@@ -114,7 +114,7 @@ async function rehearses(lab: Lab, member: LabHost): Promise<void> {
   await shell(copy, plan.commands.join('\n'))
   await host.startAgent(key)
   await host.note('claim-confirmed')
-  await converged(host)
+  await waitForConvergence(host)
   assert.equal(await subnetOf(host), plan.subnets[0]?.prefix)
   const written = async (on: LabHost) => [
     await on.routes(),

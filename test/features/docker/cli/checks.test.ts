@@ -1,29 +1,34 @@
 /** Tests what the doctor concludes from Docker's firewall rules. */
 
-import { known } from '../../../../src/adapters/doctor/fact.ts'
-import { tableIn } from '../../../../src/adapters/firewall/nft-chains.ts'
-import type { Facts } from '../../../../src/cli/doctor/check.ts'
-import { checks, type DockerFacts } from '../../../../src/features/docker/cli/checks.ts'
-import { type Case, filter, testChecks, unseen } from '../../../cli/doctor/cases.ts'
-import { soundFacts } from '../../../cli/doctor/facts.ts'
+import { knownFact } from '../../../../src/adapters/doctor/fact.ts'
+import { parseNftTable } from '../../../../src/adapters/firewall/nft-chains.ts'
+import type { DoctorFacts } from '../../../../src/cli/doctor/check.ts'
+import { checks, type DockerCheckFacts } from '../../../../src/features/docker/cli/checks.ts'
+import {
+  type DoctorCase,
+  filterTableFacts,
+  testChecks,
+  unreadableFact,
+} from '../../../cli/doctor/cases.ts'
+import { healthyFacts } from '../../../cli/doctor/facts.ts'
 
 /** Docker's table with one rule that drops, as `nft --json` lists it. */
-function dropping(chain: string, ...conditions: readonly object[]): Partial<Facts> {
+function dropping(chain: string, ...conditions: readonly object[]): Partial<DoctorFacts> {
   const place = { family: 'ip', table: 'docker-bridges' }
   const nftables = [
     { chain: { ...place, name: 'filter-FORWARD', hook: 'forward' } },
     { chain: { ...place, name: chain } },
     { rule: { ...place, chain, expr: [...conditions, { counter: null }, { drop: null }] } },
   ]
-  const { bases } = tableIn(JSON.stringify({ nftables }), new Set())
-  return { forwarding: known(bases.map((each) => ({ ...each, ...each.base, verdicts: [] }))) }
+  const { bases } = parseNftTable(JSON.stringify({ nftables }), new Set())
+  return { forwarding: knownFact(bases.map((each) => ({ ...each, ...each.base, verdicts: [] }))) }
 }
 
 const notFrom = (right: string) => ({
   match: { op: '!=', left: { meta: { key: 'iifname' } }, right },
 })
 
-const cases: readonly Case<DockerFacts>[] = [
+const cases: readonly DoctorCase<DockerCheckFacts>[] = [
   [
     'docker-rootless',
     'warn',
@@ -35,7 +40,7 @@ const cases: readonly Case<DockerFacts>[] = [
     'fail',
     /172\.16\.0\.9\/32/,
     {
-      iptables: known([
+      iptables: knownFact([
         {
           family: 4,
           program: 'iptables',
@@ -49,7 +54,7 @@ const cases: readonly Case<DockerFacts>[] = [
     'ok',
     /no packets/,
     {
-      iptables: known([
+      iptables: knownFact([
         {
           family: 4,
           program: 'iptables',
@@ -58,14 +63,19 @@ const cases: readonly Case<DockerFacts>[] = [
       ]),
     },
   ],
-  ['docker-raw', 'unknown', /not to be seen/, { iptables: unseen }],
+  ['docker-raw', 'unknown', /not to be seen/, { iptables: unreadableFact }],
   [
     'docker-filter',
     'fail',
     /-o starling0 -j DROP/,
-    filter('-A DOCKER ! -i starling0 -o starling0 -j DROP'),
+    filterTableFacts('-A DOCKER ! -i starling0 -o starling0 -j DROP'),
   ],
-  ['docker-filter', 'ok', /no packets/, filter('-A DOCKER ! -i docker0 -o docker0 -j DROP')],
+  [
+    'docker-filter',
+    'ok',
+    /no packets/,
+    filterTableFacts('-A DOCKER ! -i docker0 -o docker0 -j DROP'),
+  ],
   [
     'docker-nft',
     'fail',
@@ -76,4 +86,4 @@ const cases: readonly Case<DockerFacts>[] = [
   ['docker-nft', 'ok', /drop nothing/, dropping('raw-PREROUTING', notFrom('docker0'))],
 ]
 
-testChecks(checks, () => ({ ...soundFacts(), rootlessDocker: undefined }), cases)
+testChecks(checks, () => ({ ...healthyFacts(), rootlessDocker: undefined }), cases)

@@ -5,13 +5,13 @@ import { after, afterEach, before, describe, test } from 'node:test'
 import { checkNetwork } from '../../../../src/cli/network-place.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
-  compared,
-  createCommand,
+  compareNetworks,
+  formatCreateCommand,
   wantedNetwork,
 } from '../../../../src/features/docker/cli/network-command.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from '../../../cli/fake-engine.ts'
-import { type Outcome, run } from '../../../cli/run.ts'
+import { type CliResult, runCliProcess } from '../../../cli/run.ts'
 
 let agent: FakeAgent
 let engine: FakeEngine
@@ -32,8 +32,8 @@ afterEach(() => {
   engine.raw = ''
 })
 
-const cli = (...words: string[]): Promise<Outcome> =>
-  run(['docker', 'network', ...words], {
+const cli = (...words: string[]): Promise<CliResult> =>
+  runCliProcess(['docker', 'network', ...words], {
     STARLING_SOCKET: agent.socket,
     DOCKER_HOST: engine.host,
   })
@@ -49,7 +49,7 @@ function viewWith(...subnets: readonly string[]): AgentView {
   return { ...view, own: { ...view.own, claims } }
 }
 
-async function fails(outcome: Promise<Outcome>, code: number, why: RegExp): Promise<void> {
+async function fails(outcome: Promise<CliResult>, code: number, why: RegExp): Promise<void> {
   const { code: exitCode, err, out } = await outcome
   assert.equal(exitCode, code, err)
   assert.match(err, why)
@@ -96,12 +96,12 @@ describe('starling docker network', () => {
     const mtu = 'com.docker.network.driver.mtu'
     assert.equal(networkOf(1_400).options.get(mtu), '1400')
     for (const usual of [1_500, undefined]) assert.ok(!networkOf(usual).options.has(mtu))
-    assert.match(createCommand(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
+    assert.match(formatCreateCommand(networkOf(1_400)), new RegExp(` --opt ${mtu}=1400 `))
     const check = (wanted: number) =>
       checkNetwork(
         'docker',
         { ...facts, mtu: wanted },
-        compared(networkOf(undefined), networkOf(wanted)),
+        compareNetworks(networkOf(undefined), networkOf(wanted)),
       )
     assert.throws(() => check(1_400), new RegExp(`its option ${mtu} is not set and must be 1400:`))
     assert.doesNotThrow(() => check(9_000))

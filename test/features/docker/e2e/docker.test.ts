@@ -14,10 +14,9 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { executable } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { parseAddress } from '../../../../src/core/ip/address.ts'
-import { holds, parsePrefix } from '../../../../src/core/ip/prefix.ts'
+import { containsAddress, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
-  converged,
-  isWell,
+  isHealthy,
   leases,
   ownSubnets,
   problems,
@@ -25,6 +24,7 @@ import {
   subnetOf,
   until,
   unusedBlock,
+  waitForConvergence,
   withLab,
 } from '../../../e2e/lab.ts'
 import { transfer } from '../../../e2e/pair.ts'
@@ -66,7 +66,7 @@ async function withDockerds(
         const root = join(lab.directory, `root${index}`)
         await importPrograms(docker, image, { root, programs: ['sleep'] })
       }
-      await converged(...lab.hosts)
+      await waitForConvergence(...lab.hosts)
       await use(lab.hosts, dockerds)
     } finally {
       for (const dockerd of dockerds) await dockerd.remove()
@@ -86,7 +86,7 @@ async function restart(host: LabHost, flags: readonly string[]): Promise<void> {
   const after = host.lines.length
   await host.startAgent(flags)
   await host.note('in-sync', { after })
-  await converged(host)
+  await waitForConvergence(host)
 }
 
 async function makeNetwork(host: LabHost, dockerd: LabDockerd, name = 'pods'): Promise<string> {
@@ -98,7 +98,7 @@ async function makeNetwork(host: LabHost, dockerd: LabDockerd, name = 'pods'): P
 function isIn(subnet: string, text: string): boolean {
   const prefix = parsePrefix(subnet)
   const address = parseAddress(text)
-  return prefix !== undefined && address !== undefined && holds(prefix, address)
+  return prefix !== undefined && address !== undefined && containsAddress(prefix, address)
 }
 
 const onPods = ['--network', 'pods']
@@ -132,7 +132,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     await d1.stop()
     await d1.start()
     await restart(h1, [...flagsFor(d1), '--seed', h1.address])
-    await converged(h2)
+    await waitForConvergence(h2)
     const { sent, received } = await stop()
     assert.equal(received, sent, 'nothing is lost while dockerd and the agent restart')
     assert.match(await makeNetwork(h1, d1), /network pods already exists, with the right options/)
@@ -152,7 +152,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     // With Docker's API, the agent would soon free the address by itself.
     const withoutApi = ['--docker-plugin', d1.plugin, '--docker-socket', 'none']
     await h1.startAgent([...withoutApi, '--seed', h1.address])
-    await converged(h1)
+    await waitForConvergence(h1)
     assert.ok((await leases(h1)).some(({ address }) => address === chosen))
     await d1.docker.run('start', 'fixed')
     const place = '{{.NetworkSettings.Networks.pods.IPAddress}}'
@@ -193,7 +193,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
         )
         await restart(host, [...flagsFor(dockerds[at]), '--seed', h1.address, '--open-forward'])
       }
-      await until('all is well', async () => (await isWell(h1)) && isWell(h2))
+      await until('all is well', async () => (await isHealthy(h1)) && isHealthy(h2))
       await transfer(here, there, there.address)
       await until('the rule is there', async () =>
         (await shell(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
@@ -237,7 +237,7 @@ test('a dockerd that creates the bridge at boot, before the agent, leaves it to 
     const from = h1.lines.length
     await h1.startAgent([...flagsFor(d1), '--seed', h2.address])
     await h1.note('in-sync', { after: from })
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     assert.equal(await subnetOf(h1), subnet)
     const here = await d1.run('here', ...onPods, ...sleeps)
     assert.ok(isIn(subnet, here.address), here.address)
@@ -256,7 +256,7 @@ test('a plugin socket that cannot be created is a problem, and the agent continu
       (await problems(host)).get('door-shut') ?? '',
       /Docker gets no addresses from this agent: cannot listen on \/dev\/null/,
     )
-    await converged(host)
+    await waitForConvergence(host)
   }))
 
 test('both families on one network', () =>
@@ -380,7 +380,7 @@ test('a host with many Docker networks gets a subnet, and a collision names both
     await h1.agentEnded()
     for (let count = 0; count < 9; count += 1) await docker.run('network', 'create', `app${count}`)
     await h1.startAgent(['--seed', h2.address])
-    for (const host of [h1, h2]) await until(`${host.name} is well`, () => isWell(host))
+    for (const host of [h1, h2]) await until(`${host.name} is well`, () => isHealthy(host))
     await docker.run('network', 'create', '--subnet', await subnetOf(h2), 'shop')
     await h1.note('route-refused')
     const { stdout } = await promisify(execFile)(
@@ -391,7 +391,7 @@ test('a host with many Docker networks gets a subnet, and a collision names both
     t.diagnostic(stdout)
     assert.match(stdout.replace(/\s+/g, ' '), /of h2 .*Docker network shop.*docker network rm shop/)
     await docker.run('network', 'rm', 'shop')
-    for (const host of [h1, h2]) await until(`${host.name} is well again`, () => isWell(host))
+    for (const host of [h1, h2]) await until(`${host.name} is well again`, () => isHealthy(host))
   }))
 
 test("leases get their containers' names from Docker's API, whose absence is a problem only for DNS", () =>

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
   assertConnected,
   exampleSeeds,
-  onBoth,
   prepareHost,
+  runOnBothMachines,
   withPair,
 } from '../../../runtimes/pair.ts'
 import { project } from '../../../tiers.ts'
@@ -18,7 +18,7 @@ import { project } from '../../../tiers.ts'
 const page = 'docs/guides/containers.md'
 const inWeb = 'docker exec web'
 const start = (index: number, words: Readonly<Record<string, string>> = {}): string =>
-  blockOf(page, 'Start the agent', index, words)
+  guideCodeBlock(page, 'Start the agent', index, words)
 const starling = 'docker exec starling starling'
 const names = 'STARLING_DNS=true\nSTARLING_DOCKER_SOCKET=/run/docker.sock'
 const key = 'c5'.repeat(32)
@@ -28,7 +28,7 @@ test('hosts with only the image', (t) =>
     const [h1, h2] = pair
     const seed = h1.host.address
     const settings = start(1, { [exampleSeeds]: seed, '=KEY': `=${key}` })
-    await onBoth(pair, async (each) => {
+    await runOnBothMachines(pair, async (each) => {
       await startDockerd(each, images)
       await each.sh(`rm -r deploy; test ! -e /run/netns; ${start(0)}`)
       assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
@@ -43,7 +43,7 @@ test('hosts with only the image', (t) =>
       await h1.sh('docker compose down -v')
     })
 
-    await onBoth(pair, prepareHost)
+    await runOnBothMachines(pair, prepareHost)
 
     await t.test('need no .env under Compose 5 and 1.29, and pass on what one says', async () => {
       for (const compose of ['docker compose', 'docker-compose']) {
@@ -70,10 +70,13 @@ test('hosts with only the image', (t) =>
     await t.test('connect containers, with Compose and without', async () => {
       await h2.sh(start(3, { '10.0.1.70': `${seed} --cluster-key ${key}` }))
       await eventually(h2, `${starling} status --wait`)
-      await h1.sh(blockOf(page, 'Connect containers', 0))
-      assert.match(await h1.sh(blockOf(page, 'Connect containers', 1)), /with the right options/)
-      await h2.sh(blockOf(page, 'Connect containers', 1))
-      await onBoth(pair, (each) =>
+      await h1.sh(guideCodeBlock(page, 'Connect containers', 0))
+      assert.match(
+        await h1.sh(guideCodeBlock(page, 'Connect containers', 1)),
+        /with the right options/,
+      )
+      await h2.sh(guideCodeBlock(page, 'Connect containers', 1))
+      await runOnBothMachines(pair, (each) =>
         each.sh(`docker run -d --name web --restart always --network starling ${webImage}`),
       )
       await assertConnected(pair, inWeb)
@@ -82,7 +85,7 @@ test('hosts with only the image', (t) =>
     })
 
     await t.test("come back after a reboot, with Docker's policy", async () => {
-      await onBoth(pair, async (each) => {
+      await runOnBothMachines(pair, async (each) => {
         await each.reboot()
         await startDockerd(each)
         assert.match(await each.sh('iptables -S FORWARD'), /-P FORWARD DROP/)
@@ -92,7 +95,7 @@ test('hosts with only the image', (t) =>
 
     await t.test('keep nothing after the removal', async () => {
       // The address from before the reboot is still leased.
-      const removal = blockOf(page, 'Remove', 0, { leave: 'leave --force' })
+      const removal = guideCodeBlock(page, 'Remove', 0, { leave: 'leave --force' })
       await h1.sh(`docker rm -f web; ${removal}`)
       assert.doesNotMatch(
         await h1.sh('docker ps -a; docker volume ls; ip link; ip route; nft list ruleset'),

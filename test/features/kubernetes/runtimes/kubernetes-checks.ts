@@ -6,18 +6,19 @@ import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { assertAllAnswered } from '../../../runtimes/pings.ts'
-import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
+import type { KubernetesCluster, KubernetesWorker } from './kubernetes-cluster.ts'
 
 const hostPort = 8080
-const podOf = ({ machine }: Worker): string => `web-${machine.host.name}`
-const nodePortOf = ({ machine }: Worker): number => 30_000 + Number(machine.host.name.slice(1))
+const podOf = ({ machine }: KubernetesWorker): string => `web-${machine.host.name}`
+const nodePortOf = ({ machine }: KubernetesWorker): number =>
+  30_000 + Number(machine.host.name.slice(1))
 
 /**
  * Waits until a node's status satisfies `fits`. It runs `starling status` on the node, so it works without the API
  * server.
  */
-export async function statusWhen(
-  { name, machine }: Worker,
+export async function waitForStatus(
+  { name, machine }: KubernetesWorker,
   fits: (status: StatusResponse) => boolean,
 ): Promise<StatusResponse> {
   await machine.installStarling()
@@ -34,11 +35,13 @@ export async function statusWhen(
 }
 
 /** Waits until each agent knows exactly the running nodes, and has no problem. */
-export async function allWell({ workers }: KubernetesCluster): Promise<StatusResponse[]> {
+export async function waitUntilAllHealthy({
+  workers,
+}: KubernetesCluster): Promise<StatusResponse[]> {
   const isWell = ({ convergence, problems, nodes }: StatusResponse) =>
     convergence.converged && problems.length === 0 && nodes === workers.length
   const all: StatusResponse[] = []
-  for (const worker of workers) all.push(await statusWhen(worker, isWell))
+  for (const worker of workers) all.push(await waitForStatus(worker, isWell))
   return all
 }
 
@@ -85,11 +88,14 @@ export async function deployWeb(cluster: KubernetesCluster): Promise<void> {
 
 export const inPod = (
   cluster: KubernetesCluster,
-  worker: Worker,
+  worker: KubernetesWorker,
   script: string,
 ): Promise<string> => cluster.kubectl(`exec deployment/${podOf(worker)} -- sh -c '${script}'`)
 
-export async function podAddresses(cluster: KubernetesCluster, worker: Worker): Promise<string[]> {
+export async function podAddresses(
+  cluster: KubernetesCluster,
+  worker: KubernetesWorker,
+): Promise<string[]> {
   const [pod] = await cluster.pods(`-l app=${podOf(worker)}`)
   return pod?.status?.podIPs?.map(({ ip = '' }) => ip) ?? assert.fail(`no Pod on ${worker.name}`)
 }
@@ -97,7 +103,7 @@ export async function podAddresses(cluster: KubernetesCluster, worker: Worker): 
 interface Target {
   readonly kind: 'Pod' | 'ClusterIP' | 'NodePort' | 'hostPort'
   readonly place: string
-  readonly worker: Worker
+  readonly worker: KubernetesWorker
 }
 
 /**

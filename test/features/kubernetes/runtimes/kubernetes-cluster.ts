@@ -7,13 +7,13 @@ import { Lab } from '../../../../simulations/lab/topology.ts'
 import { pauseImage, saveImages } from '../../../runtimes/images.ts'
 import { eventually, Machine } from '../../../runtimes/machine.ts'
 
-export interface ClusterOptions {
+export interface KubernetesClusterOptions {
   readonly proxyMode: 'iptables' | 'nftables'
   /** The Pod range, which is divided into node CIDRs and recorded in kubeadm's ConfigMap. */
   readonly podSubnet?: string
 }
 
-export interface Worker {
+export interface KubernetesWorker {
   readonly name: string
   readonly address: string
   readonly machine: Machine
@@ -28,13 +28,13 @@ const globalSysctls =
 export class KubernetesCluster {
   readonly lab: Lab
   /** The nodes that are switched on. */
-  readonly workers: Worker[] = []
+  readonly workers: KubernetesWorker[] = []
   /** The machine that runs the control plane and kubectl. It is not a node, so it also serves as an external client. */
   control!: Machine
-  readonly #options: ClusterOptions
+  readonly #options: KubernetesClusterOptions
   #images = ''
 
-  constructor(name: string, options: ClusterOptions) {
+  constructor(name: string, options: KubernetesClusterOptions) {
     this.lab = new Lab({ name: `starling-${name}` })
     this.#options = options
   }
@@ -58,7 +58,7 @@ export class KubernetesCluster {
   }
 
   /** Adds a worker node. `prepare` holds shell commands to run on it before its services start. */
-  async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<Worker> {
+  async addWorker(name: string, lan: 1 | 2, prepare = ''): Promise<KubernetesWorker> {
     const host = await this.lab.addHost(name.slice(0, 2))
     const address = await this.lab.move(host, lan)
     const machine = await Machine.on(host)
@@ -74,12 +74,12 @@ export class KubernetesCluster {
   }
 
   /** Reboots a node. kubelet then restarts the Pods without waiting for the agent. */
-  async reboot(worker: Worker): Promise<void> {
+  async reboot(worker: KubernetesWorker): Promise<void> {
     await worker.machine.reboot()
     await this.#boot(worker)
   }
 
-  async #boot({ name, address, machine }: Worker, prepare = ''): Promise<void> {
+  async #boot({ name, address, machine }: KubernetesWorker, prepare = ''): Promise<void> {
     await machine.sh(`
       install -D '${this.control.fileOf(kubeconfig)}' ${kubeconfig}
       mkdir -p /opt/cni/bin /etc/cni/net.d /run/sysctls
@@ -106,7 +106,7 @@ export class KubernetesCluster {
     await machine.start('proxy', `kube-proxy ${both} ${proxy}`)
   }
 
-  async powerOff(worker: Worker): Promise<void> {
+  async powerOff(worker: KubernetesWorker): Promise<void> {
     this.workers.splice(this.workers.indexOf(worker), 1)
     await worker.machine.host.cutOff()
     await worker.machine.powerOff()
@@ -116,7 +116,7 @@ export class KubernetesCluster {
     return this.control.sh(`kubectl ${words}`)
   }
 
-  async node({ name }: Worker): Promise<Node> {
+  async node({ name }: KubernetesWorker): Promise<Node> {
     return JSON.parse(await this.kubectl(`get node ${name} -o json`))
   }
 

@@ -2,26 +2,26 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { project } from '../../../tiers.ts'
 import {
-  allWell,
   assertAllReachable,
   assertNoLoss,
   deployWeb,
-  statusWhen,
+  waitForStatus,
+  waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
-import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
+const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   const cluster = new KubernetesCluster('nodes', { proxyMode: 'nftables' })
-  let n1: Worker
-  let n2: Worker
-  let n3: Worker
+  let n1: KubernetesWorker
+  let n2: KubernetesWorker
+  let n3: KubernetesWorker
 
   before(async () => {
     await cluster.up({ [starlingImage]: project })
@@ -36,11 +36,11 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
       '-n starling create configmap starling --from-literal=STARLING_{TENURE,JOIN_TIMEOUT}_MS=10s',
     )
     await cluster.control.sh(guide('Install'))
-    const [alone] = await allWell(cluster)
+    const [alone] = await waitUntilAllHealthy(cluster)
     assert.deepEqual([alone?.admission, alone?.claims[0]?.prefix], ['key', '172.16.0.0/22'])
     n2 = await cluster.addWorker('n2', 1)
     n3 = await cluster.addWorker('n3', 2)
-    await allWell(cluster)
+    await waitUntilAllHealthy(cluster)
   })
 
   it('carries traffic to Pods, ClusterIPs, NodePorts and hostPorts', async () => {
@@ -54,7 +54,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   it('loses no packet while the pool is widened', () =>
     assertNoLoss(cluster, async () => {
       await cluster.control.sh(guide('Widen the pool', 0, { '"POOL"': '"172.0.0.0/11"' }))
-      for (const { claims } of await allWell(cluster))
+      for (const { claims } of await waitUntilAllHealthy(cluster))
         assert.deepEqual([claims[0]?.pool, claims[0]?.prefix.slice(-3)], ['172.0.0.0/11', '/22'])
     }))
 
@@ -65,7 +65,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     }
     const block = 'OUTPUT -p tcp -m multiport --ports 7871 -j DROP'
     const n4 = await cluster.addWorker('n4', 1, `iptables -A ${block}`)
-    const held = await statusWhen(n4, ({ problems }) =>
+    const held = await waitForStatus(n4, ({ problems }) =>
       problems.some(({ code }) => code === 'join-held'),
     )
     assert.deepEqual(held.claims, [])
@@ -73,12 +73,12 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
     await n4.machine.sh(`iptables -D ${block}`)
     await deployWeb(cluster)
     await assertAllReachable(cluster)
-    const { claims } = await statusWhen(n4, () => true)
+    const { claims } = await waitForStatus(n4, () => true)
     assert.equal(claims[0]?.prefix, '172.0.0.0/22', 'a subnet in the added part of the pool')
   })
 
   it('evicts the deleted Nodes, although they were the majority', async () => {
-    await allWell(cluster)
+    await waitUntilAllHealthy(cluster)
     assert.equal((await n3.machine.host.routes()).length, 1)
   })
 })

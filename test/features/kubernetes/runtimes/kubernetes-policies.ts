@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { podAddresses } from './kubernetes-checks.ts'
-import type { KubernetesCluster, Worker } from './kubernetes-cluster.ts'
+import type { KubernetesCluster, KubernetesWorker } from './kubernetes-cluster.ts'
 
 const policy = (name: string, spec: object) => ({
   apiVersion: 'networking.k8s.io/v1',
@@ -14,7 +14,7 @@ const policy = (name: string, spec: object) => ({
 })
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
 
-export const closingWeb = (worker: Worker) =>
+export const webIngressPolicy = (worker: KubernetesWorker) =>
   policy('server', {
     ...selecting(`web-${worker.machine.host.name}`),
     ingress: [{ from: [selecting('friend')], ports: [{ port: 80 }] }],
@@ -34,7 +34,7 @@ export async function apply(cluster: KubernetesCluster, items: readonly object[]
  */
 export async function assertPoliciesHold(
   cluster: KubernetesCluster,
-  { server, remote }: Record<'server' | 'remote', Worker>,
+  { server, remote }: Record<'server' | 'remote', KubernetesWorker>,
 ): Promise<void> {
   const web = `web-${server.machine.host.name}`
   const service = await cluster.kubectl(`get service ${web} -o jsonpath={.spec.clusterIP}`)
@@ -45,7 +45,7 @@ export async function assertPoliciesHold(
   const pod = (
     name: string,
     app: string,
-    { name: nodeName }: Worker,
+    { name: nodeName }: KubernetesWorker,
     calls: readonly string[],
   ) => ({
     apiVersion: 'v1',
@@ -78,7 +78,7 @@ export async function assertPoliciesHold(
     },
   })
   await apply(cluster, [
-    closingWeb(server),
+    webIngressPolicy(server),
     policy('friend', {
       ...selecting('friend'),
       egress: [{ to: [selecting(web)] }],

@@ -5,22 +5,25 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { beforeEncryption, extractEarlier } from '../../../../simulations/chaos/earlier-version.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import {
+  commitBeforeEncryption,
+  extractEarlierVersion,
+} from '../../../../simulations/chaos/earlier-version.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { project } from '../../../tiers.ts'
 import {
-  allWell,
   assertAllReachable,
   assertNoLoss,
   deployWeb,
-  statusWhen,
+  waitForStatus,
+  waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster } from './kubernetes-cluster.ts'
-import { apply, closingWeb } from './kubernetes-policies.ts'
+import { apply, webIngressPolicy } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
+const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
 
 test('an open installation keeps its pool, subnets and admission, and takes a key later', async (t) => {
   const cluster = new KubernetesCluster('upgrade', {
@@ -29,7 +32,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   })
   const released = await mkdtemp(join(tmpdir(), 'starling-released-'))
   t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
-  if (!(await extractEarlier(released, beforeEncryption)))
+  if (!(await extractEarlierVersion(released, commitBeforeEncryption)))
     return t.skip('the released version is not in the history of this clone')
   await cluster.up({ [starlingImage]: project, 'starling:released': released })
   // The released image brings no plugins.
@@ -44,7 +47,11 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await cluster.kubectl('apply -f released.yaml')
   await deployWeb(cluster)
   const check = async () =>
-    (await allWell(cluster)).map(({ node, claims, admission }) => ({ node, claims, admission }))
+    (await waitUntilAllHealthy(cluster)).map(({ node, claims, admission }) => ({
+      node,
+      claims,
+      admission,
+    }))
   const before = await check()
   assert.deepEqual(
     before.map(({ admission, claims }) => [admission, claims[0]?.prefix.slice(-3)]),
@@ -58,12 +65,17 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await cluster.kubectl('-n starling delete configmap starling')
   await cluster.addWorker('n3', 1)
   await deployWeb(cluster)
-  await apply(cluster, [closingWeb(n1)])
-  await statusWhen(n1, ({ problems }) => problems.some(({ code }) => code === 'policies-ignored'))
+  await apply(cluster, [webIngressPolicy(n1)])
+  await waitForStatus(n1, ({ problems }) =>
+    problems.some(({ code }) => code === 'policies-ignored'),
+  )
   await assertAllReachable(cluster)
 
   // The restart for the key serves the new setting too.
-  const enforce = blockOf('docs/guides/policy.md', 'Kubernetes').replace(/.*rollout restart.*/, '')
+  const enforce = guideCodeBlock('docs/guides/policy.md', 'Kubernetes').replace(
+    /.*rollout restart.*/,
+    '',
+  )
   const withKey = before.map((each) => ({ ...each, admission: 'key' }))
   await cluster.control.sh(`${enforce}\n${guide('Settings', 1)}`)
   await eventually(n1.machine, 'starling policy', /isolated.*NetworkPolicy default\/server/)

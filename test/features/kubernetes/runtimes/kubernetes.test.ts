@@ -3,32 +3,32 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import { project } from '../../../tiers.ts'
 import {
-  allWell,
   assertAllReachable,
   assertNoLoss,
   deployWeb,
   inPod,
   podAddresses,
-  statusWhen,
+  waitForStatus,
+  waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
-import { KubernetesCluster, type Worker } from './kubernetes-cluster.ts'
+import { KubernetesCluster, type KubernetesWorker } from './kubernetes-cluster.ts'
 import { assertPoliciesHold } from './kubernetes-policies.ts'
 
-const guide = blockOf.bind(null, 'docs/guides/kubernetes.md')
+const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
 
 describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptables', () => {
   const cluster = new KubernetesCluster('kubeadm', {
     proxyMode: 'iptables',
     podSubnet: '10.244.0.0/16,fd00:244::/56',
   })
-  let n1: Worker
-  let n2: Worker
-  let n3: Worker
+  let n1: KubernetesWorker
+  let n2: KubernetesWorker
+  let n3: KubernetesWorker
   const has = (code: string) => (status: StatusResponse) =>
     status.problems.some((each) => each.code === code)
   const agentPid = '$(pgrep -f "^node .*starling agent")'
@@ -53,8 +53,8 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
 
   it("is installed by the unedited manifest, with a key, the cluster's pools and each Node's podCIDRs", async () => {
     await cluster.control.sh(guide('Install'))
-    for (const [at, { admission, claims }] of (await allWell(cluster)).entries()) {
-      const { spec } = await cluster.node(cluster.workers[at] as Worker)
+    for (const [at, { admission, claims }] of (await waitUntilAllHealthy(cluster)).entries()) {
+      const { spec } = await cluster.node(cluster.workers[at] as KubernetesWorker)
       assert.equal(admission, 'key')
       assert.deepEqual(
         claims.map(({ prefix }) => prefix),
@@ -115,30 +115,30 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   it('loses no packet in a second apply and a rolling restart with a new setting', () =>
     assertNoLoss(cluster, async () => {
       await cluster.control.sh(`${guide('Settings')}\n${guide('Install')}`)
-      await allWell(cluster)
+      await waitUntilAllHealthy(cluster)
       assert.match(await n2.machine.sh('starling config'), /^logLevel +debug/m)
     }))
 
   it('routes and restarts an agent without the API server', () =>
     assertNoLoss(cluster, async () => {
-      const { incarnation } = await statusWhen(n3, () => true)
+      const { incarnation } = await waitForStatus(n3, () => true)
       await cluster.control.stop('api', 'SIGKILL')
       await n3.machine.sh(`kill -9 ${agentPid}`)
-      await statusWhen(
+      await waitForStatus(
         n3,
         (now) =>
           now.incarnation > incarnation && now.convergence.converged && now.peersConnected === 2,
       )
-      await statusWhen(n1, has('kubernetes-failed'))
+      await waitForStatus(n1, has('kubernetes-failed'))
       await cluster.startApiServer()
-      await allWell(cluster)
+      await waitUntilAllHealthy(cluster)
     }))
 
   it('reports that bridged packets bypass kube-proxy', async () => {
     await n2.machine.sh('sysctl -w net.bridge.bridge-nf-call-iptables=0')
-    const { problems } = await statusWhen(n2, has('bridge-netfilter-off'))
+    const { problems } = await waitForStatus(n2, has('bridge-netfilter-off'))
     await n2.machine.sh(problems[0]?.mend.split('&&')[1] ?? 'false')
-    await allWell(cluster)
+    await waitUntilAllHealthy(cluster)
   })
 
   it('brings the Pods of a node back after a power cut', async () => {
@@ -148,7 +148,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
       cluster.control,
       `kubectl exec deployment/web-n3 -- timeout 3 wget -qO- ${service}/cgi-bin/who`,
     )
-    await allWell(cluster)
+    await waitUntilAllHealthy(cluster)
   })
 
   it('is removed, and leaves no Pod on a node, and nothing of its own', async () => {

@@ -9,16 +9,16 @@ import { test } from 'node:test'
 import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
-import { LabPrometheus, type Sample } from '../../../../simulations/lab/prometheus.ts'
+import { LabPrometheus, type PrometheusSample } from '../../../../simulations/lab/prometheus.ts'
 import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import { alertRules, rulesFile } from '../../../deploy/alert-rules.ts'
 import {
-  converged,
-  destinations,
   programOfVersion,
+  routeDestinations,
   shell,
   subnetOf,
   until,
+  waitForConvergence,
   withLab,
 } from '../../../e2e/lab.ts'
 
@@ -49,7 +49,7 @@ if (await inNamespace(import.meta.url, '--pid')) {
       t.after(() => prometheus.stop())
       const reported = new Set<string>()
       const firing = async (alert: string, labels: Readonly<Record<string, string>> = {}) => {
-        const fits = ({ metric }: Sample) =>
+        const fits = ({ metric }: PrometheusSample) =>
           Object.entries(labels).every(([label, value]) => metric[label] === value)
         await until(`${alert} fires`, async () => (await alerts(prometheus, alert)).some(fits))
         reported.add(alert)
@@ -61,7 +61,7 @@ if (await inNamespace(import.meta.url, '--pid')) {
         async () => {
           for (const host of [h1, h2, h3]) await start(host)
           await start(h4, other)
-          await converged(h1, h2, h3, h4)
+          await waitForConvergence(h1, h2, h3, h4)
           await until('prometheus scrapes', () => isScraped(prometheus, 4))
           const shown = () => alerts(prometheus)
           const expected = ['StarlingPoolNearlyFull', 'StarlingTargetDown', 'StarlingVersionSkew']
@@ -145,7 +145,7 @@ const hasty = (rules: string): string =>
     .replaceAll(/^( +for: )\w+$/gm, '$10s')
     .replace('changes(starling_digest[1m])', 'changes(starling_digest[5s])')
 
-const alerts = (prometheus: LabPrometheus, alert = '.+'): Promise<readonly Sample[]> =>
+const alerts = (prometheus: LabPrometheus, alert = '.+'): Promise<readonly PrometheusSample[]> =>
   prometheus.query(`ALERTS{alertstate="firing", alertname=~"${alert}"}`)
 
 async function isScraped(prometheus: LabPrometheus, count: number): Promise<boolean> {
@@ -173,7 +173,7 @@ function panelQueries(): { title: string; expression: string }[] {
 /** Deletes a route again and again, as another program. */
 async function fight(host: LabHost, subnet: string, times = 6): Promise<void> {
   for (let round = 0; round < times; round += 1) {
-    await until('it is there', async () => (await destinations(host)).includes(subnet))
+    await until('it is there', async () => (await routeDestinations(host)).includes(subnet))
     const after = host.lines.length
     await ip(`-n ${host.namespace} route del ${subnet} proto 83`)
     await host.note('route-drifted', { after })

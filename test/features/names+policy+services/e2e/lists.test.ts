@@ -3,7 +3,10 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { beforeTransit, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
+import {
+  buildEarlierVersion,
+  commitBeforeForwardPolicy,
+} from '../../../../simulations/chaos/earlier-version.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
@@ -11,13 +14,13 @@ import { problems, until, withLab } from '../../../e2e/lab.ts'
 import { pools } from '../../../e2e/pair.ts'
 import {
   assertProblem,
-  auto,
-  becomes,
+  autoAddressLabel,
   runtimeOn,
-  spread,
-  start,
+  startServiceContainer,
+  waitForBackends,
+  waitForResult,
 } from '../../services/containers.ts'
-import { Peer } from '../../services/peer.ts'
+import { ServiceTestPeer } from '../../services/peer.ts'
 
 const full = 1_021
 const startsAtOnce = 32
@@ -29,7 +32,7 @@ async function fill(host: LabHost, netns: string, count: number): Promise<void> 
   for (let first = 0; first < count; first += startsAtOnce) {
     const calls = Array.from({ length: Math.min(startsAtOnce, count - first) }, (_, at) => {
       const job = `NOMAD_JOB_ID=customer-site-${first + at};NOMAD_GROUP_NAME=backend`
-      const args = `IgnoreUnknown=1;${job};${auto}`
+      const args = `IgnoreUnknown=1;${job};${autoAddressLabel}`
       const attachment = { id: `site${first + at}`, ifname: 'none0', netns, args }
       // A runtime tries again if the agent is busy.
       return until(`${attachment.id} has its addresses`, async () => {
@@ -58,7 +61,10 @@ async function countsOn(host: LabHost): Promise<Record<'names' | 'members' | 'se
 
 test('the lists of a full host', (t) =>
   withLab('full-lists', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), beforeTransit)
+    const released = await buildEarlierVersion(
+      join(lab.directory, 'released'),
+      commitBeforeForwardPolicy,
+    )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const crowded = await lab.addHost()
     const link = await lab.addHost()
@@ -74,14 +80,14 @@ test('the lists of a full host', (t) =>
     await link.startAgent(options, released)
     for (const host of [crowded, far]) await host.startAgent(options)
     for (const host of lab.hosts) await host.note('claim-confirmed')
-    const db = await start(far, {
+    const db = await startServiceContainer(far, {
       name: 'db',
       service: 'db.shop',
-      labels: `${auto};starling.allow=*`,
+      labels: `${autoAddressLabel};starling.allow=*`,
     })
-    const web = await start(link, { name: 'web', service: 'web.shop' })
-    const callers = [web.peer, await Peer.start(crowded.namespace, 'host')]
-    const [service = ''] = await spread(lab.hosts, 'db.shop', 1)
+    const web = await startServiceContainer(link, { name: 'web', service: 'web.shop' })
+    const callers = [web.peer, await ServiceTestPeer.start(crowded.namespace, 'host')]
+    const [service = ''] = await waitForBackends(lab.hosts, 'db.shop', 1)
     const lookUp = async (place: { namespace: string }, name: string) =>
       (await dig(place, '169.254.83.53', `${name}.starling.internal`)).answers
     /** The calls use one connection each, which nothing may break. */
@@ -90,8 +96,8 @@ test('the lists of a full host', (t) =>
       assert.deepEqual(await lookUp(web, 'db.shop'), [service])
       assert.deepEqual(await lookUp(db, 'web.shop'), web.addresses.slice(0, 1))
     }
-    for (const peer of callers) await becomes(() => peer.reaches(service), 'db')
-    await becomes(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
+    for (const peer of callers) await waitForResult(() => peer.reaches(service), 'db')
+    await waitForResult(async () => `${await lookUp(db, 'web.shop')}`, web.addresses[0] ?? '')
     await assertCalls()
     const restart = async (host: LabHost, flags = options, program?: string) => {
       await host.stopAgent()
@@ -131,6 +137,6 @@ test('the lists of a full host', (t) =>
     await t.test('reach the released agent again when it returns', async () => {
       await restart(link, options, released)
       await until('it has the texts', async () => (await countsOn(link)).services > 50)
-      for (const peer of callers) await becomes(() => peer.reaches(service), 'db')
+      for (const peer of callers) await waitForResult(() => peer.reaches(service), 'db')
     })
   }))

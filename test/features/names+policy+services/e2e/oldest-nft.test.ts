@@ -8,17 +8,23 @@ import { nftOf } from '../../../../setup/other-nft.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import { run } from '../../../../simulations/lab/programs.ts'
 import { ownTablesOf } from '../../../../src/adapters/firewall/own-tables.ts'
-import { kernelNames } from '../../../../src/adapters/firewall/table.ts'
-import { replacingTable } from '../../../../src/adapters/firewall/table-script.ts'
+import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
+import { replaceTableScript } from '../../../../src/adapters/firewall/table-script.ts'
 import { activityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/specimens.ts'
 import { shell, withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { starlingWith } from '../../../e2e/with-nft.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { starlingWithNft } from '../../../e2e/with-nft.ts'
 import { project } from '../../../tiers.ts'
-import { assertProblem, auto, becomes, spread, start } from '../../services/containers.ts'
-import { Peer } from '../../services/peer.ts'
+import {
+  assertProblem,
+  autoAddressLabel,
+  startServiceContainer,
+  waitForBackends,
+  waitForResult,
+} from '../../services/containers.ts'
+import { ServiceTestPeer } from '../../services/peer.ts'
 
 const options =
   `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --dns --dns-resolver none --isolate projects`
@@ -38,20 +44,20 @@ test('with the oldest nft', (t) =>
     const [h1, h2] = hosts
     const outside = await lab.addHost('client')
     for (const host of lab.hosts) await lab.move(host, 1)
-    const program = await starlingWith(nft, lab.directory)
+    const program = await starlingWithNft(nft, lab.directory)
     for (const host of hosts) await host.startAgent([...options, '--tunnel', 'always'], program)
-    await allWell({ hosts: [...hosts] })
+    await waitUntilAllHealthy({ hosts: [...hosts] })
     const lan = 'starling.lan=10.1.0.200:80 [fd00:1::200]:80,53-54/udp;starling.check=8080'
     const api = {
       service: 'api.shop',
       labels: `${lan};starling.allow=10.1.0.71:81 [fd00:1::71]:81`,
     }
-    const a = await start(h1, { name: 'a', ...api })
-    const b = await start(h2, { name: 'b', ...api })
-    const addresses = await spread(hosts, 'api.shop', 2)
+    const a = await startServiceContainer(h1, { name: 'a', ...api })
+    const b = await startServiceContainer(h2, { name: 'b', ...api })
+    const addresses = await waitForBackends(hosts, 'api.shop', 2)
 
     await t.test("a host's calls go only to the containers that admit it", async () => {
-      const own = await Peer.start(h1.namespace, 'h1')
+      const own = await ServiceTestPeer.start(h1.namespace, 'h1')
       for (const [at, to] of addresses.entries()) {
         assert.equal(await a.peer.reaches(to, many), 'a b')
         assert.equal(await own.reaches(to, many), 'a')
@@ -66,18 +72,18 @@ test('with the oldest nft', (t) =>
       async () => {
         const plain = {
           service: 'api.shop.',
-          labels: `${auto};starling.allow=ops`,
+          labels: `${autoAddressLabel};starling.allow=ops`,
           isPlain: true,
         } as const
-        const c = await start(h1, { name: 'c', ...plain })
-        const d = await start(h2, { name: 'd', ...plain })
-        for (const to of await spread(hosts, plain.service, 2))
+        const c = await startServiceContainer(h1, { name: 'c', ...plain })
+        const d = await startServiceContainer(h2, { name: 'd', ...plain })
+        for (const to of await waitForBackends(hosts, plain.service, 2))
           assert.equal(await c.peer.reaches(to, many), 'c')
         await assertProblem(h1, 'service-name-taken', /the name api.shop does not lead to/)
         const { answers } = await dig(h1, '169.254.83.53', 'api.shop.starling.internal')
         assert.deepEqual(answers, addresses.slice(0, 1))
         await Promise.all([c.stop(), d.stop()])
-        await becomes(
+        await waitForResult(
           async () => (await h1.cli('services', plain.service, '--forget')).stdout,
           `forgot ${plain.service}\n`,
         )
@@ -85,25 +91,25 @@ test('with the oldest nft', (t) =>
     )
 
     await t.test('a LAN address moves', async () => {
-      const client = await Peer.start(outside.namespace, 'client')
+      const client = await ServiceTestPeer.start(outside.namespace, 'client')
       for (const [name, other] of [
         ['a', b],
         ['b', a],
       ] as const) {
         await other.peer.listen(false)
         for (const to of ['10.1.0.200', 'fd00:1::200'])
-          await becomes(() => client.reaches(to, { withinMs: 300 }), name)
+          await waitForResult(() => client.reaches(to, { withinMs: 300 }), name)
         await other.peer.listen(true)
       }
     })
 
     await t.test('every table loads', async () => {
-      await allWell({ hosts: [...hosts] })
+      await waitUntilAllHealthy({ hosts: [...hosts] })
       let tables = await shell(h1, 'nft list tables')
       for (const host of hosts) await host.stopAgent()
       for (const host of hosts)
         await host.startAgent([...options, '--encrypt', 'required'], program)
-      await allWell({ hosts: [...hosts] })
+      await waitUntilAllHealthy({ hosts: [...hosts] })
       tables += await shell(h1, 'nft list tables')
       // Only a larger cluster has this one.
       const groups = [['172.16.0.0/12', '10.9.0.0/16'], ['fd00:10::/48']].map((texts, at) => ({
@@ -112,9 +118,9 @@ test('with the oldest nft', (t) =>
       }))
       const contents = activityTable.contents({ groups, bridge: 'starling0', probePort: 7871 })
       const file = join(lab.directory, 'paths.nft')
-      await writeFile(file, replacingTable('inet starling-paths', contents))
+      await writeFile(file, replaceTableScript('inet starling-paths', contents))
       tables += await shell(outside, `${nft.join(' ')} -f ${file}; nft list tables`)
-      const all = ownTablesOf(features).flatMap((table) => kernelNames('starling', table))
+      const all = ownTablesOf(features).flatMap((table) => kernelTableNames('starling', table))
       assert.deepEqual(
         all.filter((name) => !tables.includes(`table ${name}\n`)),
         [],

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nftOf } from '../../../../setup/other-nft.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, ready, until, withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { starlingWith } from '../../../e2e/with-nft.ts'
-import { assertPasses, Runtime } from '../../policy/e2e/containers.ts'
+import { problems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { starlingWithNft } from '../../../e2e/with-nft.ts'
+import { assertPasses, PolicyTestRuntime } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
   ...pools,
@@ -29,13 +29,13 @@ test('versions of nft', (t) =>
     await old.startAgent(everyTable)
     await recent.startAgent(
       [...everyTable, '--seed', old.address],
-      await starlingWith(nft, recent.directory),
+      await starlingWithNft(nft, recent.directory),
     )
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
 
     await t.test('a newer one isolates, and an older one still reads all sets', async () => {
-      const here = await Runtime.on(recent)
-      const there = await Runtime.on(old)
+      const here = await PolicyTestRuntime.on(recent)
+      const there = await PolicyTestRuntime.on(old)
       const db = await here.run('db.shop')
       const web = await there.run('web.shop')
       const blog = await here.run('web.blog')
@@ -57,7 +57,7 @@ test('versions of nft', (t) =>
         assert.match(stdout, /upgrade the host's nftables/)
         await runIn(old.namespace, ...nft, 'delete table inet host')
         await until('it ends', async () => (await problems(old)).size === 0)
-        await ready([old])
+        await waitUntilReady([old])
       },
     )
   }))

@@ -2,102 +2,103 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { namingOf } from '../../../../src/core/addresses/naming.ts'
+import { toDnsNaming } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
 import {
-  extensionOf,
+  legacyListOf,
   type NodeRecord,
   recordIn,
   recordLimits,
 } from '../../../../src/core/records/record.ts'
-import { namesKind, wordsIn } from '../../../../src/features/names/core/name-list.ts'
+import { indexKeysOf, nameListKind } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
-import { requestOf, textOf } from '../../../core/addresses/desk.ts'
-import { type Host, type HostOptions, Table } from '../../../core/agent/harness.ts'
+import { formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
   claimOf,
+  type NodeFixture,
   nodesInOrder,
   prefixOf,
   recordOf,
-  type Specimen,
   tombstoneOf,
 } from '../../../core/specimens.ts'
 
-const [a, b, c, d] = nodesInOrder(4) as [Specimen, Specimen, Specimen, Specimen]
+const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const dns = { parts: [createPart], tables: [dnsTable] }
 
-function started(options: HostOptions = dns): [Table, Host] {
-  const table = new Table()
-  const host = table.running(a, options)
-  table.pass(5_000)
-  return [table, host]
+function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
+  const cluster = new TestCluster()
+  const host = cluster.running(a, options)
+  cluster.pass(5_000)
+  return [cluster, host]
 }
 
-function run(table: Table, host: Host, id: string, ...names: string[]): string {
-  const request = { ...requestOf(id, {}), naming: namingOf(names) }
+function run(cluster: TestCluster, host: TestHost, id: string, ...names: string[]): string {
+  const request = { ...requestOf(id, {}), naming: toDnsNaming(names) }
   const asked = host.command({ type: 'allocate', request })
-  table.settle()
-  return textOf(host.replies.get(asked))
+  cluster.settle()
+  return formatAllocationResult(host.replies.get(asked))
 }
 
-const stop = (host: Host, id: string) =>
+const stop = (host: TestHost, id: string) =>
   host.command({ type: 'release', attachment: requestOf(id, {}).attachment, address: undefined })
 
-const resolved = (host: Host, name: string, project = '', turn = 0) =>
+const resolved = (host: TestHost, name: string, project = '', turn = 0) =>
   host.agent
     .view()
     .names?.resolve({ name, project }, turn)
     .map(({ text }) => text)
 
-const published = (host: Host) => recordIn(host.of('publish').at(-1)?.entry)
+const published = (host: TestHost) => recordIn(host.of('publish').at(-1)?.entry)
 
 const subnets = new Map([
   [b, '172.20.0.0/22'],
   [c, '172.21.0.0/22'],
 ])
 
-const named = (list: string): Partial<NodeRecord> => ({ extensions: [[namesKind.name, list]] })
+const named = (list: string): Partial<NodeRecord> => ({ extensions: [[nameListKind.name, list]] })
 
-const listOf = (host: Parameters<typeof published>[0]) => extensionOf(published(host), namesKind)
+const listOf = (host: Parameters<typeof published>[0]) =>
+  legacyListOf(published(host), nameListKind)
 
 /** Lets the host receive a record of b or c. */
 function publish(
-  table: Table,
-  host: Host,
-  node: Specimen,
+  cluster: TestCluster,
+  host: TestHost,
+  node: NodeFixture,
   more: Partial<NodeRecord>,
   seqno = 1,
 ): void {
   const claims = [claimOf(subnets.get(node) ?? '')]
   host.receive(node.seal(recordOf(node, { claims, version: { incarnation: 1, seqno }, ...more })))
-  table.settle()
+  cluster.settle()
 }
 
 describe('a name', () => {
   it('reaches other nodes, outlasts a crash, and ends with its lease', () => {
-    const [table, host] = started()
-    const other = table.running(b, { ...dns, seeded: true })
-    table.connectAll()
-    table.pass(5_000)
-    const address = run(table, host, 'one', 'db', 'sql')
+    const [cluster, host] = started()
+    const other = cluster.running(b, { ...dns, seeded: true })
+    cluster.connectAll()
+    cluster.pass(5_000)
+    const address = run(cluster, host, 'one', 'db', 'sql')
     assert.deepEqual(resolved(host, 'db'), [address], 'at once on its own host')
-    table.pass(50)
+    cluster.pass(50)
     assert.deepEqual(resolved(other, 'sql'), [address])
     assert.equal(other.agent.view().names?.nameOf(addressOf(address)), 'db')
     host.restart()
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [address])
     stop(host, 'one')
-    table.pass(50)
+    cluster.pass(50)
     for (const each of [host, other]) assert.deepEqual(resolved(each, 'db'), [])
   })
 
   it('can come after the lease, and never goes to the next holder of the address', () => {
-    const [table, host] = started()
-    const address = addressOf(run(table, host, 'one'))
+    const [cluster, host] = started()
+    const address = addressOf(run(cluster, host, 'one'))
     const name = (id: string, names: string[]) => {
       const { attachment } = requestOf(id, {})
       host.command({
@@ -106,76 +107,76 @@ describe('a name', () => {
         address,
         details: { naming: { names, project: '' } },
       })
-      table.settle()
+      cluster.settle()
     }
     name('earlier', ['wrong'])
     assert.equal(host.agent.view().names?.nameOf(address), undefined)
     name('one', ['late'])
     host.restart()
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(resolved(host, 'late'), [address.text])
   })
 
   it('stays with the lease, and out of the record, if DNS is off', () => {
-    const [table, host] = started({})
-    run(table, host, 'one', 'db')
-    table.pass(5_000)
+    const [cluster, host] = started({})
+    run(cluster, host, 'one', 'db')
+    cluster.pass(5_000)
     assert.deepEqual(host.agent.view().ipam.leases()[0]?.naming?.names, ['db'])
     assert.deepEqual([listOf(host), published(host)?.lists], [undefined, []])
   })
 })
 
 /** Starts a host that knows an agent without pages, and therefore puts its names into its record. */
-function besideEarlier(options: HostOptions = dns): [Table, Host] {
-  const [table, host] = started(options)
-  publish(table, host, b, {})
-  return [table, host]
+function besideEarlier(options: TestHostOptions = dns): [TestCluster, TestHost] {
+  const [cluster, host] = started(options)
+  publish(cluster, host, b, {})
+  return [cluster, host]
 }
 
 describe('publishing', () => {
   it('sends a few changes at once, then five records a second, and ends with the last state', () => {
-    const [table, host] = besideEarlier()
-    run(table, host, 'first', 'first')
-    table.pass(10_000)
+    const [cluster, host] = besideEarlier()
+    run(cluster, host, 'first', 'first')
+    cluster.pass(10_000)
     const before = host.of('publish').length
     for (let count = 0; count < 100; count += 1) {
-      run(table, host, `c${count}`, `c${count}`)
-      table.pass(25)
+      run(cluster, host, `c${count}`, `c${count}`)
+      cluster.pass(25)
       if (count === 4) assert.equal(host.of('publish').length - before, 5)
     }
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.equal(host.of('publish').length - before, 18)
     assert.match(listOf(host) ?? '', / c99$/)
   })
 
   it('leaves the newest out of a text that is full, and they work on their host', () => {
-    const [table, host] = besideEarlier()
+    const [cluster, host] = besideEarlier()
     const long = (count: number) => `${'n'.repeat(50)}${count}`
     for (let count = 0; count < 200; count += 1) {
-      assert.match(run(table, host, `c${count}`, long(count)), /^172/)
-      table.pass(1)
+      assert.match(run(cluster, host, `c${count}`, long(count)), /^172/)
+      cluster.pass(1)
     }
-    table.pass(2_000)
+    cluster.pass(2_000)
     const list = listOf(host) ?? ''
     const lines = list.split('\n')
-    assert.ok(list.length <= namesKind.bytesMax && list.length > namesKind.bytesMax - 70)
+    assert.ok(list.length <= nameListKind.bytesMax && list.length > nameListKind.bytesMax - 70)
     assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
     assert.deepEqual(host.problems('names-left-out'), [
       { code: 'names-left-out', containers: 200 - lines.length },
     ])
     assert.equal(resolved(host, long(199))?.length, 1)
     for (let count = 0; count < 30; count += 1) stop(host, `c${count}`)
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.deepEqual(host.problems('names-left-out'), [])
   })
 
   it('leaves all names out of a record that would otherwise be refused', () => {
-    const [table, host] = besideEarlier({
+    const [cluster, host] = besideEarlier({
       ...dns,
       software: 's'.repeat(recordLimits.recordBytes - 1_000),
     })
-    for (let count = 0; count < 20; count += 1) run(table, host, `c${count}`, 'n'.repeat(60))
-    table.pass(2_000)
+    for (let count = 0; count < 20; count += 1) run(cluster, host, `c${count}`, 'n'.repeat(60))
+    cluster.pass(2_000)
     assert.ok(
       host.of('publish').every(({ entry }) => entry.envelope.length <= recordLimits.recordBytes),
     )
@@ -184,23 +185,27 @@ describe('publishing', () => {
   })
 
   it('in a large cluster, forwards 64 changed names a second, fewer long ones, and a new route at once', () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const others = nodesInOrder(44).filter((node) => node !== a)
-    const receiveAll = (nodes: readonly Specimen[], seqno: number, more: Partial<NodeRecord>) => {
+    const receiveAll = (
+      nodes: readonly NodeFixture[],
+      seqno: number,
+      more: Partial<NodeRecord>,
+    ) => {
       const version = { incarnation: 1, seqno }
       host.receive(...nodes.map((node) => node.seal(recordOf(node, { version, ...more }))))
-      table.settle()
+      cluster.settle()
       return host
         .of('verdict')
         .slice(-nodes.length)
         .filter(({ verdict }) => verdict === 'accept').length
     }
     receiveAll(others, 1, {})
-    table.pass(2_000)
+    cluster.pass(2_000)
     assert.equal(receiveAll(others, 2, named('172.20.0.2 db')), 43)
     assert.equal(receiveAll(others, 3, named('172.20.0.3 db')), 21)
     assert.equal(receiveAll([b], 4, { extras: [prefixOf('10.9.0.0/16')] }), 1)
-    table.pass(2_000)
+    cluster.pass(2_000)
     const long = named(`172.20.0.2 ${'n'.repeat(11_800)}`)
     assert.equal(
       receiveAll(
@@ -213,33 +218,33 @@ describe('publishing', () => {
   })
 
   it('among 1,000 nodes, publishes a container a minute at once, although its list is long and others end', () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const others = nodesInOrder(1_000).filter((node) => node !== a)
     host.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [] }))))
     const long = (count: number) => `${'n'.repeat(55)}${count}`
-    for (let count = 0; count < 160; count += 1) run(table, host, `c${count}`, long(count))
-    table.pass(60_000)
+    for (let count = 0; count < 160; count += 1) run(cluster, host, `c${count}`, long(count))
+    cluster.pass(60_000)
     for (let minute = 0; minute < 4; minute += 1) {
       for (const ended of [minute, 10 + minute, 20 + minute]) {
         stop(host, `c${ended}`)
-        table.pass(10_000)
+        cluster.pass(10_000)
       }
-      run(table, host, `new${minute}`, long(1_000 + minute))
-      table.pass(50)
+      run(cluster, host, `new${minute}`, long(1_000 + minute))
+      cluster.pass(50)
       assert.ok(listOf(host)?.includes(long(1_000 + minute)), `minute ${minute}`)
       assert.ok(!listOf(host)?.includes(`${long(minute)}\n`))
-      table.pass(30_000)
+      cluster.pass(30_000)
     }
   })
 
   it("stores other nodes' records once a minute while only names change", () => {
-    const [table, host] = started()
-    publish(table, host, b, {})
-    table.pass(5_000)
+    const [cluster, host] = started()
+    publish(cluster, host, b, {})
+    cluster.pass(5_000)
     const before = host.of('persist-known').length
     for (let seqno = 2; seqno < 64; seqno += 1) {
-      publish(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
-      table.pass(1_000)
+      publish(cluster, host, b, named(`172.20.0.2 c${seqno}`), seqno)
+      cluster.pass(1_000)
     }
     assert.equal(host.of('persist-known').length - before, 1)
   })
@@ -247,18 +252,18 @@ describe('publishing', () => {
 
 describe('a lookup', () => {
   it('finds whole names only, on all nodes', () => {
-    const [table, host] = started()
-    publish(table, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
-    publish(table, host, c, named('172.21.0.2 db'))
+    const [cluster, host] = started()
+    publish(cluster, host, b, named('172.20.0.2 db2 adb db.x\n172.20.0.3 x db\n172.20.0.22 db'))
+    publish(cluster, host, c, named('172.21.0.2 db'))
     assert.deepEqual(resolved(host, 'db')?.sort(), ['172.20.0.22', '172.20.0.3', '172.21.0.2'])
     assert.deepEqual(resolved(host, '172.20.0.3'), [])
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), 'db2')
   })
 
   it("prefers the asker's project, and never looks into another", () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const names = ['2 db.shop', '3 db.blog', '4 cache', '5 cache.shop', '6 api.staging']
-    publish(table, host, b, named(names.map((line) => `172.20.0.${line}`).join('\n')))
+    publish(cluster, host, b, named(names.map((line) => `172.20.0.${line}`).join('\n')))
     for (const [name, project, ...last] of [
       ['db', 'shop', 2],
       ['db', 'blog', 3],
@@ -275,33 +280,33 @@ describe('a lookup', () => {
   })
 
   it('leaves out a host that is down or has left, but not one whose agent is down', () => {
-    const [table, host] = started()
-    publish(table, host, b, named('172.20.0.2 web db.shop'))
+    const [cluster, host] = started()
+    publish(cluster, host, b, named('172.20.0.2 web db.shop'))
     host.push({ type: 'peer-connected', peer: c.id, address: c.nextHop.text })
     const report = (state: 'agent-down' | 'host-down', seqno: number) => {
       const observed = [{ node: b.id, incarnation: 1, observer: 1, state }]
       host.receive(d.seal(recordOf(d, { observed, version: { incarnation: 1, seqno } })))
-      publish(table, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
+      publish(cluster, host, c, { observed, ...named('172.21.0.2 web db') }, seqno)
     }
     report('agent-down', 1)
     assert.deepEqual(resolved(host, 'web'), ['172.20.0.2', '172.21.0.2'])
     report('host-down', 2)
     // A node that has just connected first dials the host itself.
     host.push({ type: 'peer-probed', peer: b.id, answer: { type: 'silent' } })
-    table.settle()
+    cluster.settle()
     assert.deepEqual(resolved(host, 'web'), ['172.21.0.2'])
     assert.deepEqual(resolved(host, 'db', 'shop'), [], 'the db outside the project is another')
     assert.equal(host.agent.view().names?.nameOf(addressOf('172.20.0.2')), undefined)
     host.receive(c.seal(tombstoneOf(recordOf(c, { version: { incarnation: 1, seqno: 3 } }))))
-    table.settle()
+    cluster.settle()
     assert.deepEqual(resolved(host, 'db'), [])
   })
 
   it('ignores addresses that are not routed to the node, and text that is no name', () => {
-    const [table, host] = started()
-    publish(table, host, c, {})
+    const [cluster, host] = started()
+    publish(cluster, host, c, {})
     const names = '192.0.2.1,172.21.0.2,172.20.0.2,x db \u001b[2J UP\nnonsense\n\n 172.20.0.3'
-    publish(table, host, b, named(names))
+    publish(cluster, host, b, named(names))
     assert.deepEqual(resolved(host, 'db'), ['172.20.0.2'])
     assert.deepEqual(
       [...(host.agent.view().names?.all() ?? [])],
@@ -310,11 +315,11 @@ describe('a lookup', () => {
   })
 
   it('gives at most 128 containers, and others at the next turn', () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const many = (second: number) =>
       Array.from({ length: 200 }, (_, at) => `172.${second}.0.${at + 2} web`).join('\n')
-    publish(table, host, b, named(many(20)))
-    publish(table, host, c, named(many(21)))
+    publish(cluster, host, b, named(many(20)))
+    publish(cluster, host, c, named(many(21)))
     const [first = [], second = []] = [0, 1].map((turn) => resolved(host, 'web', '', turn))
     assert.equal(first.length, 128)
     assert.equal(new Set([...first, ...second]).size, 256)
@@ -323,29 +328,29 @@ describe('a lookup', () => {
 
 describe('convergence', () => {
   /** The peer agrees at first, and sends nothing by itself. */
-  function agreed(): [Table, Host, () => boolean] {
-    const [table, host] = started()
+  function agreed(): [TestCluster, TestHost, () => boolean] {
+    const [cluster, host] = started()
     host.push({ type: 'peer-connected', peer: b.id, address: b.nextHop.text })
-    publish(table, host, b, {})
+    publish(cluster, host, b, {})
     host.push({ type: 'digest-received', peer: b.id, root: host.agent.view().root })
-    table.settle()
-    return [table, host, () => host.agent.view().convergence.digestsEqual]
+    cluster.settle()
+    return [cluster, host, () => host.agent.view().convergence.digestsEqual]
   }
 
   it('lasts while only names change, and ends with any other change', () => {
-    const [table, host, isEqual] = agreed()
-    publish(table, host, b, named('172.20.0.2 db'), 2)
+    const [cluster, host, isEqual] = agreed()
+    publish(cluster, host, b, named('172.20.0.2 db'), 2)
     assert.ok(isEqual())
-    publish(table, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
+    publish(cluster, host, b, { extras: [prefixOf('10.9.0.0/16')] }, 3)
     assert.ok(!isEqual())
   })
 
   it('ends if changing names hide a difference for a minute, and the peer is asked before', () => {
-    const [table, host, isEqual] = agreed()
+    const [cluster, host, isEqual] = agreed()
     for (let seqno = 2; seqno < 602; seqno += 1) {
       assert.ok(isEqual())
-      publish(table, host, b, named(`172.20.0.2 c${seqno}`), seqno)
-      table.pass(100)
+      publish(cluster, host, b, named(`172.20.0.2 c${seqno}`), seqno)
+      cluster.pass(100)
     }
     assert.ok(!isEqual())
     const probes = host.of('send').filter(({ message }) => message.type === 'probe')
@@ -356,18 +361,18 @@ describe('convergence', () => {
 
 describe('the redirect', () => {
   it("follows the host's resolver", () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const fallbacks = [addressOf('10.0.1.1')]
     host.push({ type: 'resolvers-changed', fallbacks })
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual(host.desired(dnsTable).at(-1)?.fallbacks, fallbacks)
   })
 
   it('counts as missing only if it was seen to be', () => {
-    const [table, host] = started()
+    const [cluster, host] = started()
     const isMissingAfter = (outcome: ResourceOutcome) => {
       host.firewallAnswers.dnsRedirect = outcome
-      table.pass(61_000)
+      cluster.pass(61_000)
       return host.agent.view().names?.lacksRedirect
     }
     assert.equal(isMissingAfter({ error: 'nft did not end' }), false)
@@ -378,12 +383,12 @@ describe('the redirect', () => {
 })
 
 it('knows each parent of a long name, and looks one up as a name without reading a page', () => {
-  const [table, host] = started()
+  const [cluster, host] = started()
   const name = 'a.b.c.d.e.f.shop'
-  run(table, host, 'c1', name)
+  run(cluster, host, 'c1', name)
   const hasBelow = (parent: string) =>
     host.agent.view().names?.hasBelow({ name: parent, project: '' })
   const parents = ['shop', 'e.f.shop', 'd.e.f.shop', 'b.c.d.e.f.shop']
   assert.deepEqual([...parents, name, 'x.c.d.e.f.shop', 'f'].filter(hasBelow), parents)
-  assert.ok(!wordsIn(`10.0.0.1 ${name}`).includes('shop'))
+  assert.ok(!indexKeysOf(`10.0.0.1 ${name}`).includes('shop'))
 })

@@ -17,8 +17,16 @@ import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { LineProgram } from '../../../../simulations/lab/line-program.ts'
 import { execute } from '../../../../simulations/lab/programs.ts'
-import { destinations, isWell, problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
-import { listen, pools, type Side, send, sideOf } from '../../../e2e/pair.ts'
+import {
+  isHealthy,
+  problems,
+  routeDestinations,
+  shell,
+  until,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
+import { addContainerTo, type HostWithContainer, listen, pools, send } from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
 const common4 = '169.254.83.53'
@@ -29,9 +37,13 @@ const allocate = async (host: LabHost, name: string, more = {}): Promise<string[
     ({ address }) => address,
   )
 
-const ask = (side: Side, ...words: string[]) => dig(side.container, common4, ...words)
+const ask = (side: HostWithContainer, ...words: string[]) => dig(side.container, common4, ...words)
 
-function answers(side: Side, name: string, expected: readonly string[]): Promise<unknown> {
+function answers(
+  side: HostWithContainer,
+  name: string,
+  expected: readonly string[],
+): Promise<unknown> {
   let last = ''
   const isSo = async () => {
     const { status, answers: all, output } = await ask(side, name)
@@ -50,9 +62,9 @@ test('names', (t) =>
     await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
     await startDnsAgent(h1, options)
     await startDnsAgent(h2, [...options, '--dns-resolver', 'none'])
-    await ready([h1, h2])
-    const near = await sideOf(h1)
-    const far = await sideOf(h2)
+    await waitUntilReady([h1, h2])
+    const near = await addContainerTo(h1)
+    const far = await addContainerTo(h2)
     const four = far.at(4, 9)
     const six = far.at(6, 9)
     const resolvConf = join(lab.directory, 'resolv.conf')
@@ -104,7 +116,7 @@ test('names', (t) =>
     await t.test("outside go to the host's resolvers, as resolv.conf changes", async () => {
       assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
       assert.match((await problems(h1)).get('dns-no-resolver') ?? '', /lists no resolver/)
-      assert.ok(await isWell(h2))
+      assert.ok(await isHealthy(h2))
       await writeFile(resolvConfOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
       await until('it is reported', async () =>
         (await problems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
@@ -123,7 +135,7 @@ test('names', (t) =>
       await answers(near, 'www.test', ['192.0.2.2'])
       assert.deepEqual((await ask(near, '+tcp', 'www.test')).answers, ['192.0.2.2'])
       await shell(h2, 'iptables -F INPUT')
-      await until('h1 is well', () => isWell(h1))
+      await until('h1 is well', () => isHealthy(h1))
     })
 
     await t.test('outside go to a link-local resolver, and only over TCP with use-vc', async () => {
@@ -170,7 +182,7 @@ test('names', (t) =>
     })
 
     await t.test('outlast a flood and garbage, and so do routes and liveness', async () => {
-      const routes = await destinations(h2)
+      const routes = await routeDestinations(h2)
       const since = h2.lines.length
       const file = join(lab.directory, 'queries')
       await writeFile(file, `${db} A\nnone.starling.internal A\nwww.test A\n`)
@@ -186,7 +198,7 @@ test('names', (t) =>
       ])
       await h2.ask('Announce', { prefix: '10.99.0.0/16' })
       await until('the route arrives', async () =>
-        (await destinations(h1)).includes('10.99.0.0/16'),
+        (await routeDestinations(h1)).includes('10.99.0.0/16'),
       )
       const [{ answered }, { exitCode }] = await flood
       assert.ok(answered > 1_000, `${answered} queries were answered`)
@@ -196,7 +208,7 @@ test('names', (t) =>
         h2.lines.slice(since).filter(({ code = '' }) => alarms.includes(code)),
         [],
       )
-      assert.deepEqual(await destinations(h2), routes)
+      assert.deepEqual(await routeDestinations(h2), routes)
       await answers(near, db, [four])
     })
 
@@ -268,7 +280,7 @@ test('names', (t) =>
       await shell(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
       await until('it is reported', async () => (await problems(h1)).has('dns-dropped'))
       await shell(h1, 'iptables -I INPUT -i starling0 -p tcp --dport 53 -j ACCEPT')
-      await until('h1 is well', () => isWell(h1))
+      await until('h1 is well', () => isHealthy(h1))
     })
 
     await t.test('of a stopped agent stay, and those of a dead host go', async () => {
@@ -308,11 +320,11 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     ])
     await startDnsAgent(h1, ['--seed', h1.address])
     await startDnsAgent(h2, ['--seed', h1.address, '--dns-resolver', h1.address])
-    await ready([h1, h2])
+    await waitUntilReady([h1, h2])
     await using _first = await startDnsmasq(h1, '127.0.0.1', ['--address=/www.test/192.0.2.1'])
     await using _second = await startDnsmasq(h2, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
     assert.match(String((await h1.note('dns-failed')).msg), /cannot listen on 172.*EADDRINUSE/)
-    assert.equal((await destinations(h1)).length, 1)
+    assert.equal((await routeDestinations(h1)).length, 1)
     const runtime = new CniRuntime(h1)
     await runtime.install()
     const namespace = `${h1.namespace}-c`
@@ -324,7 +336,7 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
       async () => (await dig({ namespace }, common4, '+timeout=1', 'www.test')).answers[0],
     )
     await blocker.stop()
-    for (const host of [h1, h2]) await until('all is well', () => isWell(host))
+    for (const host of [h1, h2]) await until('all is well', () => isHealthy(host))
     assert.equal((await dig({ namespace }, common4, db)).status, 'NXDOMAIN')
     assert.equal(await www(h1, h2.address), '192.0.2.2')
     const { dns } = await h2.ask('Status')

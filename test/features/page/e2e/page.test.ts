@@ -8,11 +8,11 @@ import { test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
 import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
-import { Forward } from '../../../../simulations/lab/forward.ts'
+import { PortForwarder } from '../../../../simulations/lab/forward.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
-import { leasedTo, ready, startHosts, subnetOf, until, withLab } from '../../../e2e/lab.ts'
-import { faultsOf, launchBrowser, violations } from '../browser.ts'
+import { leasedTo, startHosts, subnetOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { accessibilityViolations, collectPageErrors, launchBrowser } from '../browser.ts'
 
 const port = 7_880
 
@@ -21,7 +21,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
     const options = ['--ui-listen', `127.0.0.1:${port}`, '--watch-ms', '250']
     const hosts = await startHosts(lab, 3, options)
     const [h1, h2, h3] = hosts as [LabHost, LabHost, LabHost]
-    const forward = await Forward.start(h1.namespace, port)
+    const forward = await PortForwarder.start(h1.namespace, port)
     const browser = await launchBrowser()
     try {
       const origin = `http://127.0.0.1:${forward.port}`
@@ -29,13 +29,13 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       await context.addInitScript(axe.source)
       const page = await context.newPage()
       page.setDefaultTimeout(20_000)
-      const faults = faultsOf(page, origin)
+      const faults = collectPageErrors(page, origin)
       let subnets: readonly string[] = []
 
       await t.test('claims appear while the page is open', async () => {
         await h1.note('claim-confirmed')
         await page.goto(`${origin}/`)
-        await ready(hosts)
+        await waitUntilReady(hosts)
         subnets = await Promise.all(hosts.map(subnetOf))
         await legend(page, 'this node', 1)
         await legend(page, 'confirmed', 2)
@@ -105,7 +105,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       for (const colorScheme of ['light', 'dark'] as const) {
         await t.test(`the page is accessible in ${colorScheme} mode`, async () => {
           await page.emulateMedia({ colorScheme })
-          assert.deepEqual(await violations(page), [])
+          assert.deepEqual(await accessibilityViolations(page), [])
         })
       }
 
@@ -120,7 +120,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
           'the answer is in view',
           async () => ((await answer.boundingBox())?.y ?? 844) < 844,
         )
-        assert.deepEqual(await violations(page), [])
+        assert.deepEqual(await accessibilityViolations(page), [])
       })
 
       assert.deepEqual(faults, [], 'nothing was blocked, thrown, or asked for elsewhere')
@@ -148,7 +148,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
         await names.getByRole('searchbox').fill('cac')
         await names.getByRole('cell', { name: 'db', exact: true }).waitFor({ state: 'hidden' })
         await names.getByRole('cell', { name: 'cache' }).waitFor()
-        assert.deepEqual(await violations(page), [])
+        assert.deepEqual(await accessibilityViolations(page), [])
       })
     } finally {
       await browser.close()

@@ -5,11 +5,17 @@ import { basename } from 'node:path'
 import { test } from 'node:test'
 import { unusedBlock } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
-import { blockOf } from '../../../runtimes/guide.ts'
+import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import type { Machine } from '../../../runtimes/machine.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { addressIn, onBoth, prepareHost, sourceSeen, withPair } from '../../../runtimes/pair.ts'
+import {
+  addressIn,
+  observedSourceAddress,
+  prepareHost,
+  runOnBothMachines,
+  withPair,
+} from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { project } from '../../../tiers.ts'
 
@@ -23,7 +29,7 @@ test('podman', (t) =>
   withPair('podman', { starling: project }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
-    const [agent, ...dockerSteps] = blockOf('docs/guides/docker.md', 'The network', 0, {
+    const [agent, ...dockerSteps] = guideCodeBlock('docs/guides/docker.md', 'The network', 0, {
       '10.0.1.71,10.0.1.72': `${seed} ${pools}`,
       IMAGE: `-d ${named.IMAGE}`,
     }).split('\n')
@@ -31,14 +37,14 @@ test('podman', (t) =>
       await h1.start('agent', agent ?? '')
       await eventually(h1, 'starling status --wait')
     }
-    await onBoth(pair, (each) => configurePodman(each, images))
+    await runOnBothMachines(pair, (each) => configurePodman(each, images))
     await startDockerd(h1, images)
     await h1.installStarling()
     await startAgent()
 
     await t.test('gets its network from one command, which is safe to repeat', async () => {
       await fails(h1, 'starling podman network starling --plugin-dir /opt', /netavark_plugin_dirs/)
-      await h1.sh(blockOf(page, 'podman', 0, named))
+      await h1.sh(guideCodeBlock(page, 'podman', 0, named))
       assert.match(await h1.sh('starling podman network starling --json'), /"created": false/)
       assert.equal(await h1.sh('find /etc -name "*.conflist"'), '')
     })
@@ -47,18 +53,18 @@ test('podman', (t) =>
       await prepareHost(h2)
       await h2.sh('sysctl -w net.ipv6.conf.all.forwarding=1')
       const words = { 'docker run': 'podman run', '10.0.1.70': `${seed} ${pools}` }
-      await h2.sh(blockOf('docs/guides/containers.md', 'Start the agent', 3, words))
+      await h2.sh(guideCodeBlock('docs/guides/containers.md', 'Start the agent', 3, words))
       await eventually(h2, 'podman exec starling starling status --wait')
-      await h2.sh(`${blockOf(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
+      await h2.sh(`${guideCodeBlock(page, 'From the image')}; ${run} -d ${named.IMAGE}`)
     })
 
     await t.test("reaches other hosts in both families, and Docker's containers", async () => {
       await h1.sh(dockerSteps.join('\n'))
-      const [first, second] = await onBoth(pair, (each) => addressIn(each, exec))
+      const [first, second] = await runOnBothMachines(pair, (each) => addressIn(each, exec))
       const target = await addressIn(h1, 'docker exec web')
-      assert.equal(await sourceSeen(h2, { exec, target: first }), second)
-      assert.equal(await sourceSeen(h2, { exec, target }), second)
-      assert.equal(await sourceSeen(h1, { exec, target }), first)
+      assert.equal(await observedSourceAddress(h2, { exec, target: first }), second)
+      assert.equal(await observedSourceAddress(h2, { exec, target }), second)
+      assert.equal(await observedSourceAddress(h1, { exec, target }), first)
       const ipv6 = await h2.sh(
         "podman inspect -f '{{.NetworkSettings.Networks.starling.GlobalIPv6Address}}' web",
       )
@@ -76,11 +82,11 @@ test('podman', (t) =>
         await h1.sh('podman exec fixed ip address'),
         new RegExp(`02:00:00:00:00:99.*${four}/.*fd00:10::99/`, 's'),
       )
-      assert.equal(await sourceSeen(h2, { target: `${seed}:8080` }), h2.host.address)
-      await sourceSeen(h1, { target: '127.0.0.1:8080' })
+      assert.equal(await observedSourceAddress(h2, { target: `${seed}:8080` }), h2.host.address)
+      await observedSourceAddress(h1, { target: '127.0.0.1:8080' })
       await fails(h1, `${run} --rm --ip ${four} ${webImage} true`, new RegExp(four))
       await h1.sh('podman restart fixed')
-      await sourceSeen(h2, { target: `${seed}:8080` })
+      await observedSourceAddress(h2, { target: `${seed}:8080` })
       await h1.sh('podman rm -f fixed')
       assert.doesNotMatch(
         await h1.sh('starling ip list; iptables-save; ip6tables-save'),
@@ -96,7 +102,7 @@ test('podman', (t) =>
       await h1.sh(`${run} -d --name api --label starling.address=auto ${webImage}
         mv ${moved} ${plugin}`)
       const shown = await eventually(h1, 'starling services api', /\n {2}ready/)
-      await sourceSeen(h1, { exec, target: shown.split(/\s+/)[1] ?? '' })
+      await observedSourceAddress(h1, { exec, target: shown.split(/\s+/)[1] ?? '' })
       await h1.sh('podman rm -f --time 0 api')
       await eventually(h1, 'starling services api --forget')
     })
@@ -126,9 +132,9 @@ test('podman', (t) =>
     })
 
     await t.test("leaves Docker's network working when it is removed", async () => {
-      await h1.sh(blockOf(page, 'Remove'))
+      await h1.sh(guideCodeBlock(page, 'Remove'))
       assert.equal(await h1.sh('ls -A /usr/local/libexec/netavark'), '')
-      await sourceSeen(h2, { exec, target: await addressIn(h1, 'docker exec web') })
+      await observedSourceAddress(h2, { exec, target: await addressIn(h1, 'docker exec web') })
     })
   }))
 

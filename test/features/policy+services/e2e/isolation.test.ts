@@ -4,9 +4,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addServer, addSite } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { auto, filterBridges, spread, start } from '../../services/containers.ts'
-import { Peer } from '../../services/peer.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import {
+  autoAddressLabel,
+  filterBridges,
+  startServiceContainer,
+  waitForBackends,
+} from '../../services/containers.ts'
+import { ServiceTestPeer } from '../../services/peer.ts'
 
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
@@ -26,20 +31,20 @@ test('isolation judges the callers of a service as those of its container', () =
         'projects',
       ])
     }
-    await allWell(lab)
-    const db = await start(home, {
+    await waitUntilAllHealthy(lab)
+    const db = await startServiceContainer(home, {
       name: 'db',
       service: 'db.shop',
-      labels: `${auto};starling.allow=web.blog:81`,
+      labels: `${autoAddressLabel};starling.allow=web.blog:81`,
     })
-    const addresses = await spread(lab.hosts, 'db.shop', 1)
-    const own = await Peer.start(home.namespace, 'home')
+    const addresses = await waitForBackends(lab.hosts, 'db.shop', 1)
+    const own = await ServiceTestPeer.start(home.namespace, 'home')
     for (const to of addresses)
       for (const caller of [db.peer, own]) assert.equal(await caller.reaches(to), 'db')
     await own.stop()
     for (const host of lab.hosts) {
-      const web = await start(host, { name: 'web', service: 'web.shop' })
-      const blog = await start(host, { name: 'blog', service: 'web.blog' })
+      const web = await startServiceContainer(host, { name: 'web', service: 'web.shop' })
+      const blog = await startServiceContainer(host, { name: 'blog', service: 'web.blog' })
       for (const [at, to] of addresses.entries()) {
         assert.equal(await web.peer.call(to, { bytes: 20_000 }), `db<${web.addresses[at]}`)
         assert.equal(await blog.peer.call(to, { port: 81 }), `db<${blog.addresses[at]}`)
@@ -56,5 +61,5 @@ test('isolation judges the callers of a service as those of its container', () =
       )
       assert.match(stdout, /address of the service db.shop.*WRONG .*nothing lets db.shop admit/s)
     }
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
   }))

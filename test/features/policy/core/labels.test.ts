@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { starlingLabels } from '../../../../src/core/addresses/workload.ts'
-import { portsText } from '../../../../src/features/policy/core/isolation.ts'
+import { formatPorts } from '../../../../src/features/policy/core/isolation.ts'
 import { parseLabels } from '../../../../src/features/policy/core/labels.ts'
 import { fc } from '../../../seed.ts'
 
@@ -11,7 +11,7 @@ function read(value: string, key = 'starling.allow'): string {
   const labels = parseLabels(starlingLabels([[key, value]]))
   if ('mistake' in labels) return labels.mistake
   const entries = labels.allowed?.map(({ caller, ports }) =>
-    `${typeof caller === 'string' ? caller : caller.text} ${portsText(ports)}`.trim(),
+    `${typeof caller === 'string' ? caller : caller.text} ${formatPorts(ports)}`.trim(),
   )
   return entries?.join('; ') ?? `open ${labels.routes.map(({ text }) => text)}`
 }

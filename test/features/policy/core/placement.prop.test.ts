@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease } from '../../../../src/core/addresses/lease.ts'
 import {
-  type Attached,
+  type AttachedLeases,
   type Isolation,
-  open,
+  openDirection,
 } from '../../../../src/features/policy/core/isolation.ts'
-import { Placement } from '../../../../src/features/policy/core/placement.ts'
-import type { SeenPort } from '../../../../src/features/policy/core/ports.ts'
+import { ContainerPlacement } from '../../../../src/features/policy/core/placement.ts'
+import type { ObservedPort } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/specimens.ts'
 import { fc } from '../../../seed.ts'
 
@@ -54,11 +54,11 @@ const isolationOf = (kind: string): Isolation => ({
     rules: kind === 'blocks' ? [{ peers: [{ kind, blocks: [] }], ports: 'all', by: '' }] : [],
     reason: '',
   },
-  egress: open(''),
+  egress: openDirection(''),
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (placement: Placement) => ({
+const resultOf = (placement: ContainerPlacement) => ({
   containers: placement.containers,
   unsettled: [...placement.unsettled],
   otherPorts: placement.otherPorts,
@@ -69,11 +69,11 @@ const resultOf = (placement: Placement) => ({
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
-      const containers = new Map<number, readonly [Attached, Isolation]>()
-      const ports = new Map<number, SeenPort>()
+      const containers = new Map<number, readonly [AttachedLeases, Isolation]>()
+      const ports = new Map<number, ObservedPort>()
       let hasSpread = false
       const create = () =>
-        new Placement(
+        new ContainerPlacement(
           {
             update: () => undefined,
             waitsUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),

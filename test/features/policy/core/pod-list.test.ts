@@ -5,20 +5,20 @@ import { test } from 'node:test'
 import { recordIn } from '../../../../src/core/records/record.ts'
 import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
 import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
-import type { Host } from '../../../core/agent/harness.ts'
+import type { TestHost } from '../../../core/agent/harness.ts'
 import { claimOf, recordOf } from '../../../core/specimens.ts'
-import { admits, c, run, startedPair, stop } from './hosts.ts'
+import { admits, c, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
-const nameOf = (host: Host): string => host.agent.view().own.name
+const nameOf = (host: TestHost): string => host.agent.view().own.name
 
 /** The Pod `db` on `near` admits Pods with the label `web`. */
 function cluster() {
-  const [table, near, far] = startedPair({ parts: [createPart] })
-  const deliver = (changeOf: (host: Host) => ObjectChange) => {
+  const [testCluster, near, far] = startHostPair({ parts: [createPart] })
+  const deliver = (changeOf: (host: TestHost) => ObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })
-    table.pass(100)
+    testCluster.pass(100)
   }
   const put = (name: string, app: string, nodeName: string, { ip = '', day = 1 } = {}) => {
     const metadata = {
@@ -34,14 +34,14 @@ function cluster() {
     }
     deliver((host) => ({ kind: 'pod', key: `shop/${name}`, after: podReader(nameOf(host))(pod) }))
   }
-  const start = (host: Host, name: string, app = name): string => {
+  const start = (host: TestHost, name: string, app = name): string => {
     put(name, app, nameOf(host))
-    const address = run([table, host], name, {
+    const address = runContainer([testCluster, host], name, {
       name: `shop/${name}`,
       naming: undefined,
       workload: { podUid: name },
     })
-    table.pass(100)
+    testCluster.pass(100)
     return address
   }
   const spec = { ...selecting('db'), ingress: [{ from: [selecting('web')] }] }
@@ -52,7 +52,7 @@ function cluster() {
   }))
   start(near, 'db')
   return {
-    table,
+    table: testCluster,
     near,
     far,
     put,
@@ -80,7 +80,7 @@ test('another node admits a Pod before the API server has its address, and the r
 test('a Pod that ends before the API server has its address is refused again', () => {
   const { table, far, start, isAdmitted } = cluster()
   const web = start(far, 'web')
-  stop(far, 'web')
+  stopContainer(far, 'web')
   table.pass(1_000)
   assert.ok(!isAdmitted(web))
 })

@@ -3,19 +3,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../seed.ts'
-import { history, probesOf } from '../drawn.ts'
-import { passes } from '../naive.ts'
+import { probesOf, sceneSequence } from '../drawn.ts'
+import { isAllowedBySpec } from '../naive.ts'
 import { CompilingNode } from '../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {
   const verdicts = { true: 0, false: 0 }
   fc.assert(
-    fc.property(history(6), (scenes) => {
+    fc.property(sceneSequence(6), (scenes) => {
       const nodes = [new CompilingNode(0), new CompilingNode(1)]
       for (const scene of scenes) {
         for (const node of nodes) node.show(scene)
         for (const probe of probesOf(scene, ['10.0.0.1', 'fd00:2::1'])) {
-          const expected = passes(scene, probe)
+          const expected = isAllowedBySpec(scene, probe)
           verdicts[`${expected}`] += 1
           if (nodes.every((node) => node.passes(probe)) !== expected)
             assert.fail(JSON.stringify(probe))

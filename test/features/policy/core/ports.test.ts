@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Grantor, Lease } from '../../../../src/core/addresses/lease.ts'
-import { newPorts } from '../../../../src/features/policy/core/ports.ts'
+import type { Lease, LeaseSource } from '../../../../src/core/addresses/lease.ts'
+import { matchNewPorts } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/specimens.ts'
 import { linksOf } from '../links.ts'
 
-const leaseOf = (last: number, grantor: Grantor, more: Partial<Lease> = {}): Lease => ({
+const leaseOf = (last: number, grantor: LeaseSource, more: Partial<Lease> = {}): Lease => ({
   attachment: { door: grantor, network: '', id: `${last}`, ifname: '' },
   address: addressOf(`10.0.0.${last}`),
   subnet: prefixOf('10.0.0.0/24'),
@@ -29,7 +29,7 @@ function found(
     ports: Object.entries(ports).map(([name, mac]) => ({ name, mac, isVeth: true, siblings: [] })),
     answers: Object.entries(answers).map(([last, mac]) => ({ address: `10.0.0.${last}`, mac })),
   })
-  return newPorts(leases, links)
+  return matchNewPorts(leases, links)
     .map(([{ attachment }, { name }]) => `${attachment.id} ${name}`)
     .join()
 }

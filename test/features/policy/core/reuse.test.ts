@@ -3,45 +3,45 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
-import { parseReserve } from '../../../../src/core/addresses/reserve.ts'
-import type { HostOptions } from '../../../core/agent/harness.ts'
+import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
+import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/specimens.ts'
 import { linksRead } from '../links.ts'
-import { run, startedPair, stop, written } from './hosts.ts'
+import { runContainer, startHostPair, stopContainer, writtenRulesOf } from './hosts.ts'
 
 /** `web.shop` has the address at first. */
-function reusing(more: HostOptions = {}) {
-  const [table, host] = startedPair(more)
+function reusing(more: TestHostOptions = {}) {
+  const [cluster, host] = startHostPair(more)
   const subnet = host.agent.view().ipam.subnets[0]?.prefix.text ?? ''
   const address = subnet.replace(/0\/\d+$/, '9')
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
-    run([table, host], name, { addresses: [addressOf(address)], ...request })
+    runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
     host.push(linksRead({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }))
   }
   start('web.shop')
-  table.pass(60_000)
+  cluster.pass(60_000)
   return {
     start,
-    sides: () => written(host, address)?.side.addresses.length,
+    sides: () => writtenRulesOf(host, address)?.otherNetworks.addresses.length,
     stop(name = 'web.shop') {
-      stop(host, name)
-      table.settle()
+      stopContainer(host, name)
+      cluster.settle()
     },
     restart(downMs = 0) {
       host.end()
-      table.pass(downMs)
+      cluster.pass(downMs)
       host.restart().push(linksRead())
-      table.connectAll()
-      table.pass(600)
+      cluster.connectAll()
+      cluster.pass(600)
     },
     isHeldAfter(ms: number) {
-      table.pass(ms)
-      return written(host, address)?.isHeld
+      cluster.pass(ms)
+      return writtenRulesOf(host, address)?.isHeld
     },
   }
 }
 
-const kinds = { usual: {}, reserved: { reserve: [parseReserve('+9') ?? assert.fail()] } }
+const kinds = { usual: {}, reserved: { reserve: [parseReservedRange('+9') ?? assert.fail()] } }
 
 for (const [kind, more] of Object.entries(kinds)) {
   test(`a ${kind} address waits for the other hosts, unless its container is the same to them`, () => {

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { NetworkPolicy, NetworkPolicyPeer } from 'kubernetes-types/networking/v1.d.ts'
-import { joined } from '../../../../src/core/kernel/tables/parts.ts'
-import { contentsOf } from '../../../../src/features/policy/core/connection-rules.ts'
+import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
+import { buildPolicyTable } from '../../../../src/features/policy/core/connection-rules.ts'
 import { CompilingNode, type ScenePod } from '../scene.ts'
 import { networks, numbers, ports } from '../sizes.ts'
 
@@ -42,7 +42,9 @@ function compiled(
 
 /** Counts rules and elements. */
 function sizeOf(podCount: number, policies: readonly NetworkPolicy[]): number {
-  const { sets, chains } = joined(contentsOf(compiled(podCount, policies).layout(() => undefined)))
+  const { sets, chains } = flattenTableParts(
+    buildPolicyTable(compiled(podCount, policies).layout(() => undefined)),
+  )
   return [...sets.map(({ elements }) => elements), ...chains.map(({ rules }) => rules)].flat()
     .length
 }

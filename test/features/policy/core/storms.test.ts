@@ -2,19 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { start } from '../../../../simulations/sim/faults.ts'
-import type { Host } from '../../../../simulations/sim/host.ts'
+import { startStoppedHosts } from '../../../../simulations/sim/faults.ts'
+import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
-import { type Story, storm } from '../../../../simulations/sim/storm.ts'
-import type { Swarm } from '../../../../simulations/sim/swarm.ts'
+import { type StormHooks, stormScenario } from '../../../../simulations/sim/storm.ts'
+import type { SimulatedCluster } from '../../../../simulations/sim/swarm.ts'
 import type { CreatePart } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
-import { rulesFor } from '../../../../src/features/policy/core/isolation.ts'
+import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
 import { seed as first } from '../../../seed.ts'
 import { linksRead } from '../links.ts'
-import { job } from './hosts.ts'
+import { describeNomadJob } from './hosts.ts'
 
 const rolloutMs = 60_000
 
@@ -26,13 +26,13 @@ const withLinks: CreatePart = (context, base) => {
 }
 
 /** Every host has a container of one project from before the storm. */
-class IsolationRollout implements Story {
-  readonly #swarm: Swarm
+class IsolationRollout implements StormHooks {
+  readonly #swarm: SimulatedCluster
   readonly #isEarly: boolean
-  readonly #enforcing = new Set<Host>()
+  readonly #enforcing = new Set<SimulatedHost>()
   #isChecking = true
 
-  constructor(swarm: Swarm, isEarly: boolean) {
+  constructor(swarm: SimulatedCluster, isEarly: boolean) {
     this.#swarm = swarm
     this.#isEarly = isEarly
   }
@@ -42,7 +42,7 @@ class IsolationRollout implements Story {
     for (const host of swarm.hosts) {
       swarm.allocate(host, 1)
       for (const { attachment, address } of host.agent?.view().ipam.leases() ?? [])
-        host.command({ type: 'describe', attachment, address, details: job('shop') })
+        host.command({ type: 'describe', attachment, address, details: describeNomadJob('shop') })
     }
     swarm.world.runFor(100)
     if (this.#isEarly) this.#rollOut({ keepsProject: true })
@@ -77,7 +77,7 @@ class IsolationRollout implements Story {
         host.nextStart = { parts: [...(host.config.parts ?? []), withLinks], staged: ['isolate'] }
         if (!host.isRunning) return
         swarm.crash(host)
-        start(swarm, [host])
+        startStoppedHosts(swarm, [host])
       })
     const members = keepsProject ? swarm.hosts.map((host) => this.#memberOn(host)) : []
     const endsAt = world.now + rolloutMs + 10_000
@@ -88,11 +88,11 @@ class IsolationRollout implements Story {
     check()
   }
 
-  #memberOn({ agent, name }: Host): Address {
+  #memberOn({ agent, name }: SimulatedHost): Address {
     return agent?.view().ipam.leases().at(-1)?.address ?? assert.fail(name)
   }
 
-  #check(host: Host, members: readonly Address[]): void {
+  #check(host: SimulatedHost, members: readonly Address[]): void {
     const swarm = this.#swarm
     const { policy } = host.agent?.view() ?? {}
     const isEnforcing = policy !== undefined && !policy.isStaged
@@ -105,7 +105,7 @@ class IsolationRollout implements Story {
       if (!ingress.rules || !server || !identity) continue
       const { rules } = ingress
       const refused = members.filter(
-        (peer) => isLeased(swarm, peer) && rulesFor(rules, { peer, server }).length === 0,
+        (peer) => isLeased(swarm, peer) && rulesAllowing(rules, { peer, server }).length === 0,
       )
       swarm.expect(refused.length === 0, `it refuses ${refused[0]?.text}`, host.name)
     }
@@ -118,14 +118,18 @@ class IsolationRollout implements Story {
 }
 
 /** A restored state may have lost the description, and the storm ends containers too. */
-const isLeased = ({ hosts }: Swarm, address: Address): boolean =>
+const isLeased = ({ hosts }: SimulatedCluster, address: Address): boolean =>
   hosts.some((host) =>
     leasesOf(host).some((each) => each.address.text === address.text && each.workload),
   )
 
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1) {
   test(`storm ${seed}: isolation cuts no project apart, and never falls back`, () => {
-    const scenario = storm(seed, undefined, (swarm) => new IsolationRollout(swarm, seed % 2 === 1))
+    const scenario = stormScenario(
+      seed,
+      undefined,
+      (swarm) => new IsolationRollout(swarm, seed % 2 === 1),
+    )
     const { violations } = simulate({ scenario, nodes: 3 + (seed % 4), seed })
     assert.deepEqual(violations, [])
   })

@@ -10,9 +10,9 @@ const source = (path: string): string => new URL(`../../../../src/${path}`, impo
 const prelude = `
   import { setImmediate } from 'node:timers/promises'
   import { parseAddress } from '${source('core/ip/address.ts')}'
-  import { Conntrack } from '${source('features/policy/conntrack.ts')}'
+  import { ConntrackCleaner } from '${source('features/policy/conntrack.ts')}'
   const [four, six] = ['10.0.0.2', 'fd00::2'].map(parseAddress)
-  const conntrack = new Conntrack([], { warn: console.error, idle() {} })`
+  const conntrack = new ConntrackCleaner([], { warn: console.error, idle() {} })`
 
 const script = `${prelude}
   for (const [user, address] of [[65534, four], [0, six], [0, four]]) {

@@ -1,14 +1,14 @@
 /** Starts containers through CNI on lab hosts, and tests connections between them. */
 
 import assert from 'node:assert/strict'
-import { type Call, Caller } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester, type TestConnection } from '../../../../simulations/lab/caller.ts'
 import { type CniAttachment, CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../../../../simulations/lab/iproute.ts'
 import { until } from '../../../e2e/lab.ts'
 
-export interface Started {
-  readonly caller: Caller
+export interface PolicyTestContainer {
+  readonly caller: ConnectivityTester
   readonly namespace: string
   /** The container's addresses, IPv4 first. */
   readonly addresses: readonly string[]
@@ -19,7 +19,7 @@ export const ports = [80, 5432]
 
 let count = 0
 
-export class Runtime {
+export class PolicyTestRuntime {
   readonly #cni: CniRuntime
 
   private constructor(host: LabHost) {
@@ -30,14 +30,14 @@ export class Runtime {
    * Installs CNI on the host. Turns the global bridge-netfilter sysctls off, so that filtering depends on the bridge's
    * own flags.
    */
-  static async on(host: LabHost): Promise<Runtime> {
+  static async on(host: LabHost): Promise<PolicyTestRuntime> {
     await runIn(
       host.namespace,
       'sysctl',
       '-w',
       ...['ip', 'ip6'].map((each) => `net.bridge.bridge-nf-call-${each}tables=0`),
     )
-    const runtime = new Runtime(host)
+    const runtime = new PolicyTestRuntime(host)
     await runtime.#cni.install()
     return runtime
   }
@@ -45,7 +45,7 @@ export class Runtime {
   /**
    * Starts a container. `name` is GROUP.JOB for a Nomad container, or a plain name for a container without a project.
    */
-  run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<Started> {
+  run(name: string, args = '', more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
     const [group, job] = name.split('.')
     const naming = job
       ? `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
@@ -54,7 +54,7 @@ export class Runtime {
   }
 
   /** Starts a container with these CNI arguments. Rejects if the ADD fails, without retrying. */
-  async attach(args: string, more: Partial<CniAttachment> = {}): Promise<Started> {
+  async attach(args: string, more: Partial<CniAttachment> = {}): Promise<PolicyTestContainer> {
     count += 1
     const id = `c${count}`
     const namespace = `${this.#cni.host.namespace}-cni${count}`
@@ -67,7 +67,7 @@ export class Runtime {
       args: `IgnoreUnknown=1;${args}`,
       ...more,
     }
-    const caller = await Caller.start(namespace, ports)
+    const caller = await ConnectivityTester.start(namespace, ports)
     const result = await this.#cni.add(attachment, 0)
     const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
     return {
@@ -84,8 +84,8 @@ export class Runtime {
  * `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
 export async function assertPasses(
-  from: Pick<Started, 'caller'>,
-  to: Pick<Started, 'addresses'>,
+  from: Pick<PolicyTestContainer, 'caller'>,
+  to: Pick<PolicyTestContainer, 'addresses'>,
   passing: string,
 ): Promise<void> {
   const calls = to.addresses.flatMap((address) =>
@@ -107,8 +107,8 @@ export async function assertPasses(
 }
 
 export async function isAnswered(
-  { caller }: Pick<Started, 'caller'>,
-  call: Call,
+  { caller }: Pick<PolicyTestContainer, 'caller'>,
+  call: TestConnection,
   isExpected: boolean,
 ): Promise<boolean> {
   const [answer] = await caller.call([{ ...call, isExpected }])

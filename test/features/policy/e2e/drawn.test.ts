@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { fc } from '../../../seed.ts'
-import { addressesAt, history, podsMax, probesOf } from '../drawn.ts'
-import { passes } from '../naive.ts'
-import { Stage } from '../stage.ts'
+import { addressesAt, podsMax, probesOf, sceneSequence } from '../drawn.ts'
+import { isAllowedBySpec } from '../naive.ts'
+import { PolicyTestbed } from '../stage.ts'
 
 test('packets pass exactly where the policies allow', () =>
   withLab('drawn', async (lab) => {
@@ -14,13 +14,13 @@ test('packets pass exactly where the policies allow', () =>
       addresses: addressesAt(slot),
       node: slot % 2 ? (1 as const) : (0 as const),
     }))
-    const stage = await Stage.build(lab, places)
+    const stage = await PolicyTestbed.build(lab, places)
     const verdicts = { true: 0, false: 0 }
-    for (const scene of fc.sample(history(40), { numRuns: 1 }).flat()) {
+    for (const scene of fc.sample(sceneSequence(40), { numRuns: 1 }).flat()) {
       await stage.show(scene)
       const probes = probesOf(scene).map((probe) => ({
         ...probe,
-        isExpected: passes(scene, probe),
+        isExpected: isAllowedBySpec(scene, probe),
       }))
       for (const { isExpected } of probes) verdicts[`${isExpected}`] += 1
       assert.deepEqual(await stage.wrong(probes), [], JSON.stringify(scene))

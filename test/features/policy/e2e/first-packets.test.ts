@@ -5,11 +5,11 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { Caller } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../../simulations/lab/caller.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
-import { ownSubnets, ready, shell, withLab } from '../../../e2e/lab.ts'
+import { ownSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { pools } from '../../../e2e/pair.ts'
-import { assertPasses, ports, Runtime } from './containers.ts'
+import { assertPasses, PolicyTestRuntime, ports } from './containers.ts'
 
 const mac = '02:42:00:00:00:07'
 
@@ -33,13 +33,13 @@ test("Docker's container calls out before the agent has found its port, and nobo
     const options = ['--seed', h1.address, ...pools, '--isolate', 'projects']
     await h1.startAgent([...options, '--docker-plugin', plugin, '--docker-socket', 'none'])
     await h2.startAgent(options)
-    await ready([h1, h2])
-    const near = await Runtime.on(h1)
-    const far = await Runtime.on(h2)
+    await waitUntilReady([h1, h2])
+    const near = await PolicyTestRuntime.on(h1)
+    const far = await PolicyTestRuntime.on(h2)
     const free = await near.run('free')
     const db = await near.run('db.shop')
     const remote = await far.run('remote')
-    await Caller.start(h1.namespace, ports)
+    await ConnectivityTester.start(h1.namespace, ports)
     const subnets = await ownSubnets(h1)
     const gateways = subnets.map((subnet) => subnet.replace(/0?\/\d+$/, '1'))
     const granted: string[] = []
@@ -57,7 +57,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
       ]
       await shell({ namespace }, lines.join('\n'))
       return {
-        caller: await Caller.start(namespace, ports),
+        caller: await ConnectivityTester.start(namespace, ports),
         addresses: granted.map((each) => each.replace(/\/.*/, '')),
       }
     }

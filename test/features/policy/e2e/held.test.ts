@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import type { ScenePod } from '../scene.ts'
-import { Stage } from '../stage.ts'
+import { PolicyTestbed } from '../stage.ts'
 
 const places = {
   held: { addresses: ['192.168.1.1', 'fd00:1::1'], node: 0 },
@@ -15,7 +15,7 @@ const places = {
 
 test("a held container reaches its own host's containers, and with projects what is outside the pool", () =>
   withLab('held', async (lab) => {
-    const stage = await Stage.build(lab, Object.values(places))
+    const stage = await PolicyTestbed.build(lab, Object.values(places))
     const pods = Object.entries(places).map(
       ([name, place]): ScenePod => ({ name: `x/${name}`, labels: {}, ports: [], ...place }),
     )

@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Caller } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../../simulations/lab/caller.ts'
 import {
   type ApiObject,
-  PlayedKubernetes,
-  type Plural,
+  FakeKubernetes,
+  type ResourcePlural,
 } from '../../../../simulations/lab/played-kubernetes.ts'
-import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
+import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { networks, ports } from '../sizes.ts'
-import { assertPasses, eventually, Runtime } from './containers.ts'
+import { assertPasses, eventually, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
@@ -26,9 +26,9 @@ test('Pods of two nodes', (t) =>
     const h2 = await lab.addHost()
     const addresses = [await lab.move(h1, 1), await lab.move(h2, 2)]
     const settings = { pool: '172.16.0.0/12', prefixLength: '22', isolate: 'policies' }
-    await using first = await PlayedKubernetes.start(h1, settings)
-    await using second = await PlayedKubernetes.start(h2, settings)
-    const put = <T extends ApiObject>(plural: Plural, objects: readonly T[]) =>
+    await using first = await FakeKubernetes.start(h1, settings)
+    await using second = await FakeKubernetes.start(h2, settings)
+    const put = <T extends ApiObject>(plural: ResourcePlural, objects: readonly T[]) =>
       Promise.all([first, second].map((api) => api.put(plural, objects)))
     await put(
       'nodes',
@@ -47,17 +47,17 @@ test('Pods of two nodes', (t) =>
     )
     await put('networkpolicies', [policyOf('db', { from: [selecting('web')] })])
     for (const api of [first, second]) await api.startAgent(['--seed', addresses[0] ?? ''])
-    await ready([h1, h2])
-    const near = await Runtime.on(h1)
-    const far = await Runtime.on(h2)
-    const run = (runtime: Runtime, name: string) =>
+    await waitUntilReady([h1, h2])
+    const near = await PolicyTestRuntime.on(h1)
+    const far = await PolicyTestRuntime.on(h2)
+    const run = (runtime: PolicyTestRuntime, name: string) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${name}`)
     const db = await run(near, 'db')
     const api = await run(near, 'api')
     const web = await run(far, 'web')
     const other = await run(far, 'other')
     const rules = () => shell(h1, 'nft -s list table inet starling-policy | grep saddr')
-    const node = { caller: await Caller.start(h2.namespace, []) }
+    const node = { caller: await ConnectivityTester.start(h2.namespace, []) }
 
     await t.test('admit each other before kubelet has reported them', async () => {
       await Promise.all([assertPasses(web, db, 'all'), assertPasses(other, db, 'none')])

@@ -5,8 +5,8 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable } from '../../../../simulations/lab/host.ts'
-import { leases, problems, ready, until, withLab } from '../../../e2e/lab.ts'
-import { Runtime } from './containers.ts'
+import { leases, problems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { PolicyTestRuntime } from './containers.ts'
 
 const hidden = {
   'the module br_netfilter is not loaded': 'mount -t tmpfs none /proc/sys/net/bridge',
@@ -27,9 +27,9 @@ test('obstacles', (t) =>
           mode: 0o755,
         })
         await host.startAgent(options, wrapper)
-        await ready([host])
+        await waitUntilReady([host])
         assert.match(await problem('policy-unenforced'), new RegExp(cause))
-        const runtime = await Runtime.on(host)
+        const runtime = await PolicyTestRuntime.on(host)
         await assert.rejects(
           runtime.run('db.shop'),
           new RegExp(`cannot isolate the container, because ${cause}`),

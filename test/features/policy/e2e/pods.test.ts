@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { PlayedKubernetes } from '../../../../simulations/lab/played-kubernetes.ts'
-import { problems, ready, shell, statusOf, until, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, eventually, isAnswered, Runtime } from './containers.ts'
+import { FakeKubernetes } from '../../../../simulations/lab/played-kubernetes.ts'
+import { problems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { assertPasses, eventually, isAnswered, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const podOf = (name: string) => ({ metadata: metadata(name), spec: { nodeName: 'h1' } })
@@ -18,12 +18,12 @@ test('Pods', (t) =>
   withLab('pods', async (lab) => {
     const host = await lab.addHost()
     const settings = { pool: '172.16.0.0/12', prefixLength: '22' }
-    await using api = await PlayedKubernetes.start(host, settings)
+    await using api = await FakeKubernetes.start(host, settings)
     await api.put('pods', ['web', 'db', 'other'].map(podOf))
     await api.put('networkpolicies', [admitting('web')])
     await api.startAgent()
-    await ready([host])
-    const runtime = await Runtime.on(host)
+    await waitUntilReady([host])
+    const runtime = await PolicyTestRuntime.on(host)
     const run = (name: string, uid = name) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const web = await run('web')
@@ -58,7 +58,7 @@ test('Pods', (t) =>
         assert.match(await readiness(), /503/)
         await api.put('pods', [podOf('late')])
         await api.answer('namespaces')
-        await ready([host])
+        await waitUntilReady([host])
         assert.equal(await readiness(), 'ok\n')
         assert.ok(!(await problems(host)).has('policy-unlisted'))
         await run('late')

@@ -2,27 +2,27 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Caller } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../../simulations/lab/caller.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import {
   ownSubnets,
   problems,
-  ready,
   shell,
   subnetOf,
   until,
   unusedBlock,
+  waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertPasses,
   eventually,
   isAnswered,
+  type PolicyTestContainer,
+  PolicyTestRuntime,
   policyOf,
   ports,
-  Runtime,
-  type Started,
 } from './containers.ts'
 
 const flat = (text: string): string => text.replace(/\s+/g, ' ')
@@ -46,9 +46,9 @@ test('projects', (t) =>
     const options = [...plain, '--isolate', 'projects']
     await h1.startAgent(plain)
     await h2.startAgent(options)
-    await ready([h1, h2])
-    const near = await Runtime.on(h1)
-    const far = await Runtime.on(h2)
+    await waitUntilReady([h1, h2])
+    const near = await PolicyTestRuntime.on(h1)
+    const far = await PolicyTestRuntime.on(h2)
     const db = await near.run('db.shop', 'starling.allow= Backup.OPS : 5432/TCP, ')
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
@@ -64,7 +64,7 @@ test('projects', (t) =>
     const restart = async (words: readonly string[]) => {
       await h1.stopAgent()
       await h1.startAgent(words)
-      await ready([h1])
+      await waitUntilReady([h1])
     }
 
     await t.test('are open on a host that does not isolate, which both hosts report', async () => {
@@ -88,7 +88,7 @@ test('projects', (t) =>
     await t.test('admit only themselves, their host and whom a label names', async () => {
       await restart(options)
       await h1.note('policy-written')
-      await allWell(lab)
+      await waitUntilAllHealthy(lab)
       await Promise.all([
         assertPasses(web, db, 'all'),
         assertPasses(app, db, 'all'),
@@ -101,8 +101,8 @@ test('projects', (t) =>
       ])
       await Promise.all([assertPasses(backup, db, '5432/tcp'), assertPasses(backup, web, 'none')])
       await Promise.all([assertPasses(backup, free, 'all'), assertPasses(db, free, 'all')])
-      await assertPasses({ caller: await Caller.start(h1.namespace, []) }, db, 'all')
-      await assertPasses({ caller: await Caller.start(h2.namespace, []) }, db, 'none')
+      await assertPasses({ caller: await ConnectivityTester.start(h1.namespace, []) }, db, 'all')
+      await assertPasses({ caller: await ConnectivityTester.start(h2.namespace, []) }, db, 'none')
     })
 
     await t.test(
@@ -146,7 +146,7 @@ test('projects', (t) =>
     })
 
     await t.test('admit another host by its own address, also through the tunnel', async () => {
-      const host = { caller: await Caller.start(h2.namespace, []) }
+      const host = { caller: await ConnectivityTester.start(h2.namespace, []) }
       const { nextHops } = await h2.ask('Status')
       const named = await near.run('named', `starling.allow=${nextHops.join()}`)
       const pooled = await near.run('pooled', 'starling.allow=172.16.0.0/12, fd00:10::/48')
@@ -166,7 +166,7 @@ test('projects', (t) =>
     })
 
     await t.test('give nothing to a container that takes the address of another', async () => {
-      const macOf = async (each: Started) =>
+      const macOf = async (each: PolicyTestContainer) =>
         (await shell(each, 'cat /sys/class/net/eth0/address')).trim()
       const linkLocal = /fe80::\S+(?=\/)/.exec(await shell(db, 'ip addr show eth0'))?.[0]
       const own = await macOf(blog)
@@ -225,9 +225,9 @@ test('projects', (t) =>
         machine,
         `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
       )
-      const guest = { caller: await Caller.start(machine.namespace, ports) }
+      const guest = { caller: await ConnectivityTester.start(machine.namespace, ports) }
       await assertPasses(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
-      const manual = { caller: await Caller.start(namespace, ports) }
+      const manual = { caller: await ConnectivityTester.start(namespace, ports) }
       const target = { addresses: free.addresses.slice(0, 1) }
       await Promise.all([
         assertPasses(manual, target, 'none'),
@@ -310,13 +310,16 @@ test('projects', (t) =>
 
     await t.test('leave other bridges alone', async () => {
       await h1.ip('link add other up type bridge')
-      const others: Pick<Started, 'caller' | 'addresses'>[] = []
+      const others: Pick<PolicyTestContainer, 'caller' | 'addresses'>[] = []
       for (const last of [1, 2]) {
         const namespace = `${h1.namespace}-other${last}`
         await addNamespace(namespace)
         await h1.ip(`link add other${last} up master other type veth peer eth0 netns ${namespace}`)
         await shell({ namespace }, `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`)
-        others.push({ caller: await Caller.start(namespace, ports), addresses: [`10.7.0.${last}`] })
+        others.push({
+          caller: await ConnectivityTester.start(namespace, ports),
+          addresses: [`10.7.0.${last}`],
+        })
       }
       for (const from of others) for (const to of others) await assertPasses(from, to, 'all')
       assert.match(

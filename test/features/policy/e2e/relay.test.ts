@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addServer, addSite } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { assertPasses, Runtime } from './containers.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { assertPasses, PolicyTestRuntime } from './containers.ts'
 
 test('a project admits only itself through WireGuard and a relay', () =>
   withLab('policy-relay', async (lab) => {
@@ -23,11 +23,11 @@ test('a project admits only itself through WireGuard and a relay', () =>
         '--isolate',
         'projects',
       ])
-    await allWell(lab)
+    await waitUntilAllHealthy(lab)
     assert.match((await home.cli('status')).stdout, /a relay sees plaintext/)
-    const db = await (await Runtime.on(home)).run('db.shop')
+    const db = await (await PolicyTestRuntime.on(home)).run('db.shop')
     for (const host of [relay, office]) {
-      const runtime = await Runtime.on(host)
+      const runtime = await PolicyTestRuntime.on(host)
       const web = await runtime.run('web.shop')
       const blog = await runtime.run('web.blog')
       await Promise.all([assertPasses(web, db, 'all'), assertPasses(db, web, 'all')])

@@ -3,13 +3,23 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { beforePolicy, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
-import { destinations, problems, ready, subnetOf, until, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, Runtime } from './containers.ts'
+import {
+  buildEarlierVersion,
+  commitBeforePolicy,
+} from '../../../../simulations/chaos/earlier-version.ts'
+import {
+  problems,
+  routeDestinations,
+  subnetOf,
+  until,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
+import { assertPasses, PolicyTestRuntime } from './containers.ts'
 
 test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), beforePolicy)
+    const released = await buildEarlierVersion(join(lab.directory, 'released'), commitBeforePolicy)
     if (!released) return t.skip('the released version is not in the history of this clone')
     const seed = await lab.addHost()
     const first = await lab.addHost()
@@ -17,18 +27,20 @@ test('a release without isolation passes members on', (t) =>
     const options = ['--seed', seed.address, '--isolate', 'projects']
     await seed.startAgent(['--seed', seed.address], released)
     await first.startAgent(options)
-    await ready([seed, first])
-    const near = await Runtime.on(first)
+    await waitUntilReady([seed, first])
+    const near = await PolicyTestRuntime.on(first)
     const web = await near.run('web.shop')
     const blog = await near.run('web.blog')
     // The members are published before this prefix, or with it.
     await first.ask('Announce', { prefix: '10.1.0.0/16' })
-    await until('the seed knows it', async () => (await destinations(seed)).includes('10.1.0.0/16'))
+    await until('the seed knows it', async () =>
+      (await routeDestinations(seed)).includes('10.1.0.0/16'),
+    )
     await first.stopAgent()
     await second.startAgent(options)
     await second.note('claim-confirmed')
     await first.ip(`route add ${await subnetOf(second)} via ${second.address}`)
-    const db = await (await Runtime.on(second)).run('db.shop')
+    const db = await (await PolicyTestRuntime.on(second)).run('db.shop')
     await Promise.all([assertPasses(web, db, 'all'), assertPasses(blog, db, 'none')])
     assert.match((await problems(second)).get('isolation-differs') ?? '', /off on h1/)
   }))

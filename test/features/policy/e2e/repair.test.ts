@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ready, shell, until, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, policyOf, Runtime } from './containers.ts'
+import { shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { assertPasses, PolicyTestRuntime, policyOf } from './containers.ts'
 
 test('the rules of network policy', (t) =>
   withLab('policy-repair', async (lab) => {
     const host = await lab.addHost()
     await host.startAgent(['--isolate', 'projects'])
-    await ready([host])
-    const runtime = await Runtime.on(host)
+    await waitUntilReady([host])
+    const runtime = await PolicyTestRuntime.on(host)
     const db = await runtime.run('db.shop')
     const web = await runtime.run('web.shop')
     const blog = await runtime.run('web.blog')

@@ -3,12 +3,23 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { beforeExactProjects, buildEarlier } from '../../../../simulations/chaos/earlier-version.ts'
+import {
+  buildEarlierVersion,
+  commitBeforeExactProjects,
+} from '../../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, eventually, isAnswered, Runtime, type Started } from './containers.ts'
+import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import {
+  assertPasses,
+  eventually,
+  isAnswered,
+  type PolicyTestContainer,
+  PolicyTestRuntime,
+} from './containers.ts'
 
-async function segmentsOf(container: Started): Promise<Record<'sent' | 'received', number>> {
+async function segmentsOf(
+  container: PolicyTestContainer,
+): Promise<Record<'sent' | 'received', number>> {
   const values = (await shell(container, 'grep ^Tcp: /proc/net/snmp | tail -1'))
     .split(' ')
     .map(Number)
@@ -18,7 +29,10 @@ async function segmentsOf(container: Started): Promise<Record<'sent' | 'received
 
 test('a rolling upgrade drops no admitted packet, and then tells projects apart', (t) =>
   withLab('policy-upgrade', async (lab) => {
-    const released = await buildEarlier(join(lab.directory, 'released'), beforeExactProjects)
+    const released = await buildEarlierVersion(
+      join(lab.directory, 'released'),
+      commitBeforeExactProjects,
+    )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost()] as const
     const options = [
@@ -33,11 +47,11 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
       'debug',
     ]
     for (const host of hosts) await host.startAgent(options, released)
-    await ready(hosts)
-    const runtimes = [await Runtime.on(hosts[0]), await Runtime.on(hosts[1])]
+    await waitUntilReady(hosts)
+    const runtimes = [await PolicyTestRuntime.on(hosts[0]), await PolicyTestRuntime.on(hosts[1])]
     const onBoth = async (args: string) => {
       const all = runtimes.map((each) => each.attach(`NOMAD_GROUP_NAME=web;${args}`))
-      return (await Promise.all(all)) as [Started, Started]
+      return (await Promise.all(all)) as [PolicyTestContainer, PolicyTestContainer]
     }
     const billing = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=Billing')
     const launch = await onBoth('NOMAD_NAMESPACE=default;NOMAD_JOB_ID=backup/periodic-1798500000')
@@ -76,7 +90,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
       const after = host.lines.length
       await host.startAgent(options)
       await host.note('policy-written', { after })
-      await ready(hosts)
+      await waitUntilReady(hosts)
     }
     for (const host of hosts) {
       let isOver = false
@@ -90,7 +104,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     assert.ok((await callAll()).every(Boolean))
     await eventually(async () => assert.equal(await lost(), lostBefore.count))
 
-    const [near, far] = runtimes as [Runtime, Runtime]
+    const [near, far] = runtimes as [PolicyTestRuntime, PolicyTestRuntime]
     const namesake = await far.run('web.billing')
     const colleague = await near.run('db.Billing')
     await eventually(() =>

@@ -7,12 +7,16 @@ import {
   changedLines,
   emptyList,
   type PagedList,
-  withLines,
+  replaceLines,
 } from '../../../../src/core/lists/pages.ts'
 import type { NodeId } from '../../../../src/core/records/record.ts'
-import { Directory } from '../../../../src/features/services/core/directory.ts'
-import { servicesKind } from '../../../../src/features/services/core/list.ts'
-import { containerOn, linesOf, listingOn } from '../../../../src/features/services/core/listing.ts'
+import { ServiceDirectory } from '../../../../src/features/services/core/directory.ts'
+import { servicesListKind } from '../../../../src/features/services/core/list.ts'
+import {
+  formatListingLines,
+  parseContainerLine,
+  parseServiceLine,
+} from '../../../../src/features/services/core/listing.ts'
 import { hashText } from '../../../../src/wire/lists.ts'
 import { fc } from '../../../seed.ts'
 
@@ -40,10 +44,10 @@ const line = fc
   )
 const update = fc.tuple(small, fc.array(line, { maxLength: 3 }), fc.boolean())
 
-const resultOf = (directory: Directory): string[] =>
+const resultOf = (directory: ServiceDirectory): string[] =>
   [...directory.all()]
     .map(({ name, claims, listings }) => {
-      const lines = listings.flatMap(([node, listing]) => [node, ...linesOf(listing)])
+      const lines = listings.flatMap(([node, listing]) => [node, ...formatListingLines(listing)])
       return `${name} ${claims.map(({ address }) => address.text)} ${lines}`
     })
     .sort()
@@ -51,13 +55,13 @@ const resultOf = (directory: Directory): string[] =>
 test('the directory equals one that is built afresh, and gives each address once', () => {
   fc.assert(
     fc.property(fc.array(update, { maxLength: 12 }), (updates) => {
-      const directory = new Directory(() => true)
-      const fresh = new Directory(() => true)
+      const directory = new ServiceDirectory(() => true)
+      const fresh = new ServiceDirectory(() => true)
       const latest = new Map<NodeId, PagedList>()
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId
         const before = latest.get(node) ?? emptyList
-        const after = withLines(before, servicesKind.fromText(lines.join('\n')), hashText)
+        const after = replaceLines(before, servicesListKind.fromText(lines.join('\n')), hashText)
         latest.set(node, after)
         directory.update(node, changedLines(before, after))
         if (settles) directory.settle()
@@ -78,28 +82,28 @@ test('the directory equals one that is built afresh, and gives each address once
 test('a line is read as it was written, and no text makes its reader throw', () => {
   fc.assert(
     fc.property(line, (text) => {
-      const lines = servicesKind.fromText(text)
+      const lines = servicesListKind.fromText(text)
       const [first = '', ...others] = lines
       const listing = {
-        ...(listingOn(first) ?? assert.fail()),
-        containers: others.map(containerOn),
+        ...(parseServiceLine(first) ?? assert.fail()),
+        containers: others.map(parseContainerLine),
       }
-      assert.deepEqual(linesOf(listing), lines)
-      assert.equal(servicesKind.toText(lines).text, text)
+      assert.deepEqual(formatListingLines(listing), lines)
+      assert.equal(servicesListKind.toText(lines).text, text)
     }),
   )
   const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))
   fc.assert(
     fc.property(fc.array(word), (words) => {
-      assert.equal(listingOn(['s', ...words].join(' '))?.service, 's')
-      assert.ok(containerOn(['s,1', ...words].join(' ')).backends.length <= words.length)
+      assert.equal(parseServiceLine(['s', ...words].join(' '))?.service, 's')
+      assert.ok(parseContainerLine(['s,1', ...words].join(' ')).backends.length <= words.length)
     }),
   )
 })
 
 test('thousands of services that claim one address cost work in proportion to their number', (t) => {
-  const lookups = t.mock.method(Directory.prototype, 'forgetsOf')
-  const directory = new Directory(() => true)
+  const lookups = t.mock.method(ServiceDirectory.prototype, 'forgetsOf')
+  const directory = new ServiceDirectory(() => true)
   const added = Array.from({ length: 1_000 }, (_, at) => `s${at} @10.9.0.1,${2_000 - at} ~9`)
   directory.update('n' as NodeId, { added, removed: [] })
   directory.settle()

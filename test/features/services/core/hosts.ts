@@ -2,27 +2,34 @@
 
 import { containerNaming } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
-import { joined } from '../../../../src/core/kernel/tables/parts.ts'
+import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
 import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
-import { partWith } from '../../../../src/features/services/core/services.ts'
+import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
 import { lanTable, servicesTable } from '../../../../src/features/services/core/table.ts'
-import { attachmentOf, requestOf, textOf } from '../../../core/addresses/desk.ts'
-import { type Host, type HostOptions, Table } from '../../../core/agent/harness.ts'
+import { attachmentOf, formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf, nodesInOrder } from '../../../core/specimens.ts'
 
-export const createPart = partWith({ mac: '02:00:00:00:00:01', absent: [], isolates: false })
-export const options = { parts: [createPart], tables: [servicesTable, lanTable] }
+export const createPart = servicesPartFactory({
+  mac: '02:00:00:00:00:01',
+  absent: [],
+  isolates: false,
+})
+export const serviceHostOptions = { parts: [createPart], tables: [servicesTable, lanTable] }
 
-export function cluster(count: number, more: HostOptions = {}): [Table, Host, Host, Host] {
-  const table = new Table()
+export function startCluster(
+  count: number,
+  more: TestHostOptions = {},
+): [TestCluster, TestHost, TestHost, TestHost] {
+  const cluster = new TestCluster()
   const hosts = nodesInOrder(count).map((node, at) => {
-    const host = table.running(node, { ...options, ...more, seeded: at > 0 })
-    table.connectAll()
-    table.pass(3_000)
+    const host = cluster.running(node, { ...serviceHostOptions, ...more, seeded: at > 0 })
+    cluster.connectAll()
+    cluster.pass(3_000)
     return host
   })
-  return [table, ...hosts] as [Table, Host, Host, Host]
+  return [cluster, ...hosts] as [TestCluster, TestHost, TestHost, TestHost]
 }
 
 /** Describes a container with a service address. `name` has the form SERVICE.PROJECT. */
@@ -38,7 +45,7 @@ export function workloadFor(name: string, labels: Record<string, string> = {}): 
   }
 }
 
-export interface Started {
+export interface FakeServiceContainer {
   readonly address: string
   change(more: Workload): void
   stop(): void
@@ -46,22 +53,26 @@ export interface Started {
 
 let count = 0
 
-export function run(
-  table: Table,
-  host: Host,
+export function runContainer(
+  cluster: TestCluster,
+  host: TestHost,
   name: string,
   labels: Record<string, string> = {},
-): Started {
-  return runWorkload(table, host, workloadFor(name, labels))
+): FakeServiceContainer {
+  return runWorkload(cluster, host, workloadFor(name, labels))
 }
 
-export function runWorkload(table: Table, host: Host, workload: Workload): Started {
+export function runWorkload(
+  cluster: TestCluster,
+  host: TestHost,
+  workload: Workload,
+): FakeServiceContainer {
   count += 1
   const attachment = attachmentOf(`c${count}`)
   const request = { ...requestOf(attachment.id, {}), workload, naming: containerNaming(workload) }
-  const asked = host.command({ type: 'allocate', request })
-  table.pass(100)
-  const address = textOf(host.replies.get(asked))
+  const commandId = host.command({ type: 'allocate', request })
+  cluster.pass(100)
+  const address = formatAllocationResult(host.replies.get(commandId))
   return {
     address,
     change(more) {
@@ -71,22 +82,22 @@ export function runWorkload(table: Table, host: Host, workload: Workload): Start
         address: addressOf(address),
         details: { workload: { ...workload, ...more } },
       })
-      table.pass(100)
+      cluster.pass(100)
     },
     stop() {
       host.command({ type: 'release', attachment, address: undefined })
-      table.pass(100)
+      cluster.pass(100)
     },
   }
 }
 
-export const addressIn = (host: Host, name: string): string | undefined =>
+export const addressIn = (host: TestHost, name: string): string | undefined =>
   host.agent.view().services?.addressesOf(name)[0]?.text
 
 /** Returns the DNAT targets for the address in the host's latest rules, or undefined if the rules do not contain it. */
-export function targetsIn(host: Host, address: string | undefined): string[] | undefined {
+export function targetsIn(host: TestHost, address: string | undefined): string[] | undefined {
   const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
-  const { sets, chains } = joined(contents)
+  const { sets, chains } = flattenTableParts(contents)
   const valueIn = (map: string) =>
     sets
       .find(({ name }) => name === map)
@@ -101,11 +112,11 @@ export function targetsIn(host: Host, address: string | undefined): string[] | u
     .sort()
 }
 
-export const problemsOf = (host: Host): Problem[] =>
+export const problemsOf = (host: TestHost): Problem[] =>
   host.agent.view().problems.filter(({ code }) => /^(service|lan)/.test(code))
 
 /** Returns service names that all hash to the same preferred address, in any block of up to 65,536 addresses. */
-export function colliding(count: number, project = 'shop'): string[] {
+export function collidingServiceNames(count: number, project = 'shop'): string[] {
   const hashOf = (at: number) => mixedHash(`0 s${at}/${project}`) % 65_536
   const found = [0]
   for (let at = 1; found.length < count; at += 1) if (hashOf(at) === hashOf(0)) found.push(at)

@@ -4,24 +4,24 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import {
-  addedHostname,
-  chosenAliases,
+  explicitAliases,
+  runtimeAddedHostname,
   workloadOf,
 } from '../../../../src/core/addresses/workload.ts'
 import {
+  describeUnknownLabel,
   dnsNameOf,
-  parseLabels,
-  serviceOf,
-  titleOf,
-  unknownLabelOf,
+  parseServiceLabels,
+  serviceDisplayName,
+  serviceIdOf,
 } from '../../../../src/features/services/core/labels.ts'
-import { listingOn } from '../../../../src/features/services/core/listing.ts'
+import { parseServiceLine } from '../../../../src/features/services/core/listing.ts'
 import { prefixOf } from '../../../core/specimens.ts'
 
 const pools = ['10.48.0.0/12', 'fd00:10::/48'].map(prefixOf)
 
 function read(given: Record<string, string>): string | undefined {
-  const labels = parseLabels(
+  const labels = parseServiceLabels(
     { labels: Object.entries(given).map(([key, value]) => [`starling.${key}`, value]) },
     pools,
   )
@@ -69,11 +69,14 @@ test('a wrong label gets its cause and its fix', () => {
   ] as const)
     assert.match(read(labels) ?? '', expected)
   assert.match(
-    `${parseLabels({ imageLabels: [['starling.lan', '10.0.0.1:80']] }, pools)}`,
+    `${parseServiceLabels({ imageLabels: [['starling.lan', '10.0.0.1:80']] }, pools)}`,
     /same as in its image/,
   )
-  assert.match(unknownLabelOf({ labels: [['starling.adress', '']] }) ?? '', /adress is unknown/)
-  assert.equal(unknownLabelOf({ labels: [['starling.allow', '']] }), undefined)
+  assert.match(
+    describeUnknownLabel({ labels: [['starling.adress', '']] }) ?? '',
+    /adress is unknown/,
+  )
+  assert.equal(describeUnknownLabel({ labels: [['starling.allow', '']] }), undefined)
 })
 
 test("services differ whenever their runtime's names do, and their names fit into a record", () => {
@@ -86,10 +89,10 @@ test("services differ whenever their runtime's names do, and their names fit int
     { name: 'api1', aliases: ['api'] },
     { name: 'db' },
   ]
-  const services = workloads.map(serviceOf)
+  const services = workloads.map(serviceIdOf)
   assert.equal(new Set(services).size, workloads.length)
   assert.deepEqual(
-    services.map((each) => listingOn(each)?.service),
+    services.map((each) => parseServiceLine(each)?.service),
     services,
   )
   assert.deepEqual(services.map(dnsNameOf), [
@@ -101,15 +104,15 @@ test("services differ whenever their runtime's names do, and their names fit int
     'api',
     'db',
   ])
-  assert.equal(titleOf('%zz/x'), '%zz.x')
+  assert.equal(serviceDisplayName('%zz/x'), '%zz.x')
 })
 
 test('a host name that the runtime has added as an alias does not name the service', () => {
   const id = '0123456789abcdef'
   const serviceWith = (...aliases: string[]) => {
-    const chosen = chosenAliases(aliases, { id, name: 'web' })
-    return serviceOf(
-      workloadOf({ name: 'web', aliases: chosen, hostname: addedHostname(aliases, id) }),
+    const chosen = explicitAliases(aliases, { id, name: 'web' })
+    return serviceIdOf(
+      workloadOf({ name: 'web', aliases: chosen, hostname: runtimeAddedHostname(aliases, id) }),
     )
   }
   assert.equal(serviceWith('0123456789ab', 'box'), 'web')

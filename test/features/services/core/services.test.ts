@@ -5,35 +5,49 @@ import { describe, it } from 'node:test'
 import { type NodeRecord, recordIn } from '../../../../src/core/records/record.ts'
 import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
-import type { Host, Table } from '../../../core/agent/harness.ts'
+import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import { storedLines } from '../../../core/lists/stored-lines.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/specimens.ts'
-import { addressIn, cluster, colliding, createPart, problemsOf, run, targetsIn } from './hosts.ts'
+import {
+  addressIn,
+  collidingServiceNames,
+  createPart,
+  problemsOf,
+  runContainer,
+  startCluster,
+  targetsIn,
+} from './hosts.ts'
 
 const hourMs = 3_600_000
 /** Nothing else needs to happen often while hours pass. */
 const slow = {
   timing: { antiEntropyMs: hourMs, watchMs: hourMs, resyncMs: hourMs, leakMs: hourMs },
 }
-const passHours = (table: Table, hours: number): void => {
-  for (let left = hours * 4; left > 0; left -= 1) table.pass(hourMs / 4)
+const passHours = (cluster: TestCluster, hours: number): void => {
+  for (let left = hours * 4; left > 0; left -= 1) cluster.pass(hourMs / 4)
 }
 const stranger = nodeOf(77)
 
-function receive(table: Table, host: Host, list: string, more: Partial<NodeRecord> = {}): void {
-  const version = { incarnation: 1, seqno: Math.round(table.now) }
+function receive(
+  cluster: TestCluster,
+  host: TestHost,
+  list: string,
+  more: Partial<NodeRecord> = {},
+): void {
+  const version = { incarnation: 1, seqno: Math.round(cluster.now) }
   const record = recordOf(stranger, { claims: [claimOf('172.20.0.0/22')], version, ...more })
   host.receive(stranger.seal({ ...record, extensions: [['services', list]] }))
-  table.pass(100)
+  cluster.pass(100)
 }
 
 describe('the address of a service', () => {
   it('is the same on all hosts, which exclude its block and route that to the bridge', () => {
-    const [table, a, b, c] = cluster(3)
-    const containers = [run(table, a, 'api.shop'), run(table, b, 'api.shop')].map(
-      ({ address }) => address,
-    )
-    table.pass(5_000)
+    const [cluster, a, b, c] = startCluster(3)
+    const containers = [
+      runContainer(cluster, a, 'api.shop'),
+      runContainer(cluster, b, 'api.shop'),
+    ].map(({ address }) => address)
+    cluster.pass(5_000)
     const address = addressIn(a, 'api.shop')
     assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
     for (const host of [a, b, c]) {
@@ -49,44 +63,44 @@ describe('the address of a service', () => {
   })
 
   it('stays through a restart, a move and the leave of its host, although its name would give another', () => {
-    const [table, a, b, c] = cluster(3)
-    const [first = '', second = ''] = colliding(2)
-    const earlier = run(table, a, first)
-    const later = run(table, c, second)
+    const [cluster, a, b, c] = startCluster(3)
+    const [first = '', second = ''] = collidingServiceNames(2)
+    const earlier = runContainer(cluster, a, first)
+    const later = runContainer(cluster, c, second)
     const address = addressIn(a, second)
     assert.notEqual(address, addressIn(a, first))
     earlier.stop()
     a.push({ type: 'service-forgotten', name: first })
     later.stop()
     c.restart()
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     c.command({ type: 'leave' })
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.equal(addressIn(b, first), undefined)
-    const moved = run(table, b, second)
+    const moved = runContainer(cluster, b, second)
     assert.deepEqual(targetsIn(a, address), [moved.address])
   })
 
   it('stays for a day after the last container, and then leaves nothing', () => {
-    const [table, a] = cluster(1, slow)
-    run(table, a, 'api.shop').stop()
-    passHours(table, 12)
+    const [cluster, a] = startCluster(1, slow)
+    runContainer(cluster, a, 'api.shop').stop()
+    passHours(cluster, 12)
     a.restart()
-    passHours(table, 11.75)
+    passHours(cluster, 11.75)
     assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop') ?? 'none'), [])
-    passHours(table, 0.5)
+    passHours(cluster, 0.5)
     assert.equal(a.desired(servicesTable).at(-1), undefined)
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
   })
 
   it('is remembered for the last hundred services that have ended, however many there were', () => {
-    const [table, a, b] = cluster(2, slow)
+    const [cluster, a, b] = startCluster(2, slow)
     for (let number = 0; number < 150; number += 1) {
-      run(table, a, `preview${number}.shop`).stop()
-      table.pass(1_000)
+      runContainer(cluster, a, `preview${number}.shop`).stop()
+      cluster.pass(1_000)
     }
-    passHours(table, 0.25)
+    passHours(cluster, 0.25)
     assert.deepEqual(
       [a, b].map(({ agent }) => agent.view().services?.size),
       [100, 100],
@@ -96,39 +110,44 @@ describe('the address of a service', () => {
   })
 
   it('is remembered for more if their containers have stopped together, while they may be replaced', () => {
-    const [table, a] = cluster(1, slow)
-    const all = Array.from({ length: 150 }, (_, number) => run(table, a, `api${number}.shop`))
+    const [cluster, a] = startCluster(1, slow)
+    const all = Array.from({ length: 150 }, (_, number) =>
+      runContainer(cluster, a, `api${number}.shop`),
+    )
     for (const each of all) each.stop()
-    table.pass(5_000)
+    cluster.pass(5_000)
     a.restart()
-    table.pass(300_000)
+    cluster.pass(300_000)
     assert.equal(a.agent.view().services?.size, 150)
-    passHours(table, 0.25)
+    passHours(cluster, 0.25)
     assert.equal(a.agent.view().services?.size, 100)
   })
 
   it('is soon left to the hosts that still have containers', () => {
-    const [table, a, b] = cluster(2, slow)
-    run(table, b, 'api.shop')
-    run(table, a, 'api.shop').stop()
-    table.pass(2_000)
+    const [cluster, a, b] = startCluster(2, slow)
+    runContainer(cluster, b, 'api.shop')
+    runContainer(cluster, a, 'api.shop').stop()
+    cluster.pass(2_000)
     const listed = () => storedLines(a, a, 'services').join()
     assert.match(listed(), /^api\/shop @/)
-    passHours(table, 0.25)
+    passHours(cluster, 0.25)
     assert.equal(listed(), '')
   })
 
   it('stays with the older of two services after a split, whichever name comes first', () => {
-    for (const [older = '', younger = ''] of [colliding(2), colliding(2).reverse()]) {
-      const [table, a, b] = cluster(2)
-      table.cut(a, b)
-      const first = run(table, b, older)
-      table.pass(10_000)
-      const second = run(table, a, younger)
+    for (const [older = '', younger = ''] of [
+      collidingServiceNames(2),
+      collidingServiceNames(2).reverse(),
+    ]) {
+      const [cluster, a, b] = startCluster(2)
+      cluster.cut(a, b)
+      const first = runContainer(cluster, b, older)
+      cluster.pass(10_000)
+      const second = runContainer(cluster, a, younger)
       const address = addressIn(b, older)
       assert.equal(addressIn(a, younger), address)
-      table.connectAll()
-      table.pass(20_000)
+      cluster.connectAll()
+      cluster.pass(20_000)
       for (const host of [a, b]) {
         assert.deepEqual(targetsIn(host, address), [first.address])
         assert.deepEqual(targetsIn(host, addressIn(host, younger)), [second.address])
@@ -137,61 +156,61 @@ describe('the address of a service', () => {
   })
 
   it('is not taken by a label while its service has containers, even from a host whose clock is behind', () => {
-    const [table, a] = cluster(1)
-    receive(table, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
-    const own = run(table, a, 'db.new', { address: '172.24.0.10' })
+    const [cluster, a] = startCluster(1)
+    receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
+    const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
-    receive(table, a, 'db/old =172.24.0.10,99999999999 ~1')
+    receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [own.address])
   })
 
   it('stays with its owner through an update, and goes to a refused rival only ten minutes after the last container', () => {
-    const [table, a, b] = cluster(2, slow)
+    const [cluster, a, b] = startCluster(2, slow)
     const pinned = { address: '172.24.0.10' }
     const targets = () => [a, b].map((host) => targetsIn(host, pinned.address))
-    const old = run(table, a, 'db.shop', pinned)
-    const rival = run(table, b, 'db.blog', pinned)
+    const old = runContainer(cluster, a, 'db.shop', pinned)
+    const rival = runContainer(cluster, b, 'db.blog', pinned)
     old.stop()
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual(targets(), [[], []])
     b.restart()
-    table.connectAll()
-    table.pass(300_000)
+    cluster.connectAll()
+    cluster.pass(300_000)
     assert.deepEqual(targets(), [[], []])
     assert.match(JSON.stringify(problemsOf(b)), /db.shop keeps it for 10 minutes/)
-    const updated = run(table, a, 'db.shop', pinned)
+    const updated = runContainer(cluster, a, 'db.shop', pinned)
     assert.deepEqual(targets(), [[updated.address], [updated.address]])
     updated.stop()
-    table.pass(590_000)
+    cluster.pass(590_000)
     assert.deepEqual(targets(), [[], []])
-    table.pass(60_000)
+    cluster.pass(60_000)
     assert.deepEqual(targets(), [[rival.address], [rival.address]])
   })
 
   it('goes at once to a service that replaces its owner under another name', () => {
-    const [table, a, b] = cluster(2)
-    run(table, a, 'db.old', { address: '172.24.0.10' }).stop()
-    const renamed = run(table, b, 'db.new', { address: '172.24.0.10' })
+    const [cluster, a, b] = startCluster(2)
+    runContainer(cluster, a, 'db.old', { address: '172.24.0.10' }).stop()
+    const renamed = runContainer(cluster, b, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [renamed.address])
     renamed.stop()
-    const moved = run(table, a, 'db.new', { address: '172.24.0.10' })
+    const moved = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
     assert.deepEqual(targetsIn(a, '172.24.0.10'), [moved.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {
-    const [table, a, b] = cluster(2)
-    run(table, a, 'db.shop')
-    const old = run(table, a, 'db.shop', { address: '172.24.0.10' })
-    run(table, b, 'db.shop', { address: '172.24.0.11' })
-    table.pass(1_000)
+    const [cluster, a, b] = startCluster(2)
+    runContainer(cluster, a, 'db.shop')
+    const old = runContainer(cluster, a, 'db.shop', { address: '172.24.0.10' })
+    runContainer(cluster, b, 'db.shop', { address: '172.24.0.11' })
+    cluster.pass(1_000)
     assert.equal(targetsIn(b, '172.24.0.10')?.length, 3)
     assert.match(
       JSON.stringify(problemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
     )
     old.stop()
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual(
       [targetsIn(a, '172.24.0.10'), targetsIn(a, '172.24.0.11')?.length, problemsOf(b)],
       [undefined, 2, []],
@@ -199,43 +218,43 @@ describe('the address of a service', () => {
   })
 
   it('moves out of a subnet that a host has taken, whose containers are then not refused', () => {
-    const [table, a] = cluster(1)
-    const own = run(table, a, 'api.shop')
+    const [cluster, a] = startCluster(1)
+    const own = runContainer(cluster, a, 'api.shop')
     const before = addressOf(addressIn(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
-    receive(table, a, '', { claims: [claimOf(subnet)] })
+    receive(cluster, a, '', { claims: [claimOf(subnet)] })
     assert.equal(targetsIn(a, before.text), undefined)
     assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
     assert.ok(!a.routes.includes('172.31.192.0/18'))
   })
 
   it("avoids other hosts' networks", () => {
-    const [table, a] = cluster(1)
-    receive(table, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
-    run(table, a, 'api.shop')
+    const [cluster, a] = startCluster(1)
+    receive(cluster, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
+    runContainer(cluster, a, 'api.shop')
     assert.match(addressIn(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
   })
 
   it('stays when the pool is widened', () => {
-    const [table, a] = cluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
-    const own = run(table, a, 'api.shop')
+    const [cluster, a] = startCluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
+    const own = runContainer(cluster, a, 'api.shop')
     const address = addressIn(a, 'api.shop')
     a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual([addressIn(a, 'api.shop'), targetsIn(a, address)], [address, [own.address]])
   })
 
   it('is reported as missing if hosts hold the whole pool', () => {
-    const [table, a] = cluster(2, { pools: [poolOf('10.48.0.0/23', 24)] })
-    run(table, a, 'api.shop')
+    const [cluster, a] = startCluster(2, { pools: [poolOf('10.48.0.0/23', 24)] })
+    runContainer(cluster, a, 'api.shop')
     assert.match(JSON.stringify(problemsOf(a)), /has no subnet left/)
   })
 })
 
 describe('the containers of a service', () => {
   it('get connections only while their runtime and their port say that they are ready', () => {
-    const [table, a, b] = cluster(2)
-    const own = run(table, a, 'api.shop', { check: '8080' })
+    const [cluster, a, b] = startCluster(2)
+    const own = runContainer(cluster, a, 'api.shop', { check: '8080' })
     const targets = () => targetsIn(b, addressIn(b, 'api.shop'))
     assert.deepEqual(targets(), [])
     assert.match(
@@ -244,19 +263,19 @@ describe('the containers of a service', () => {
     )
     const [check] = a.featureEffects('check-ports').at(-1)?.checks ?? []
     a.push({ type: 'ports-checked', open: new Map([[check?.key ?? '', true]]) })
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual(targets(), [own.address])
     for (const state of ['starting', 'unhealthy', 'paused', 'stopping', 'one-off'] as const) {
       own.change({ state })
       assert.deepEqual(targets(), [], state)
       own.change({})
-      table.pass(1_000)
+      cluster.pass(1_000)
       assert.deepEqual(targets(), [own.address])
     }
     const written = b.desired(servicesTable).length
     a.restart()
-    table.connectAll()
-    table.pass(5_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.equal(
       b.desired(servicesTable).length,
       written,
@@ -265,15 +284,15 @@ describe('the containers of a service', () => {
   })
 
   it('leave at once, however many have just started', () => {
-    const [table, a, b] = cluster(2)
-    const [first] = Array.from({ length: 12 }, () => run(table, a, 'api.shop'))
+    const [cluster, a, b] = startCluster(2)
+    const [first] = Array.from({ length: 12 }, () => runContainer(cluster, a, 'api.shop'))
     first?.change({ state: 'stopping' })
     assert.equal(targetsIn(b, addressIn(b, 'api.shop'))?.length, 11)
   })
 
   it('count while only their agent is down, and keep their connections for a while after their host', () => {
-    const [table, a, b] = cluster(2)
-    const own = run(table, b, 'api.shop')
+    const [cluster, a, b] = startCluster(2)
+    const own = runContainer(cluster, b, 'api.shop')
     const address = addressOf(addressIn(a, 'api.shop') ?? '')
     const isStale = (more: object) =>
       a
@@ -288,23 +307,23 @@ describe('the containers of a service', () => {
         })
     const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
     b.end()
-    table.pass(10_000)
+    cluster.pass(10_000)
     assert.deepEqual([targetsIn(a, address.text), stale()], [[own.address], [false, false, false]])
     b.restart()
-    table.connectAll()
-    table.pass(5_000)
-    table.cut(a, b)
-    table.pass(10_000)
+    cluster.connectAll()
+    cluster.pass(5_000)
+    cluster.cut(a, b)
+    cluster.pass(10_000)
     assert.deepEqual([targetsIn(a, address.text), stale()], [[], [false, true, true]])
-    table.pass(15_000)
+    cluster.pass(15_000)
     assert.deepEqual(stale(), [true, true, true])
   })
 
   it("count only with addresses of their node's subnet", () => {
-    const [table, a] = cluster(1)
-    const own = run(table, a, 'db.shop')
+    const [cluster, a] = startCluster(1)
+    const own = runContainer(cluster, a, 'db.shop')
     receive(
-      table,
+      cluster,
       a,
       `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
     )
@@ -312,10 +331,10 @@ describe('the containers of a service', () => {
   })
 
   it("cannot take a container's address, or one outside the pool, for their service", () => {
-    const [table, a] = cluster(1)
-    const own = run(table, a, 'db.shop')
+    const [cluster, a] = startCluster(1)
+    const own = runContainer(cluster, a, 'db.shop')
     receive(
-      table,
+      cluster,
       a,
       `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
     )
@@ -328,21 +347,22 @@ describe('the containers of a service', () => {
 
 describe('an agent', () => {
   it('names those that cannot call services, once they have had time to answer', () => {
-    const [table, a, b] = cluster(2)
+    const [cluster, a, b] = startCluster(2)
     b.restart({ parts: [] })
-    run(table, a, 'api.shop')
-    table.connectAll()
-    table.pass(5_000)
+    runContainer(cluster, a, 'api.shop')
+    cluster.connectAll()
+    cluster.pass(5_000)
     assert.deepEqual(problemsOf(a), [])
-    table.pass(15_000)
+    cluster.pass(15_000)
     assert.deepEqual(problemsOf(a), [
       { code: 'services-unsupported', nodes: [b.agent.view().name] },
     ])
   })
 
   it('reports five services without a ready container, and counts the others', () => {
-    const [table, a] = cluster(1)
-    for (let at = 0; at < 8; at += 1) run(table, a, `s${at}.shop`).change({ state: 'unhealthy' })
+    const [cluster, a] = startCluster(1)
+    for (let at = 0; at < 8; at += 1)
+      runContainer(cluster, a, `s${at}.shop`).change({ state: 'unhealthy' })
     assert.deepEqual(
       a.problems('service-unready').map((each) => 'others' in each && each.others),
       [0, 0, 0, 0, 3],
@@ -350,39 +370,39 @@ describe('an agent', () => {
   })
 
   it('leads every host to all containers of a service that fills a subnet', () => {
-    const [table, a, b] = cluster(2)
-    const all = Array.from({ length: 1_021 }, () => run(table, a, 'api.shop').address)
-    table.pass(1_000)
+    const [cluster, a, b] = startCluster(2)
+    const all = Array.from({ length: 1_021 }, () => runContainer(cluster, a, 'api.shop').address)
+    cluster.pass(1_000)
     assert.deepEqual(targetsIn(b, addressIn(b, 'api.shop')), all.sort())
   })
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
-    const [table, a] = cluster(1)
+    const [cluster, a] = startCluster(1)
     const others = Array.from({ length: 1_000 }, (_, at) => nodeOf(100 + at))
     a.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [], lists: [] }))))
-    const old = Array.from({ length: 12 }, (_, at) => run(table, a, `api${at}.shop`))
+    const old = Array.from({ length: 12 }, (_, at) => runContainer(cluster, a, `api${at}.shop`))
     for (const [at, container] of old.entries()) {
-      run(table, a, `api${at}.shop`)
+      runContainer(cluster, a, `api${at}.shop`)
       container.change({ state: 'stopping' })
       const { added = '' } = recordIn(a.of('publish').at(-1)?.entry)?.lists?.[0] ?? {}
       assert.ok(added.includes(`+${container.address},stopping`), `container ${at}`)
-      table.pass(900)
+      cluster.pass(900)
       container.stop()
-      table.pass(800)
+      cluster.pass(800)
     }
   })
 
   it('gives an older agent as many containers of a large service as fit, the ready ones first, and all other services', () => {
-    const [table, a, b] = cluster(2)
+    const [cluster, a, b] = startCluster(2)
     b.restart({ isEarlier: true })
-    table.connectAll()
-    table.pass(5_000)
-    const unhealthy = run(table, a, 'api.shop')
+    cluster.connectAll()
+    cluster.pass(5_000)
+    const unhealthy = runContainer(cluster, a, 'api.shop')
     unhealthy.change({ state: 'unhealthy' })
-    const all = Array.from({ length: 500 }, () => run(table, a, 'api.shop'))
-    const db = run(table, a, 'db.shop')
-    table.pass(5_000)
-    const targets = (host: Host, name: string) => targetsIn(host, addressIn(host, name)) ?? []
+    const all = Array.from({ length: 500 }, () => runContainer(cluster, a, 'api.shop'))
+    const db = runContainer(cluster, a, 'db.shop')
+    cluster.pass(5_000)
+    const targets = (host: TestHost, name: string) => targetsIn(host, addressIn(host, name)) ?? []
     assert.deepEqual(targets(b, 'db.shop'), [db.address])
     const { length } = targets(b, 'api.shop')
     assert.ok(length > 400 && length < 500, `${length}`)
@@ -392,24 +412,24 @@ describe('an agent', () => {
     assert.deepEqual(problemsOf(a), [{ code: 'services-left-out', services: 1 }])
     assert.ok(!JSON.stringify([...(b.agent.view().services?.all() ?? [])]).includes('health'))
     for (const each of all.slice(0, 100)) each.stop()
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.deepEqual([targets(b, 'api.shop').length, problemsOf(a)], [400, []])
   })
 
   it('asks for the code only when it sees a service, and keeps its rules and its list until it has that', () => {
-    const [table, a] = cluster(1, { parts: [createDormant] })
-    receive(table, a, '')
+    const [cluster, a] = startCluster(1, { parts: [createDormant] })
+    receive(cluster, a, '')
     assert.deepEqual([a.notes('services-found'), a.desired(servicesTable)], [[], [undefined]])
-    const own = run(table, a, 'api.shop')
+    const own = runContainer(cluster, a, 'api.shop')
     assert.equal(a.notes('services-found').length, 1)
     assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createPart })
-    table.pass(1_000)
+    cluster.pass(1_000)
     assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
     const listed = recordIn(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()
-    table.pass(5_000)
+    cluster.pass(5_000)
     assert.equal(a.desired(servicesTable).length, written)
     assert.deepEqual(a.routes, ['172.31.192.0/18'])
     const { record } = a.agent.view().nodes.find(({ self }) => self) ?? {}

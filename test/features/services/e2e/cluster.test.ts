@@ -6,13 +6,20 @@ import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
 import { problems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { assertProblem, auto, becomes, filterBridges, spread, start } from '../containers.ts'
-import { Peer } from '../peer.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import {
+  assertProblem,
+  autoAddressLabel,
+  filterBridges,
+  startServiceContainer,
+  waitForBackends,
+  waitForResult,
+} from '../containers.ts'
+import { ServiceTestPeer } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...pools, '--refuse-unclaimed']
 const many = { count: 60 }
-const api = { service: 'api.shop', labels: `${auto};starling.check=8080` }
+const api = { service: 'api.shop', labels: `${autoAddressLabel};starling.check=8080` }
 
 test('a service', (t) =>
   withLab('services-cluster', async (lab) => {
@@ -26,8 +33,8 @@ test('a service', (t) =>
       await filterBridges(host, 0)
       await host.startAgent(options)
     }
-    await allWell(lab)
-    const web = await start(h1, { name: 'web', service: 'web.shop' })
+    await waitUntilAllHealthy(lab)
+    const web = await startServiceContainer(h1, { name: 'web', service: 'web.shop' })
     const state = (host: LabHost) => shell(host, 'nft list tables; ip route; ip -6 route')
 
     await t.test('costs no rule and no route until it exists', async () => {
@@ -36,11 +43,11 @@ test('a service', (t) =>
     })
 
     const [a, b, c] = await Promise.all([
-      start(h1, { name: 'a', ...api }),
-      start(h2, { name: 'b', ...api }),
-      start(h3, { name: 'c', ...api }),
+      startServiceContainer(h1, { name: 'a', ...api }),
+      startServiceContainer(h2, { name: 'b', ...api }),
+      startServiceContainer(h3, { name: 'c', ...api }),
     ])
-    const addresses = await spread(hosts, 'api.shop', 3)
+    const addresses = await waitForBackends(hosts, 'api.shop', 3)
     const [four = ''] = addresses
     const inBoth = async (check: (address: string, at: number) => Promise<unknown>) => {
       for (const [at, address] of addresses.entries()) await check(address, at)
@@ -60,7 +67,7 @@ test('a service', (t) =>
             assert.equal(await web.peer.call(a.addresses[at] ?? ''), `a<${web.addresses[at]}`)
           })
         }
-        await allWell(lab)
+        await waitUntilAllHealthy(lab)
       },
     )
 
@@ -68,7 +75,7 @@ test('a service', (t) =>
       'answers the hosts themselves, also with more than the tunnel carries at once',
       async () => {
         for (const host of [h1, h3]) {
-          const own = await Peer.start(host.namespace, host.name)
+          const own = await ServiceTestPeer.start(host.namespace, host.name)
           await inBoth(async (address) =>
             assert.equal(await own.reaches(address, { ...many, bytes: 20_000 }), 'a b c'),
           )
@@ -96,12 +103,12 @@ test('a service', (t) =>
         h3,
         `nft 'table inet cut { chain in { type filter hook input priority -400; udp dport 4790 drop; }; }'`,
       )
-      await spread([h1], 'api.shop', 2)
+      await waitForBackends([h1], 'api.shop', 2)
       await inBoth(async (address) => assert.equal(await web.peer.reaches(address, many), 'a b'))
       assert.match((await h1.cli('services')).stdout, /not ready .* on h3 .*packets from this host/)
       await shell(h3, 'nft delete table inet cut')
-      await spread(hosts, 'api.shop', 3)
-      await allWell(lab)
+      await waitForBackends(hosts, 'api.shop', 3)
+      await waitUntilAllHealthy(lab)
     })
 
     await t.test('is listed and explained', async () => {
@@ -121,17 +128,17 @@ test('a service', (t) =>
 
     await t.test('keeps TCP with a container that is not ready, and moves UDP', async () => {
       await Promise.all([a.peer.listen(false), c.peer.listen(false)])
-      await spread(hosts, 'api.shop', 1)
+      await waitForBackends(hosts, 'api.shop', 1)
       const tcp = (to: string) => ({ kept: `tcp ${to}` })
       const udp = (to: string) => ({ kept: `udp ${to}`, isUdp: true, withinMs: 500 })
       await inBoth(async (to) => {
         for (const flow of [tcp, udp]) assert.equal(await web.peer.reaches(to, flow(to)), 'b')
       })
       await c.peer.listen(true)
-      await spread(hosts, 'api.shop', 2)
+      await waitForBackends(hosts, 'api.shop', 2)
       await b.peer.listen(false)
       await inBoth(async (to) => {
-        await becomes(() => web.peer.reaches(to, udp(to)), 'c')
+        await waitForResult(() => web.peer.reaches(to, udp(to)), 'c')
         assert.equal(await web.peer.reaches(to, many), 'c')
         assert.equal(await web.peer.reaches(to, tcp(to)), 'b')
       })
@@ -140,7 +147,7 @@ test('a service', (t) =>
         /not ready +api.shop on h2 .*: it accepts no connections on port 8080/,
       )
       await b.stop()
-      await inBoth((to) => becomes(() => web.peer.reaches(to, tcp(to)), 'ECONNRESET'))
+      await inBoth((to) => waitForResult(() => web.peer.reaches(to, tcp(to)), 'ECONNRESET'))
     })
 
     await t.test('moves a SYN that a dead host does not answer', async () => {
@@ -149,7 +156,7 @@ test('a service', (t) =>
       await a.peer.listen(true)
       assert.deepEqual(await Promise.all(waiting), ['a', 'a'])
       await h3.reconnect('br2')
-      await spread(hosts, 'api.shop', 2)
+      await waitForBackends(hosts, 'api.shop', 2)
     })
 
     await t.test('keeps its rules while the agent is down, and through its start', async () => {
@@ -172,8 +179,8 @@ test('a service', (t) =>
 
     await t.test('refuses at once without a container, and keeps its address', async () => {
       await Promise.all([a.stop(), c.stop()])
-      assert.deepEqual(await spread(hosts, 'api.shop', 0), addresses)
-      const own = await Peer.start(h2.namespace, 'h2')
+      assert.deepEqual(await waitForBackends(hosts, 'api.shop', 0), addresses)
+      const own = await ServiceTestPeer.start(h2.namespace, 'h2')
       for (const caller of [web.peer, own])
         await inBoth(async (to) => assert.equal(await caller.call(to, many), 'ECONNREFUSED'))
       assert.equal(await web.peer.call('172.31.192.0'), 'ECONNREFUSED')
@@ -183,8 +190,8 @@ test('a service', (t) =>
         'service-unready',
         /api.shop refuses connections, because it has no container/,
       )
-      const moved = await start(h2, { name: 'd', ...api, checkedAt: '0.0.0.0' })
-      await becomes(() => web.peer.reaches(four), 'd')
+      const moved = await startServiceContainer(h2, { name: 'd', ...api, checkedAt: '0.0.0.0' })
+      await waitForResult(() => web.peer.reaches(four), 'd')
       assert.equal(await web.peer.call(addresses[1] ?? ''), 'ECONNREFUSED')
       assert.match(
         (await h1.cli('services', 'api.shop', '--forget')).stderr,
@@ -195,8 +202,12 @@ test('a service', (t) =>
 
     await t.test('goes on while others have wrong labels or addresses', async () => {
       const pinned = (address: string) => `starling.address=${address}`
-      const db = await start(h2, { name: 'db', service: 'db.shop', labels: pinned('172.20.0.10') })
-      assert.equal((await spread(hosts, 'db.shop', 1))[0], '172.20.0.10')
+      const db = await startServiceContainer(h2, {
+        name: 'db',
+        service: 'db.shop',
+        labels: pinned('172.20.0.10'),
+      })
+      assert.equal((await waitForBackends(hosts, 'db.shop', 1))[0], '172.20.0.10')
       const held = (await subnetOf(h1)).replace(/0\/\d+/, '99')
       for (const [service, labels, code, text] of [
         [
@@ -219,7 +230,7 @@ test('a service', (t) =>
           /x.shop is in no service, because its label starling.adress is unknown/,
         ],
       ] as const) {
-        const other = await start(h3, { name: 'db', service, labels })
+        const other = await startServiceContainer(h3, { name: 'db', service, labels })
         await assertProblem(h3, code, text)
         assert.equal(await web.peer.reaches('172.20.0.10', many), 'db')
         await other.stop()
@@ -233,7 +244,7 @@ test('a service', (t) =>
 
     await t.test('leaves nothing once all are forgotten', async () => {
       for (const name of ['api.shop', 'db.shop', 'db.blog', 'db.wiki'])
-        await becomes(
+        await waitForResult(
           async () => (await h1.cli('services', name, '--forget')).stdout,
           `forgot ${name}\n`,
         )
@@ -242,6 +253,6 @@ test('a service', (t) =>
           'rules and routes go',
           async () => !/services|172\.(31|20)/.test(await state(host)),
         )
-      await allWell(lab)
+      await waitUntilAllHealthy(lab)
     })
   }))

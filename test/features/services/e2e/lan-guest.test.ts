@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, ready, shell, until, withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { assertProblem, becomes, start } from '../containers.ts'
-import { Peer } from '../peer.ts'
+import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { assertProblem, startServiceContainer, waitForResult } from '../containers.ts'
+import { ServiceTestPeer } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...pools, '--masquerade']
 const addresses = ['10.1.0.200', 'fd00:1::200']
@@ -40,28 +40,28 @@ test('a LAN address', (t) =>
     const nas = await lab.addHost('nas')
     for (const host of lab.hosts) await lab.move(host, 1)
     for (const host of hosts) await host.startAgent(options)
-    await allWell({ hosts: [...hosts] })
-    const client = await Peer.start(nas.namespace, 'nas')
+    await waitUntilAllHealthy({ hosts: [...hosts] })
+    const client = await ServiceTestPeer.start(nas.namespace, 'nas')
     const answers = async (name: string, port = 80) => {
       for (const to of addresses)
-        await becomes(() => client.reaches(to, { port, withinMs: 300 }), name)
+        await waitForResult(() => client.reaches(to, { port, withinMs: 300 }), name)
     }
     for (const each of addresses)
       await h1.ip(`neighbour add ${each} lladdr 02:00:00:00:00:09 dev eth0 nud permanent`)
-    const a = await start(h1, { name: 'a', ...api })
+    const a = await startServiceContainer(h1, { name: 'a', ...api })
 
     await t.test('is never that of a gateway, a node or the network', async () => {
       await h1.ip('route add 10.7.0.0/24 via 10.1.0.7')
       await h1.ip('route add fd00:7::/64 nexthop via fd00:1::7 nexthop via fd00:1::8')
       const all = [7, 71, 72, 0].flatMap((end) => [`10.1.0.${end}:80`, `[fd00:1::${end}]:80`])
       const labels = `starling.lan=10.1.0.255:80 ${all.join(' ')}`
-      const wrong = await start(h1, { name: 'x', service: 'wrong.shop', labels })
+      const wrong = await startServiceContainer(h1, { name: 'x', service: 'wrong.shop', labels })
       await refuses(h1, /[.:]7, because it is a gateway/)
       await refuses(h1, /71, because this host has it for another purpose/)
       await refuses(h1, /72, because it belongs to the node h2/)
       await refuses(h1, /because it is the network address/)
       await refuses(h1, /255, because it is the broadcast address of 10.1.0.0\/24/, 1)
-      const own = await Peer.start(h1.namespace, 'h1')
+      const own = await ServiceTestPeer.start(h1.namespace, 'h1')
       assert.equal(await client.reaches('10.1.0.71'), 'h1')
       await Promise.all([own.stop(), wrong.stop()])
     })
@@ -72,12 +72,15 @@ test('a LAN address', (t) =>
       for (const each of addresses) await h1.ip(`neighbour del ${each} dev eth0`)
     })
 
-    const admin = await start(h2, { name: 'admin', ...labelled('admin.shop', '81') })
-    const neighbour = await start(h1, { name: 'n', service: 'n.shop' })
+    const admin = await startServiceContainer(h2, {
+      name: 'admin',
+      ...labelled('admin.shop', '81'),
+    })
+    const neighbour = await startServiceContainer(h1, { name: 'n', service: 'n.shop' })
     const flows = [client, neighbour.peer].flatMap((peer) =>
       addresses.map((to) => () => peer.reaches(to, { kept: to, isUdp: true, withinMs: 200 })),
     )
-    const flowsReach = (name: string) => Promise.all(flows.map((flow) => becomes(flow, name)))
+    const flowsReach = (name: string) => Promise.all(flows.map((flow) => waitForResult(flow, name)))
 
     await t.test(
       'stays with the older service through its restart, and UDP from one port resumes',
@@ -87,13 +90,13 @@ test('a LAN address', (t) =>
         await a.stop()
         await refuses(h2, /because the service api.shop keeps it/)
         await flowsReach('silent')
-        await start(h1, { name: 'again', ...api })
+        await startServiceContainer(h1, { name: 'again', ...api })
         await flowsReach('again')
         assert.ok(!h2.lines.some(({ msg }) => /took the LAN/.test(msg)))
       },
     )
 
-    const b = await start(h2, { name: 'b', ...api })
+    const b = await startServiceContainer(h2, { name: 'b', ...api })
 
     await t.test('moves to the host that runs both services, and UDP follows', async () => {
       await flowsReach('b')
@@ -144,7 +147,7 @@ test('a LAN address', (t) =>
         for (const host of hosts) await refuses(host, silent)
         await h1.stopAgent()
         await h1.startAgent(options)
-        await ready([h1])
+        await waitUntilReady([h1])
         await refuses(h1, silent)
         assert.deepEqual(await Promise.all(hosts.map(heldBy)), [0, 0])
       },

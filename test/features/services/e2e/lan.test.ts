@@ -5,10 +5,15 @@ import { test } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { problems, shell, until, withLab } from '../../../e2e/lab.ts'
-import { allWell, pools } from '../../../e2e/pair.ts'
-import { refusing } from '../../../e2e/refusing.ts'
-import { assertProblem, becomes, spread, start } from '../containers.ts'
-import { Peer } from '../peer.ts'
+import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { injectNetlinkFailures } from '../../../e2e/refusing.ts'
+import {
+  assertProblem,
+  startServiceContainer,
+  waitForBackends,
+  waitForResult,
+} from '../containers.ts'
+import { ServiceTestPeer } from '../peer.ts'
 
 const options = ['--seed', '10.1.0.71', ...pools, '--metrics-listen', '127.0.0.1:7872']
 const addresses = ['10.1.0.200', 'fd00:1::200']
@@ -32,7 +37,7 @@ test('a LAN address', (t) =>
     const outside = await lab.addHost('client')
     for (const host of lab.hosts) await lab.move(host, 1)
     for (const host of hosts) await host.startAgent(options)
-    await allWell({ hosts: [...hosts] })
+    await waitUntilAllHealthy({ hosts: [...hosts] })
     // Only an announcement can then change what the client knows.
     await shell(
       outside,
@@ -42,20 +47,23 @@ test('a LAN address', (t) =>
       outside,
       'sysctl -w net.ipv4.neigh.eth0.delay_first_probe_time=900 net.ipv6.neigh.eth0.delay_first_probe_time=900',
     )
-    const client = await Peer.start(outside.namespace, 'client')
+    const client = await ServiceTestPeer.start(outside.namespace, 'client')
     const answers = async (name: string) => {
       for (const [at, to] of addresses.entries())
-        await becomes(() => client.call(to, { withinMs: 300 }), `${name}<${clientAddresses[at]}`)
+        await waitForResult(
+          () => client.call(to, { withinMs: 300 }),
+          `${name}<${clientAddresses[at]}`,
+        )
     }
-    const a = await start(h1, { name: 'a', ...web })
+    const a = await startServiceContainer(h1, { name: 'a', ...web })
     await answers('a')
-    const b = await start(h2, { name: 'b', ...web })
-    await spread(hosts, 'web.shop', 2)
+    const b = await startServiceContainer(h2, { name: 'b', ...web })
+    await waitForBackends(hosts, 'web.shop', 2)
 
     await t.test(
       "leads only its ports to the holder's containers, and opens none of the host",
       async () => {
-        const own = await Peer.start(h1.namespace, 'h1')
+        const own = await ServiceTestPeer.start(h1.namespace, 'h1')
         for (const [at, to] of addresses.entries()) {
           for (const isUdp of [false, true])
             assert.equal(await client.call(to, { count: 30, isUdp }), `a<${clientAddresses[at]}`)
@@ -74,7 +82,7 @@ test('a LAN address', (t) =>
           (await h3.cli('explain', '10.1.0.200')).stdout,
           /LAN address of the service web.shop, which leads to 1 ready/,
         )
-        await allWell({ hosts: [...hosts] })
+        await waitUntilAllHealthy({ hosts: [...hosts] })
       },
     )
 
@@ -119,7 +127,7 @@ test('a LAN address', (t) =>
       await pause(1_000)
       process.kill(agent, 'SIGCONT')
       await holds(h2, 0)
-      await allWell({ hosts: [...hosts] })
+      await waitUntilAllHealthy({ hosts: [...hosts] })
       for (const to of addresses) assert.equal(await kept(to), 'a')
       assert.doesNotMatch(await shell(outside, 'nft list ruleset'), /packets [1-9]/)
     })
@@ -128,7 +136,7 @@ test('a LAN address', (t) =>
       await a.peer.listen(false)
       await answers('b')
       await a.peer.listen(true)
-      await spread(hosts, 'web.shop', 2)
+      await waitForBackends(hosts, 'web.shop', 2)
       assert.deepEqual([await heldBy(h1), await heldBy(h2)], [0, 2])
     })
 
@@ -137,7 +145,7 @@ test('a LAN address', (t) =>
       await h2.stopAgent()
       await answers('b')
       await h2.startAgent(options)
-      await allWell({ hosts: [...hosts] })
+      await waitUntilAllHealthy({ hosts: [...hosts] })
       const lifetimes = async () =>
         (await h2.ip('address show dev eth0')).match(/valid_lft (19|20)sec/g)?.length
       await until('it is renewed', async () => (await lifetimes()) === 2)
@@ -181,7 +189,11 @@ test('a LAN address', (t) =>
     })
 
     await t.test('is reported if no host is on its LAN', async () => {
-      await start(h3, { name: 'far', service: 'far.shop', labels: 'starling.lan=192.168.9.9:80' })
+      await startServiceContainer(h3, {
+        name: 'far',
+        service: 'far.shop',
+        labels: 'starling.lan=192.168.9.9:80',
+      })
       await assertProblem(
         h3,
         'lan-address-refused',
@@ -191,7 +203,7 @@ test('a LAN address', (t) =>
     })
 
     await t.test('stays while the kernel refuses the agent, which is reported', async () => {
-      const recover = await refusing(h2)
+      const recover = await injectNetlinkFailures(h2)
       await assertProblem(h2, 'services-failed', /cannot (hold a LAN address|read or set).*ENOMEM/)
       await recover()
       await until('it ends', async () => !(await problems(h2)).has('services-failed'))

@@ -9,7 +9,13 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { converged, destinations, subnetOf, until, withLab } from '../../../e2e/lab.ts'
+import {
+  routeDestinations,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from '../../../e2e/lab.ts'
 
 const program = new URL('./stellar-client.py', import.meta.url).pathname
 const proto = ['features/stellar', 'wire']
@@ -57,7 +63,7 @@ test('every call of the service answers as Stellar does, or better', () =>
       await host.startAgent(['--seed', h1.address, '--grpc-listen', '127.0.0.1:9000'])
     }
     for (const host of [h1, h2]) await host.note('claim-confirmed')
-    await converged(h1, h2)
+    await waitForConvergence(h1, h2)
     const own = await subnetOf(h1)
     const other = await subnetOf(h2)
     const directory = await mkdtemp(join(tmpdir(), 'starling-stellar-'))
@@ -147,7 +153,7 @@ test('every call of the service answers as Stellar does, or better', () =>
       const extra = { cidr: '10.77.0.0/16', target: h2.address }
       await answers('AddRoute', extra, { response: {} })
       await until('the other node announces it', async () =>
-        (await destinations(h1)).includes(extra.cidr),
+        (await routeDestinations(h1)).includes(extra.cidr),
       )
       await answers('AddRoute', extra, { response: {} })
       await answers('AddRoute', { ...extra, target: h1.address }, taken)
@@ -164,7 +170,10 @@ test('every call of the service answers as Stellar does, or better', () =>
         'FAILED_PRECONDITION',
       )
       await answers('DeleteRoute', extra, { response: {} })
-      await until('it is withdrawn', async () => !(await destinations(h1)).includes(extra.cidr))
+      await until(
+        'it is withdrawn',
+        async () => !(await routeDestinations(h1)).includes(extra.cidr),
+      )
       await answers('DeleteRoute', extra, { response: {} })
       await answers('Configure', { subnet: own }, { response: {} })
 
@@ -180,7 +189,7 @@ test('every call of the service answers as Stellar does, or better', () =>
         text: 'no available subnets in network configuration',
       }
       await answers('AllocateSubnet', { node: h1.name }, none)
-      await converged(h1)
+      await waitForConvergence(h1)
       await answers(
         'AllocateSubnet',
         { node: h1.name },

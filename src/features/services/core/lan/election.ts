@@ -6,23 +6,23 @@
  * the address, keeps probing, and announces it only after another unanswered burst. It releases the address when a
  * better holder or a machine outside the cluster answers, or to hand over to a node that serves more. A host never
  * takes an address that it sees answered, and each part of a split LAN can have its own holder. If the agent stops, the
- * kernel removes the address after `lifetimeMs`.
+ * kernel removes the address after `lanAddressLifetimeMs`.
  */
 
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isConfirmed, type LanTenure } from '../listing.ts'
-import { type Stranger, Strangers } from './strangers.ts'
+import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
+import { type ForeignMachine, ForeignMachineTracker } from './strangers.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
-export interface Candidacy {
+export interface LanCandidacy {
   readonly ifindex: number
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
   /** How many other hosts would take the address before this one. */
   readonly rank: number
-  readonly rivals: readonly Rival[]
+  readonly rivals: readonly LanRival[]
   /** Another node would serve more of the address's services. */
   readonly hasSuccessor: boolean
   /**
@@ -34,10 +34,10 @@ export interface Candidacy {
 }
 
 /** Another node that wants the address, as its last record shows it. */
-export interface Rival {
+export interface LanRival {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
-  readonly tenure: LanTenure | undefined
+  readonly tenure: LanAddressHold | undefined
   readonly takenAt: number
   /** The services for which the node has a ready container. */
   readonly served: readonly string[]
@@ -46,7 +46,7 @@ export interface Rival {
 }
 
 /** The packets that have arrived from the LAN since the last step. */
-export interface Observation {
+export interface LanObservation {
   /** The MAC addresses of the machines that have answered for the address, or announced it. */
   readonly claims: readonly string[]
   /**
@@ -56,17 +56,17 @@ export interface Observation {
   readonly isCalled: boolean
 }
 
-export interface Outcome {
-  readonly tenure: LanTenure | undefined
+export interface LanElectionOutcome {
+  readonly tenure: LanAddressHold | undefined
   /** When this host last took the address, in seconds since 1970, or 0. */
   readonly takenAt: number
-  readonly stranger: Stranger | undefined
+  readonly stranger: ForeignMachine | undefined
 }
 
-export type Move = 'probe' | 'announce' | 'hold' | 'release'
+export type LanElectionAction = 'probe' | 'announce' | 'hold' | 'release'
 
 /** The address's lifetime. The kernel removes the address unless the agent renews it in time. */
-export const lifetimeMs = 20_000
+export const lanAddressLifetimeMs = 20_000
 
 const renewMs = 5_000
 const observeMs = 250
@@ -99,14 +99,14 @@ const rejoinedMs = 10_000
 const handoverMs = 15_000
 const never = Number.NEGATIVE_INFINITY
 
-export class Election {
+export class LanElection {
   /** The interface on which the host has the address, or last had it. */
   ifindex: number
   /** When the next step is needed, unless the candidacy changes. */
   dueAt: Millis = never
-  readonly #strangers: Strangers
+  readonly #strangers: ForeignMachineTracker
   readonly #wallOffsetMs: number
-  #tenure: LanTenure | undefined
+  #tenure: LanAddressHold | undefined
   #takenAt: number
   #probedAt: Millis = never
   /** When the first of the unanswered probes was sent. */
@@ -124,17 +124,17 @@ export class Election {
   #handovers = { count: 0, againAt: never }
 
   /** `earlier` is the previous run's outcome. Its `tenure` is set only if the host still has the address. */
-  constructor(earlier: Outcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
+  constructor(earlier: LanElectionOutcome & Record<'ifindex' | 'wallMs', number>, now: Millis) {
     this.ifindex = earlier.ifindex
     this.#tenure = earlier.tenure
     this.#takenAt = earlier.takenAt
     this.#wallOffsetMs = earlier.wallMs - now
-    this.#strangers = new Strangers(earlier.stranger?.mac, now)
+    this.#strangers = new ForeignMachineTracker(earlier.stranger?.mac, now)
     this.#cutOffAt = now
     this.#renewedAt = now - renewMs
   }
 
-  outcome(now: Millis): Outcome {
+  outcome(now: Millis): LanElectionOutcome {
     return { tenure: this.#tenure, takenAt: this.#takenAt, stranger: this.#strangers.reported(now) }
   }
 
@@ -143,16 +143,17 @@ export class Election {
    * installed.
    */
   step(
-    candidacy: Candidacy | undefined,
-    observation: Observation | undefined,
+    candidacy: LanCandidacy | undefined,
+    observation: LanObservation | undefined,
     now: Millis,
-  ): Move[] {
+  ): LanElectionAction[] {
     this.dueAt = now + observeMs
     if (!candidacy || !observation || now > this.#probedAt + burst.validMs) this.#burstProbes = 0
     if (!candidacy || !observation) this.#silentSince = undefined
     if (this.#tenure && !candidacy) this.#heldAt = now
     // After a long pause of the agent, another host may have the address.
-    const isLost = candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lifetimeMs
+    const isLost =
+      candidacy?.ifindex !== this.ifindex || now >= this.#renewedAt + lanAddressLifetimeMs
     if (this.#tenure && isLost) return this.#release()
     if (!candidacy) return []
     this.#follow(candidacy, now)
@@ -160,7 +161,7 @@ export class Election {
     return observation ? this.#standBy(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: Candidacy, now: Millis): void {
+  #follow(candidacy: LanCandidacy, now: Millis): void {
     const rivals = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
@@ -177,7 +178,7 @@ export class Election {
     if (!candidacy.hasSuccessor) this.#handovers = { count: 0, againAt: never }
   }
 
-  #standBy(candidacy: Candidacy, { claims }: Observation, now: Millis): Move[] {
+  #standBy(candidacy: LanCandidacy, { claims }: LanObservation, now: Millis): LanElectionAction[] {
     const stranger = this.#strangers.among(claims, candidacy, now)
     if (stranger) this.#strangers.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#strangers.hasOne(now)
@@ -199,14 +200,14 @@ export class Election {
     return this.#afterBurst(() => this.#take(candidacy, now), now)
   }
 
-  #stateOf(candidacy: Candidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+  #stateOf(candidacy: LanCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
     if (holdersOf(candidacy).length > 0) return 'held'
     if (now < this.#heldAt + vacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: Candidacy, now: Millis): Move[] {
+  #take(candidacy: LanCandidacy, now: Millis): LanElectionAction[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -218,20 +219,25 @@ export class Election {
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: Candidacy, now: Millis): void {
+  #confirm({ host, rivals, isCutOff }: LanCandidacy, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
     this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
     this.#isCalled = false
   }
 
   #hold(
-    candidacy: Candidacy,
-    { tenure: before, observation }: { tenure: LanTenure; observation: Observation | undefined },
+    candidacy: LanCandidacy,
+    {
+      tenure: before,
+      observation,
+    }: { tenure: LanAddressHold; observation: LanObservation | undefined },
     now: Millis,
-  ): Move[] {
+  ): LanElectionAction[] {
     const { host, isCutOff, hasSuccessor } = candidacy
     const wasCutOff =
-      isCutOff || !isConfirmed(before) || (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
+      isCutOff ||
+      !isHoldConfirmed(before) ||
+      (before.wasCutOff && now < this.#cutOffAt + rejoinedMs)
     const tenure = { ...before, host, wasCutOff }
     this.#tenure = tenure
     const { count, againAt } = this.#handovers
@@ -250,14 +256,14 @@ export class Election {
    * of a split LAN needs a holder.
    */
   #givesWay(
-    candidacy: Candidacy,
-    { tenure, observation }: { tenure: LanTenure; observation: Observation },
+    candidacy: LanCandidacy,
+    { tenure, observation }: { tenure: LanAddressHold; observation: LanObservation },
     now: Millis,
   ): boolean {
     // Some switches send a host's broadcasts back to it.
     const claims = observation.claims.filter((mac) => mac !== candidacy.mac)
     const stranger = this.#strangers.among(claims, candidacy, now)
-    if (observation.isCalled && !isConfirmed(tenure) && !this.#isCalled) {
+    if (observation.isCalled && !isHoldConfirmed(tenure) && !this.#isCalled) {
       this.#isCalled = true
       this.#burstProbes = 0
       this.#announceAt = now
@@ -266,13 +272,13 @@ export class Election {
     this.#burstProbes = 0
     this.#announceAt = now + announceMs.afterClaim
     this.#conflictSince ??= now
-    if (!stranger || (isConfirmed(tenure) && now < this.#conflictSince + conflictMs))
-      return !isConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
+    if (!stranger || (isHoldConfirmed(tenure) && now < this.#conflictSince + conflictMs))
+      return !isHoldConfirmed(tenure) || holdersOf(candidacy).some((each) => isBetter(each, tenure))
     for (const at of [this.#conflictSince, now]) this.#strangers.heard(stranger, at)
     return true
   }
 
-  #defend(candidacy: Candidacy, now: Millis): Move[] {
+  #defend(candidacy: LanCandidacy, now: Millis): LanElectionAction[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -282,14 +288,14 @@ export class Election {
     }, now)
   }
 
-  #afterBurst(then: () => Move[], now: Millis): Move[] {
+  #afterBurst(then: () => LanElectionAction[], now: Millis): LanElectionAction[] {
     if (this.#burstProbes >= burst.probes && now >= this.#probedAt + burst.pauseMs) return then()
     const moves = this.#probeAfter(burst.pauseMs, now)
     this.#burstProbes += moves.length
     return moves
   }
 
-  #probeAfter(pauseMs: Millis, now: Millis): Move[] {
+  #probeAfter(pauseMs: Millis, now: Millis): LanElectionAction[] {
     const isDue = now >= this.#probedAt + pauseMs
     if (isDue) {
       this.#probedAt = now
@@ -299,7 +305,7 @@ export class Election {
     return isDue ? ['probe'] : []
   }
 
-  #announce(now: Millis): Move {
+  #announce(now: Millis): LanElectionAction {
     this.#announceAt = now + announceMs[this.#announcements === 0 ? 'second' : 'later']
     this.#announcements += 1
     this.#burstProbes = 0
@@ -307,7 +313,7 @@ export class Election {
     return 'announce'
   }
 
-  #release(): Move[] {
+  #release(): LanElectionAction[] {
     this.#tenure = undefined
     this.#silentSince = undefined
     this.#burstProbes = 0
@@ -320,14 +326,14 @@ export class Election {
   }
 }
 
-const holdersOf = ({ rivals }: Candidacy): LanTenure[] =>
+const holdersOf = ({ rivals }: LanCandidacy): LanAddressHold[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
  * True if holder `a` beats holder `b`. Prefers the holder that clients most likely use: first one that was not cut off,
  * then the more recent.
  */
-const isBetter = (a: LanTenure, b: LanTenure): boolean =>
+const isBetter = (a: LanAddressHold, b: LanAddressHold): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||
     b.since - a.since ||
     compareAddresses(a.host, b.host)) < 0

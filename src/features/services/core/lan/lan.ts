@@ -2,26 +2,26 @@
 
 import type { Base } from '../../../../core/feature-part.ts'
 import { tableResource } from '../../../../core/host/firewall.ts'
-import { type Address, bitsOf, isAmong } from '../../../../core/ip/address.ts'
+import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
-import { gathered } from '../../../../core/step/memoized.ts'
-import type { Directory } from '../directory.ts'
-import { byLastUse, isConfirmed, type Listing } from '../listing.ts'
-import type { OwnContainer } from '../own-containers.ts'
-import type { Layout } from '../rules.ts'
-import { lanTable, type TableState } from '../table.ts'
-import type { Candidacy, Outcome } from './election.ts'
-import { placeOf, whyReserved } from './place.ts'
-import { type Plan, planFor, refusal } from './plan.ts'
-import { type Probed, probeContents } from './probe-rules.ts'
-import { type Published, Requests } from './requests.ts'
+import { fastFlatMap } from '../../../../core/step/memoized.ts'
+import type { ServiceDirectory } from '../directory.ts'
+import { byLastUse, isHoldConfirmed, type ServiceListing } from '../listing.ts'
+import type { LocalServiceContainer } from '../own-containers.ts'
+import type { ServiceRulesLayout } from '../rules.ts'
+import { lanTable, type RevisionedTableState } from '../table.ts'
+import type { LanCandidacy, LanElectionOutcome } from './election.ts'
+import { findHostAddressOnLan, whyLanAddressReserved } from './place.ts'
+import { type LanAddressPlan, lanAddressRefusal, planLanAddress } from './plan.ts'
+import { buildLanProbeRules, type ProbedLanAddress } from './probe-rules.ts'
+import { LanRequestIndex, type PublishedLanRequest } from './requests.ts'
 
 export type LanEvent =
   /** The election outcomes, indexed by LAN address. */
-  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, Outcome> }
+  | { readonly type: 'lan-elected'; readonly outcomes: ReadonlyMap<string, LanElectionOutcome> }
   | ({ readonly type: 'lan-read' } & LanFacts)
   /** The addresses of the containers whose answers do not reach the LAN. */
   | { readonly type: 'lan-answers-checked'; readonly dropped: readonly Address[] }
@@ -34,15 +34,15 @@ export interface LanFacts {
 }
 
 /** An address that needs an election. */
-export interface Contest {
+export interface LanElectionInput {
   readonly address: Address
-  readonly candidacy: Candidacy | undefined
+  readonly candidacy: LanCandidacy | undefined
   /** The state from which a new election starts, as left by the previous run. */
-  readonly earlier: Outcome & { readonly ifindex: number }
+  readonly earlier: LanElectionOutcome & { readonly ifindex: number }
 }
 
 /** A connection that follows the same path as a LAN client's. */
-export interface AnswerCheck {
+export interface LanReplyCheck {
   readonly address: Address
   readonly port: number
   readonly from: Address
@@ -54,29 +54,31 @@ export interface AnswerCheck {
  */
 const discardPort = 9
 
-export class Lan {
-  readonly requests: Requests
+export class LanAddresses {
+  readonly requests: LanRequestIndex
   readonly #context: Context
   readonly #base: Base
-  readonly #directory: Directory
+  readonly #directory: ServiceDirectory
   /**
    * The LAN addresses that this agent has added. Tracked here because kernels before 5.18 do not record who added an
    * address.
    */
   readonly #added = new Map<string, Address>()
-  #outcomes: ReadonlyMap<string, Outcome>
+  #outcomes: ReadonlyMap<string, LanElectionOutcome>
   #facts: LanFacts = { macs: new Map(), gateways: [] }
   #dropped: readonly Address[] = []
-  #containers: readonly OwnContainer[] = []
-  #plans: readonly Plan[] = []
+  #containers: readonly LocalServiceContainer[] = []
+  #plans: readonly LanAddressPlan[] = []
   /** Undefined before the first review. */
-  #table: { readonly probed: readonly Probed[]; readonly state: TableState } | undefined
+  #table:
+    | { readonly probed: readonly ProbedLanAddress[]; readonly state: RevisionedTableState }
+    | undefined
 
-  constructor(context: Context, base: Base, directory: Directory) {
+  constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
-    this.requests = new Requests(context, base, directory)
+    this.requests = new LanRequestIndex(context, base, directory)
     const stored = directory.listingsOf(context.config.self)
     this.#outcomes = outcomesIn(stored)
     for (const { address, tenure } of stored.flatMap(({ lan }) => lan))
@@ -98,31 +100,31 @@ export class Lan {
   get held(): HostAddress[] {
     return this.#base.kernel.interfaces
       .routableAddresses()
-      .filter(({ address }) => this.#added.has(address.text) && !this.#isHosts(address))
+      .filter(({ address }) => this.#added.has(address.text) && !this.#isHostAddress(address))
   }
 
   /**
    * The LAN addresses that this host holds or has held. Existing connections to them may still lead to its containers.
    */
   get formerlyHeld(): Address[] {
-    return [...this.#added.values()].filter((address) => !this.#isHosts(address))
+    return [...this.#added.values()].filter((address) => !this.#isHostAddress(address))
   }
 
   /**
    * The LAN addresses that need rules. An address is included for as long as the host has it, so that the host's own
    * ports stay closed there.
    */
-  get layout(): Layout['lan'] {
+  get layout(): ServiceRulesLayout['lan'] {
     const held = this.held.map(({ address }) => address)
     const served = this.#plans.filter(({ candidacy }) => candidacy)
     return distinct([...served.map(({ address }) => address), ...held]).map((address) => ({
       address,
       forwards: this.#planAt(address)?.forwards ?? [],
-      isHeld: isAmong(held, address),
+      isHeld: includesAddress(held, address),
     }))
   }
 
-  get answerChecks(): AnswerCheck[] {
+  get answerChecks(): LanReplyCheck[] {
     return this.#plans.flatMap(({ forwards, candidacy }) => {
       const from = candidacy?.host
       // Only IPv4 has rp_filter.
@@ -135,7 +137,7 @@ export class Lan {
 
   get problems(): Problem[] {
     const unheard = this.#containers.filter(({ backends }) =>
-      backends.some(({ address }) => isAmong(this.#dropped, address)),
+      backends.some(({ address }) => includesAddress(this.#dropped, address)),
     )
     return [
       ...this.#plans.flatMap(({ problems }) => problems),
@@ -148,17 +150,17 @@ export class Lan {
    * conflicts with outside machines are remembered. `guarded` lists the addresses whose rules are installed, and is
    * undefined if no rules will be.
    */
-  contests(guarded: readonly Address[] | undefined): Contest[] {
+  contests(guarded: readonly Address[] | undefined): LanElectionInput[] {
     const { liveness, cluster } = this.#base
     const isCutOff = 2 * liveness.missed.size >= cluster.records.size && liveness.missed.size > 0
     const { held } = this
     const listed = this.#directory.listingsOf(this.#context.config.self)
-    const all = [...this.#plans, ...held, ...gathered(listed, ({ requests }) => requests)]
+    const all = [...this.#plans, ...held, ...fastFlatMap(listed, ({ requests }) => requests)]
     return distinct(all.map(({ address }) => address)).map((address) => {
       const { candidacy } = this.#planAt(address) ?? {}
       const { tenure, takenAt = 0, stranger } = this.#outcomes.get(address.text) ?? {}
       const ifindex = held.find((each) => each.address.text === address.text)?.ifindex ?? 0
-      const mayTake = !!candidacy?.mayTake && isAmong(guarded ?? [], address)
+      const mayTake = !!candidacy?.mayTake && includesAddress(guarded ?? [], address)
       return {
         address,
         candidacy: guarded && candidacy && { ...candidacy, mayTake, isCutOff },
@@ -180,7 +182,7 @@ export class Lan {
   }
 
   /** Returns the LAN-related fields that this node publishes for a service. */
-  readonly wordsOf = (name: string): Pick<Listing, 'lan' | 'requests'> => ({
+  readonly listingFieldsOf = (name: string): Pick<ServiceListing, 'lan' | 'requests'> => ({
     requests: this.#plans.flatMap(({ requests }) => requests.get(name) ?? []),
     lan: this.#plans
       .filter(({ forwards }) => forwards.some(({ service }) => service === name))
@@ -199,65 +201,68 @@ export class Lan {
     return !isEqual(before, listed())
   }
 
-  #planFor(address: Address, published: readonly Published[]): Plan {
-    const containers = this.#containers.filter((each) => isAmong(addressesOf(each), address))
+  #planFor(address: Address, published: readonly PublishedLanRequest[]): LanAddressPlan {
+    const containers = this.#containers.filter((each) =>
+      includesAddress(addressesOf(each), address),
+    )
     const cause = this.#whyNever(address)
     if (cause) {
-      const problems = [refusal(address, containers, cause)]
+      const problems = [lanAddressRefusal(address, containers, cause)]
       return { address, requests: new Map(), forwards: [], candidacy: undefined, problems }
     }
-    const place = placeOf(this.#base, address)
+    const place = findHostAddressOnLan(this.#base, address)
     const mac = place && this.#facts.macs.get(place.ifindex)
-    return planFor(
+    return planLanAddress(
       { address, containers, published, place, mac, outcome: this.#outcomes.get(address.text) },
       { context: this.#context, base: this.#base, requests: this.requests },
     )
   }
 
   #whyNever(address: Address): string | undefined {
-    if (this.#isHosts(address)) return 'this host has it for another purpose'
+    if (this.#isHostAddress(address)) return 'this host has it for another purpose'
     if (!this.#context.config.pools.some(({ prefix }) => prefix.family === address.family))
       return `the cluster has no IPv${address.family} pool`
-    return whyReserved(this.#base, address, this.#facts.gateways)
+    return whyLanAddressReserved(this.#base, address, this.#facts.gateways)
   }
 
   #updateTable(): void {
-    const probed = this.#plans.flatMap(({ address, candidacy }): Probed | [] => {
+    const probed = this.#plans.flatMap(({ address, candidacy }): ProbedLanAddress | [] => {
       if (!candidacy) return []
       const { ifindex, host } = candidacy
       const { tenure } = this.#outcomes.get(address.text) ?? {}
       const link = this.#base.kernel.interfaces.nameOf(ifindex)
-      return { address, host, ifindex, link, isMuted: !!tenure && !isConfirmed(tenure) }
+      return { address, host, ifindex, link, isMuted: !!tenure && !isHoldConfirmed(tenure) }
     })
     if (isEqual(probed, this.#table?.probed)) return
     const revision = (this.#table?.state.revision ?? 0) + 1
-    this.#table = { probed, state: { revision, contents: probeContents(probed) } }
+    this.#table = { probed, state: { revision, contents: buildLanProbeRules(probed) } }
   }
 
-  #planAt({ text }: Address): Plan | undefined {
+  #planAt({ text }: Address): LanAddressPlan | undefined {
     return this.#plans.find(({ address }) => address.text === text)
   }
 
   /** True if the operator or another program has given the host this address. */
-  #isHosts({ text, family }: Address): boolean {
+  #isHostAddress({ text, family }: Address): boolean {
     return this.#base.kernel.interfaces
       .addresses()
       .some(
         ({ address, length, owned }) =>
-          address.text === text && !(length === bitsOf(family) && (owned || this.#added.has(text))),
+          address.text === text &&
+          !(length === addressBits(family) && (owned || this.#added.has(text))),
       )
   }
 }
 
-const addressesOf = ({ labels }: OwnContainer): Address[] =>
+const addressesOf = ({ labels }: LocalServiceContainer): Address[] =>
   labels.lan.map(({ address }) => address)
 
 const distinct = (all: readonly Address[]): Address[] => [
   ...new Map(all.map((address) => [address.text, address])).values(),
 ]
 
-function outcomesIn(listings: readonly Listing[]): Map<string, Outcome> {
-  const outcomes = new Map<string, Outcome>()
+function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanElectionOutcome> {
+  const outcomes = new Map<string, LanElectionOutcome>()
   // If several services list an address, the most recently used service wins.
   for (const { address, takenAt, stranger: mac } of listings
     .toSorted(byLastUse)

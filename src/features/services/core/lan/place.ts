@@ -1,17 +1,20 @@
 /** Finds the interface on which this host could hold a LAN address, or why it must never have that address. */
 
 import type { Base } from '../../../../core/feature-part.ts'
-import { type Address, bitsOf, isAmong } from '../../../../core/ip/address.ts'
-import { holds, prefix } from '../../../../core/ip/prefix.ts'
+import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
+import { containsAddress, prefix } from '../../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import { isSameSite } from '../../../../core/records/record.ts'
 
 /** Returns this host's own address on the same LAN. */
-export function placeOf({ kernel }: Base, address: Address): HostAddress | undefined {
+export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAddress | undefined {
   const { interfaces } = kernel
   return interfaces.addresses().find((each) => {
     const { up, carrier } = interfaces.link(each.ifindex) ?? {}
-    const isThere = holds(prefix(each.address.family, each.address.value, each.length), address)
+    const isThere = containsAddress(
+      prefix(each.address.family, each.address.value, each.length),
+      address,
+    )
     return isThere && up && carrier && !each.owned && each.address.text !== address.text
   })
 }
@@ -19,15 +22,15 @@ export function placeOf({ kernel }: Base, address: Address): HostAddress | undef
 /**
  * Returns why the address must never be taken, even if nobody answers for it. The result follows the word "because".
  */
-export function whyReserved(
+export function whyLanAddressReserved(
   base: Base,
   address: Address,
   gateways: readonly Address[],
 ): string | undefined {
   const { family, value } = address
-  const { length = bitsOf(family) } = placeOf(base, address) ?? {}
+  const { length = addressBits(family) } = findHostAddressOnLan(base, address) ?? {}
   // A link between two routers uses both of its addresses (RFC 3021, RFC 6164).
-  if (length < bitsOf(family) - 1) {
+  if (length < addressBits(family) - 1) {
     const { first, last, text } = prefix(family, value, length)
     if (value === first) return `it is the network address of ${text}`
     if (value === last && family === 4) return `it is the broadcast address of ${text}`
@@ -36,9 +39,10 @@ export function whyReserved(
     .records()
     .find(
       (record) =>
-        (isAmong(record.nextHops, address) || isAmong(record.paths?.alternates ?? [], address)) &&
+        (includesAddress(record.nextHops, address) ||
+          includesAddress(record.paths?.alternates ?? [], address)) &&
         isSameSite(record, base.own.underlay),
     )
   if (node) return `it belongs to the node ${node.name}`
-  return isAmong(gateways, address) ? "it is a gateway in this host's routes" : undefined
+  return includesAddress(gateways, address) ? "it is a gateway in this host's routes" : undefined
 }

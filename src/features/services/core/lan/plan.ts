@@ -2,60 +2,66 @@
  * Plans this host's handling of one LAN address: what it publishes, forwards and reports, and its rank in the election.
  */
 
-import { type PortRange, portText } from '../../../../core/addresses/label-text.ts'
+import { formatPortWithProtocol, type PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
 import type { Address } from '../../../../core/ip/address.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
 import type { Problem } from '../../../../core/note.ts'
 import type { NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
-import { compareTexts } from '../../../../core/text/order.ts'
-import { keptText, titleOf } from '../labels.ts'
+import { compareStrings } from '../../../../core/text/order.ts'
+import { describeAddressGracePeriod, serviceDisplayName } from '../labels.ts'
 import type { LanRequest } from '../listing.ts'
-import { type OwnContainer, readyAddresses } from '../own-containers.ts'
-import type { Candidacy, Outcome, Rival } from './election.ts'
-import type { Published, Requests } from './requests.ts'
-import { type Applicant, compareServed, type Sharing, seniorityOf, sharingOf } from './sharing.ts'
+import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
+import type { LanCandidacy, LanElectionOutcome, LanRival } from './election.ts'
+import type { LanRequestIndex, PublishedLanRequest } from './requests.ts'
+import {
+  compareHostsByServices,
+  type LanAddressSharing,
+  type LanApplicant,
+  resolveLanSharing,
+  seniorityOf,
+} from './sharing.ts'
 
-export interface Plan {
+export interface LanAddressPlan {
   readonly address: Address
   /** This node's requests for the address, indexed by service. */
   readonly requests: ReadonlyMap<string, LanRequest>
   /** The services that this host serves while it holds the address. */
-  readonly forwards: readonly Forward[]
-  readonly candidacy: Omit<Candidacy, 'isCutOff'> | undefined
+  readonly forwards: readonly LanForward[]
+  readonly candidacy: Omit<LanCandidacy, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]
 }
 
-export interface Forward {
+export interface LanForward {
   readonly service: string
   readonly ports: readonly PortRange[]
   readonly targets: readonly Address[]
 }
 
-export interface Situation {
+export interface LanPlanInput {
   readonly address: Address
   /** This host's containers whose labels name the address, the oldest first. */
-  readonly containers: readonly OwnContainer[]
-  readonly published: readonly Published[]
+  readonly containers: readonly LocalServiceContainer[]
+  readonly published: readonly PublishedLanRequest[]
   readonly place: HostAddress | undefined
   /** Undefined until the interface has been read. */
   readonly mac: string | undefined
-  readonly outcome: Outcome | undefined
+  readonly outcome: LanElectionOutcome | undefined
 }
 
 interface PlanDeps {
   readonly context: Context
   readonly base: Base
-  readonly requests: Requests
+  readonly requests: LanRequestIndex
 }
 
-interface Contender extends Rival {
+interface Contender extends LanRival {
   readonly node: NodeId
   readonly isAlive: boolean
 }
 
-export function planFor(situation: Situation, deps: PlanDeps): Plan {
+export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddressPlan {
   const { address, containers, published, place } = situation
   const { self } = deps.context.config
   const byService = Map.groupBy(containers, ({ service }) => service)
@@ -64,7 +70,7 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
   const withOwner = new Set(
     published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
   )
-  const isBesideOwner = ({ service }: Applicant) =>
+  const isBesideOwner = ({ service }: LanApplicant) =>
     requests.has(owner?.service ?? '') ||
     withOwner.has(self) ||
     published.some((each) => each.service === service && withOwner.has(each.node))
@@ -79,9 +85,9 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
   // The services that the address leads to, or soon will.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
-    .sort((a, b) => compareServed(sharing, { a, b }))
+    .sort((a, b) => compareHostsByServices(sharing, { a, b }))
   const stranger = strangerCause(situation, deps)
-  const causeFor = (service: string, own: readonly OwnContainer[]): string | undefined => {
+  const causeFor = (service: string, own: readonly LocalServiceContainer[]): string | undefined => {
     const clash = sharing.clashes.get(service)
     if (clash) return ownerCause(clash, 'on one of these ports')
     if (best.includes(service)) return place && stranger
@@ -93,7 +99,7 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
   }
   const problems = [...byService].flatMap(([service, own]) => {
     const cause = causeFor(service, own)
-    return cause ? refusal(address, own, cause) : []
+    return cause ? lanAddressRefusal(address, own, cause) : []
   })
   const candidacy =
     place && forwards.length > 0
@@ -109,9 +115,9 @@ export function planFor(situation: Situation, deps: PlanDeps): Plan {
   return { address, requests, forwards, candidacy, problems }
 }
 
-export const refusal = (
+export const lanAddressRefusal = (
   address: Address,
-  [container]: readonly OwnContainer[],
+  [container]: readonly LocalServiceContainer[],
   cause: string,
 ): Problem => ({
   code: 'lan-address-refused',
@@ -121,13 +127,13 @@ export const refusal = (
 })
 
 function ownRequests(
-  { address, containers, published, place, mac, outcome }: Situation,
+  { address, containers, published, place, mac, outcome }: LanPlanInput,
   { context, requests: all }: PlanDeps,
-): Pick<Plan, 'requests'> & { sharing: Sharing } {
+): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressSharing } {
   const { self } = context.config
   const requests = new Map<string, LanRequest>()
   // This node's listings may lag behind its containers.
-  const applicants: Applicant[] = published
+  const applicants: LanApplicant[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
@@ -140,7 +146,7 @@ function ownRequests(
     const request = {
       address,
       ...seniorityOf(service, applicants, Math.floor(context.wallMs / 1_000)),
-      ports: [...new Map(ports.map((port) => [portText(port), port])).values()],
+      ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
       stranger: outcome?.stranger?.mac ?? '',
@@ -148,11 +154,11 @@ function ownRequests(
     requests.set(service, request)
     applicants.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: sharingOf(applicants) }
+  return { requests, sharing: resolveLanSharing(applicants) }
 }
 
 function contendersIn(
-  published: readonly Published[],
+  published: readonly PublishedLanRequest[],
   { context, base, requests }: PlanDeps,
 ): Contender[] {
   const others = published.filter(({ node }) => node !== context.config.self)
@@ -170,21 +176,24 @@ function contendersIn(
 function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
-  sharing: Sharing,
-): Pick<Candidacy, 'rank' | 'hasSuccessor'> {
+  sharing: LanAddressSharing,
+): Pick<LanCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
-  const compared = (other: Contender) => compareServed(sharing, { a: other.served, b: served })
+  const compared = (other: Contender) =>
+    compareHostsByServices(sharing, { a: other.served, b: served })
   return {
-    rank: waiting.filter((each) => (compared(each) || compareTexts(each.node, self)) < 0).length,
+    rank: waiting.filter((each) => (compared(each) || compareStrings(each.node, self)) < 0).length,
     hasSuccessor: waiting.some((each) => compared(each) < 0),
   }
 }
 
-const ownerCause = ({ service, isRunning }: Applicant, where: string): string =>
-  isRunning ? `the service ${titleOf(service)} has it ${where}` : keptText(service)
+const ownerCause = ({ service, isRunning }: LanApplicant, where: string): string =>
+  isRunning
+    ? `the service ${serviceDisplayName(service)} has it ${where}`
+    : describeAddressGracePeriod(service)
 
 function strangerCause(
-  { outcome, published }: Situation,
+  { outcome, published }: LanPlanInput,
   { context, base }: PlanDeps,
 ): string | undefined {
   if (outcome?.stranger) {

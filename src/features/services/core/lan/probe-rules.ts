@@ -6,14 +6,14 @@
 
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
 import {
-  ip,
-  isNameable,
+  isNameUsableInRules,
+  nftFamilyKeyword,
   type TableChain,
   type TableContents,
   type TableObjects,
 } from '../../../../core/kernel/tables/table.ts'
 
-export interface Probed {
+export interface ProbedLanAddress {
   readonly address: Address
   /** This host's own address on that LAN. */
   readonly host: Address
@@ -23,19 +23,22 @@ export interface Probed {
   readonly isMuted: boolean
 }
 
-export type Collected = 'claims' | 'callers'
+export type MacSetKind = 'claims' | 'callers'
 
 /** How long a MAC address stays in a set after its last packet. */
-export const collectedMs = 10_000
+export const macSetTimeoutMs = 10_000
 
-export const setName = (kind: Collected, { family, value }: Address): string =>
+export const macSetName = (kind: MacSetKind, { family, value }: Address): string =>
   `${kind}${family}_${value.toString(16)}`
 
 /**
  * Returns the placeholder for a LAN address. It lies in 0.0.0.0/8, 127.0.0.0/8 or 100::/64, so no neighbour has it. An
  * IPv6 placeholder has the same multicast group and checksum as the LAN address, because the rewrite corrects neither.
  */
-export function placeholderOf({ family, value }: Address, use: 'probe' | 'announce'): Address {
+export function placeholderAddressOf(
+  { family, value }: Address,
+  use: 'probe' | 'announce',
+): Address {
   const mark = use === 'probe' ? 0n : 127n
   if (family === 4) return addressOf(4, (mark << 24n) | (value & 0xff_ffffn))
   const draft = (0x100n << 112n) | (mark << 48n) | (value & 0xffff_ffffn)
@@ -43,11 +46,11 @@ export function placeholderOf({ family, value }: Address, use: 'probe' | 'announ
   return addressOf(6, draft | (balance << 32n))
 }
 
-export function probeContents(all: readonly Probed[]): TableContents {
+export function buildLanProbeRules(all: readonly ProbedLanAddress[]): TableContents {
   const four = all.filter(({ address }) => address.family === 4)
   const six = all.filter(({ address }) => address.family === 6)
   const calls = all.map((each) => {
-    const to = `${ip[each.address.family]} daddr ${each.address.text}`
+    const to = `${nftFamilyKeyword[each.address.family]} daddr ${each.address.text}`
     return `${to} ${on('iif', each)} meta pkttype host ct state new ${collect('callers', each)}`
   })
   return {
@@ -68,7 +71,7 @@ export function probeContents(all: readonly Probed[]): TableContents {
   }
 }
 
-function arpInput(probed: Probed): string[] {
+function arpInput(probed: ProbedLanAddress): string[] {
   const { address, isMuted } = probed
   const request = `arp daddr ip ${address.text} arp operation request`
   return [
@@ -83,10 +86,10 @@ function arpInput(probed: Probed): string[] {
  * Rewrites ARP requests into probes and announcements. Probes use the host's address as sender, because 0.0.0.0 would
  * look like a conflict to a machine that is probing the address too (RFC 5227).
  */
-function arpOutput(probed: Probed): string[] {
+function arpOutput(probed: ProbedLanAddress): string[] {
   const { address, host } = probed
   const rewrite = (use: 'probe' | 'announce', sender: Address) =>
-    `${on('oif', probed)} arp daddr ip ${placeholderOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
+    `${on('oif', probed)} arp daddr ip ${placeholderAddressOf(address, use).text} arp saddr ip set ${sender.text} arp daddr ip set ${address.text}`
   return [rewrite('probe', host), rewrite('announce', address)]
 }
 
@@ -94,7 +97,7 @@ function arpOutput(probed: Probed): string[] {
 const target = '@th,64,128'
 const hexOf = ({ value }: Address): string => `0x${value.toString(16).padStart(32, '0')}`
 
-function discoveryInput(probed: Probed): string[] {
+function discoveryInput(probed: ProbedLanAddress): string[] {
   const about = (type: string) =>
     `icmpv6 type nd-neighbor-${type} ${on('iif', probed)} ${target} ${hexOf(probed.address)}`
   return [
@@ -104,10 +107,10 @@ function discoveryInput(probed: Probed): string[] {
   ]
 }
 
-function discoveryOutput(probed: Probed): string[] {
+function discoveryOutput(probed: ProbedLanAddress): string[] {
   const { address } = probed
   const rewrite = (use: 'probe' | 'announce') =>
-    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderOf(address, use))} ${target} set ${hexOf(address)}`
+    `icmpv6 type nd-neighbor-solicit ${on('oif', probed)} ${target} ${hexOf(placeholderAddressOf(address, use))} ${target} set ${hexOf(address)}`
   // Turns the solicitation into an advertisement with the Override flag. The reserved bits `ddff` keep the checksum
   // valid.
   const advertise = '@th,0,8 set 0x88 @th,32,32 set 0x2000ddff @th,192,8 set 0x02'
@@ -118,16 +121,16 @@ function discoveryOutput(probed: Probed): string[] {
  * Matches the interface by name if possible. A saved ruleset that uses an index cannot be loaded before the interface
  * exists.
  */
-const on = (side: 'iif' | 'oif', { link, ifindex }: Probed): string =>
-  isNameable(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
+const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
+  isNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
-const collect = (kind: Collected, { address }: Probed, mac = 'ether saddr'): string =>
-  `update @${setName(kind, address)} { ${mac} }`
+const collect = (kind: MacSetKind, { address }: ProbedLanAddress, mac = 'ether saddr'): string =>
+  `update @${macSetName(kind, address)} { ${mac} }`
 
-const setsOf = (kind: Collected, all: readonly Probed[]): TableObjects['sets'] =>
+const setsOf = (kind: MacSetKind, all: readonly ProbedLanAddress[]): TableObjects['sets'] =>
   all.map(({ address }) => ({
-    name: setName(kind, address),
-    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${collectedMs / 1_000}s`,
+    name: macSetName(kind, address),
+    type: `type ether_addr; size 1024; flags dynamic, timeout; timeout ${macSetTimeoutMs / 1_000}s`,
     elements: [],
   }))
 

@@ -2,16 +2,21 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
-import { isDown, isGone } from '../../../../core/liveness/observations.ts'
+import { isHostGone, isNodeDown } from '../../../../core/liveness/observations.ts'
 import { isSameSite, type NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
-import type { Directory } from '../directory.ts'
-import { graceSeconds, type LanOffer, type LanRequest, type Listing } from '../listing.ts'
-import { lifetimeMs } from './election.ts'
-import type { Applicant } from './sharing.ts'
+import type { ServiceDirectory } from '../directory.ts'
+import {
+  type LanOffer,
+  type LanRequest,
+  type ServiceListing,
+  serviceGraceSeconds,
+} from '../listing.ts'
+import { lanAddressLifetimeMs } from './election.ts'
+import type { LanApplicant } from './sharing.ts'
 
-export interface Published extends LanRequest, Applicant {
+export interface PublishedLanRequest extends LanRequest, LanApplicant {
   readonly node: NodeId
   readonly offer: LanOffer | undefined
 }
@@ -20,14 +25,14 @@ const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
   (protocol): PortRange => ({ kind: 'range', protocol, first: 1, last: 65_535 }),
 )
 
-export class Requests {
+export class LanRequestIndex {
   readonly #context: Context
   readonly #base: Base
-  readonly #directory: Directory
+  readonly #directory: ServiceDirectory
   /** The services for which some node requests a LAN address. */
   readonly #services = new Set<string>()
 
-  constructor(context: Context, base: Base, directory: Directory) {
+  constructor(context: Context, base: Base, directory: ServiceDirectory) {
     this.#context = context
     this.#base = base
     this.#directory = directory
@@ -36,7 +41,7 @@ export class Requests {
   /** The next time at which a LAN address held by a stopped agent expires. */
   get expiryAt(): Millis {
     const missed = this.#services.size > 0 ? [...this.#base.liveness.missed.values()] : []
-    const ends = missed.map(({ since }) => since + lifetimeMs)
+    const ends = missed.map(({ since }) => since + lanAddressLifetimeMs)
     return Math.min(...ends.filter((at) => at > this.#context.now))
   }
 
@@ -51,7 +56,7 @@ export class Requests {
    * Groups the requests by address. Only this host's site is included, because another site's LAN may use the same
    * addresses.
    */
-  byAddress(): Map<string, Published[]> {
+  byAddress(): Map<string, PublishedLanRequest[]> {
     const { cluster, own } = this.#base
     const isHere = (node: NodeId) =>
       node === this.#context.config.self ||
@@ -64,20 +69,23 @@ export class Requests {
 
   /** True if the node cannot have a LAN address, whatever its record says. */
   isAway(node: NodeId): boolean {
-    return isGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lifetimeMs)
+    return isHostGone(this.#base.liveness.of(node)) || this.#isDownFor(node, lanAddressLifetimeMs)
   }
 
   /** False once the node has been down for so long that its services lose their seniority. */
   keepsPlace(node: NodeId): boolean {
-    return !this.#isDownFor(node, 1_000 * graceSeconds)
+    return !this.#isDownFor(node, 1_000 * serviceGraceSeconds)
   }
 
   #isDownFor(node: NodeId, durationMs: Millis): boolean {
     const missed = this.#base.liveness.missed.get(node)
-    return !!missed && isDown(missed.state) && this.#context.now >= missed.since + durationMs
+    return !!missed && isNodeDown(missed.state) && this.#context.now >= missed.since + durationMs
   }
 
-  #publishedIn(node: NodeId, { service, containers, lan, requests }: Listing): Published[] {
+  #publishedIn(
+    node: NodeId,
+    { service, containers, lan, requests }: ServiceListing,
+  ): PublishedLanRequest[] {
     const isRunning = containers.length > 0 && !this.isAway(node)
     return (requests.length > 0 ? requests : lan.map(impliedRequest)).map((request) => ({
       ...request,

@@ -4,21 +4,21 @@
  */
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
-import { compareTexts } from '../../../../core/text/order.ts'
+import { compareStrings } from '../../../../core/text/order.ts'
 import type { LanRequest } from '../listing.ts'
 
 /** One service's request for a LAN address, from one node or merged across all nodes. */
-export interface Applicant extends Pick<LanRequest, 'since' | 'ports' | 'behind'> {
+export interface LanApplicant extends Pick<LanRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
 }
 
-export interface Sharing {
+export interface LanAddressSharing {
   /** The services that may use the address, starting with its owner. */
-  readonly admitted: readonly Applicant[]
+  readonly admitted: readonly LanApplicant[]
   /** Maps each rejected service to an older service that uses one of its ports. */
-  readonly clashes: ReadonlyMap<string, Applicant>
+  readonly clashes: ReadonlyMap<string, LanApplicant>
 }
 
 /**
@@ -26,15 +26,15 @@ export interface Sharing {
  * keeps its priority over services that were already waiting. It yields to a new service, which is probably the same
  * service renamed.
  */
-export function sharingOf(requests: readonly Applicant[]): Sharing {
+export function resolveLanSharing(requests: readonly LanApplicant[]): LanAddressSharing {
   const all = byAge(requests)
-  const isAwaited = ({ since, ports }: Applicant, at: number): boolean => {
+  const isAwaited = ({ since, ports }: LanApplicant, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
     const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
     return !isReplaced && younger.some(({ behind }) => behind <= since)
   }
-  const admitted: Applicant[] = []
-  const clashes = new Map<string, Applicant>()
+  const admitted: LanApplicant[] = []
+  const clashes = new Map<string, LanApplicant>()
   for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {
     const older = admitted.find(({ ports }) => sharePort(ports, each.ports))
     if (older) clashes.set(each.service, older)
@@ -46,9 +46,9 @@ export function sharingOf(requests: readonly Applicant[]): Sharing {
 /** Returns the seniority of a service's request. A new request always ranks last, even if clocks are skewed. */
 export function seniorityOf(
   service: string,
-  requests: readonly Applicant[],
+  requests: readonly LanApplicant[],
   seconds: number,
-): Pick<Applicant, 'since' | 'behind'> {
+): Pick<LanApplicant, 'since' | 'behind'> {
   const all = byAge(requests)
   const own = all.find((each) => each.service === service)
   const since = own?.since ?? Math.max(seconds, ...all.map((each) => each.since + 1))
@@ -60,8 +60,8 @@ export function seniorityOf(
  * Compares two hosts by the services that they would serve. The oldest service that only one host has decides; the
  * result is negative if that host is `a`.
  */
-export function compareServed(
-  { admitted }: Sharing,
+export function compareHostsByServices(
+  { admitted }: LanAddressSharing,
   { a, b }: Record<'a' | 'b', readonly string[]>,
 ): number {
   const differing = admitted.find(({ service }) => a.includes(service) !== b.includes(service))
@@ -69,7 +69,7 @@ export function compareServed(
   return a.includes(differing.service) ? -1 : 1
 }
 
-const byAge = (requests: readonly Applicant[]): Applicant[] =>
+const byAge = (requests: readonly LanApplicant[]): LanApplicant[] =>
   [...Map.groupBy(requests, ({ service }) => service)]
     .map(([service, all]) => {
       const running = all.filter(({ isRunning }) => isRunning)
@@ -81,7 +81,7 @@ const byAge = (requests: readonly Applicant[]): Applicant[] =>
         isRunning: running.length > 0,
       }
     })
-    .sort((a, b) => a.since - b.since || compareTexts(a.service, b.service))
+    .sort((a, b) => a.since - b.since || compareStrings(a.service, b.service))
 
 const sharePort = (these: readonly PortRange[], those: readonly PortRange[]): boolean =>
   these.some((a) =>

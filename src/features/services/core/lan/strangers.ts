@@ -1,9 +1,9 @@
 /** Detects and remembers a machine outside the cluster that answers for a LAN address. */
 
 import type { Millis } from '../../../../core/step/rng.ts'
-import { isConfirmed, type LanTenure } from '../listing.ts'
+import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
 
-export interface Stranger {
+export interface ForeignMachine {
   readonly mac: string
   /** When the LAN address will count as free. Undefined while the machine still answers. */
   readonly freeAt: Millis | undefined
@@ -11,7 +11,7 @@ export interface Stranger {
 
 interface Nodes {
   readonly mac: string
-  readonly rivals: readonly { mac: string; tenure: LanTenure | undefined; isAway: boolean }[]
+  readonly rivals: readonly { mac: string; tenure: LanAddressHold | undefined; isAway: boolean }[]
 }
 
 /** How long an outside machine keeps its address after its last answer. Long enough for a NAS or a router to reboot. */
@@ -25,7 +25,7 @@ const strayMs = 300
 /** How long a former node's MAC address is remembered. A node may still answer after its record is removed. */
 const formerNodeMs = 60_000
 
-export class Strangers {
+export class ForeignMachineTracker {
   /** When each MAC address was last known to belong to a node. */
   readonly #nodes = new Map<string, Millis>()
   #last: { readonly mac: string; readonly since: Millis; readonly heardAt: Millis } | undefined
@@ -41,7 +41,9 @@ export class Strangers {
    * node holds the address, because that node may answer through interfaces that we do not know.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
-    const holders = rivals.filter(({ tenure, isAway }) => tenure && isConfirmed(tenure) && !isAway)
+    const holders = rivals.filter(
+      ({ tenure, isAway }) => tenure && isHoldConfirmed(tenure) && !isAway,
+    )
     const ofOldAgents = holders.some((holder) => holder.mac === '') ? claims : []
     for (const each of [mac, ...rivals.map((rival) => rival.mac), ...ofOldAgents])
       this.#nodes.set(each, now)
@@ -67,7 +69,7 @@ export class Strangers {
     return this.#last !== undefined
   }
 
-  reported(now: Millis): Stranger | undefined {
+  reported(now: Millis): ForeignMachine | undefined {
     if (!this.hasOne(now) || !this.#last || now < this.#last.since + unreportedMs) return undefined
     const { mac, heardAt } = this.#last
     return { mac, freeAt: now < heardAt + silentMs ? undefined : heardAt + rememberedMs }
