@@ -20,7 +20,7 @@ import {
   answerEntryRequest,
   answerSummary,
   digestProbeMessage,
-} from '../src/core/gossip/anti-entropy.ts'
+} from '../src/core/gossip/anti-entropy-messages.ts'
 import { answerPages } from '../src/core/lists/page-exchange.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'

@@ -5,7 +5,7 @@
  *     node --max-old-space-size=15000 --max-semi-space-size=128 bench/run.ts name-spread --hosts 1000
  */
 
-import { measurePropagation } from '../simulations/sim/spread.ts'
+import { measurePropagation } from '../simulations/sim/propagation.ts'
 import { type Benchmark, figure } from './benchmark.ts'
 
 export const nameSpread: Benchmark = async ({ quick, print, hosts = quick ? 4 : 128 }) => {

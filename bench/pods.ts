@@ -1,16 +1,16 @@
 /** Measures two nodes with Pods: a new Pod's first connection, and a policy with thousands of networks. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { ConnectivityTester } from '../simulations/lab/caller.ts'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import type { LabHost } from '../simulations/lab/host.ts'
-import { addNamespace } from '../simulations/lab/iproute.ts'
-import { monotonicNow } from '../simulations/lab/observer.ts'
+import { ConnectivityTester } from '../simulations/lab/connectivity-tester.ts'
 import {
   type ApiObject,
   FakeKubernetes,
   type ResourcePlural,
-} from '../simulations/lab/played-kubernetes.ts'
+} from '../simulations/lab/fake-kubernetes.ts'
+import type { LabHost } from '../simulations/lab/host.ts'
+import { addNamespace } from '../simulations/lab/iproute.ts'
+import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type Figure, figure } from './benchmark.ts'
 import { type Cluster, noObserver, program, withCluster } from './cluster.ts'

@@ -40,7 +40,7 @@ struct prefix {
     uint8_t family, length, unused[2], address[16];
 };
 
-/* monitor-order.ts writes this. */
+/* monitor-config.ts writes this. */
 static struct {
     uint32_t own_port, reads_routes, protocol, table;
     /* The first `wide` prefixes include everything inside them. The next `exact` ones must match exactly. */
@@ -105,7 +105,7 @@ static int compare(const void *one, const void *other) {
     return memcmp(one, other, sizeof(struct prefix));
 }
 
-/* Returns whether the agent needs this route, and otherwise counts it. monitor-sieve.ts has the same rules. */
+/* Returns whether the agent needs this route, and otherwise counts it. notification-filter.ts has the same rules. */
 static bool concerns(const struct nlmsghdr *message) {
     const struct rtmsg *route = NLMSG_DATA(message);
     struct prefix prefix = {.family = route->rtm_family, .length = route->rtm_dst_len};

@@ -14,7 +14,7 @@ import {
 } from 'node:fs/promises'
 import { basename, dirname, extname, join, relative } from 'node:path'
 import { promisify } from 'node:util'
-import { ignoreMissingFile } from '../src/ports/thrown.ts'
+import { ignoreMissingFile } from '../src/ports/errors.ts'
 import { foldersNeeded, lockOf } from './lock.ts'
 import { printed, shippedManifest } from './manifest.ts'
 import { type Platform, platformNamed } from './native.ts'

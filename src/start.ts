@@ -35,7 +35,7 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
   const outcome = await agentCommand(args, stop, loadList)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
-    const { waitForExecSessions: callersEnded } = await import('./adapters/host/callers.ts')
+    const { waitForExecSessions: callersEnded } = await import('./adapters/host/exec-sessions.ts')
     await callersEnded()
   }
   return typeof outcome === 'string' ? endBy(outcome) : process.exit(outcome)

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { stripVTControlCharacters } from 'node:util'
 import { registerCleanup } from '../simulations/lab/command.ts'
-import { kill } from '../simulations/lab/remains.ts'
+import { kill } from '../simulations/lab/leftovers.ts'
 
 export interface FileResult {
   readonly file: string

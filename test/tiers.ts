@@ -11,7 +11,7 @@ export const project = join(import.meta.dirname, '..')
 export const longTests: readonly string[] = [
   'test/simulations/{activity,health-survey,key-rotation,nat-detection,relays,report,returns,sabotage,scenarios,seeds,sites,staged-encryption,versions}.test.ts',
   'test/core/agent/{claiming,comparing,contests,disorder,firewall,identity,paths,scale,*.prop}.test.ts',
-  'test/core/gossip/anti-entropy.test.ts',
+  'test/core/gossip/anti-entropy-messages.test.ts',
   'test/core/lists/pacing.test.ts',
   'test/features/names+services/{rolling-update,storms}.test.ts',
   'test/features/names+policy+services/{full-host,lock-out,storms,table-parts}.test.ts',
@@ -40,8 +40,8 @@ export const systemTests: ReadonlyMap<string, readonly string[]> = new Map([
     'the real kernel (root)',
     [
       'test/api/server.test.ts',
-      'test/adapters/firewall/{firewall,kept-tables,missing-modules}.test.ts',
-      'test/adapters/host/{abilities,containers}.test.ts',
+      'test/adapters/firewall/{firewall,managed-tables,missing-modules}.test.ts',
+      'test/adapters/host/{limitations,containers}.test.ts',
       'test/adapters/libp2p/sentinels.test.ts',
       'test/adapters/netlink/{activity,conformance,host,monitor,neighbours,port-reader,routes}.test.ts',
       'test/adapters/store/faults.test.ts',

@@ -8,7 +8,7 @@ import { ip, type ShownRoute } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
 import { childrenOf, measureProcess } from '../lab/processes.ts'
 import { addressOf, agentService, namespaceHolderService } from './compose-file.ts'
-import { ChaosContainer } from './guest.ts'
+import { ChaosContainer } from './container.ts'
 import { pool } from './pool.ts'
 
 /** How long an agent may take to start. */

@@ -2,7 +2,7 @@
 
 import { echoProgram } from '../lab/container.ts'
 import { LineProgram } from '../lab/line-program.ts'
-import type { ChaosLogLine, LossKind } from './judge/record.ts'
+import type { ChaosLogLine, LossKind } from './evaluation/record.ts'
 
 export interface EchoOptions {
   /** Number of the host. */

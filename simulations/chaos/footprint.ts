@@ -7,8 +7,8 @@ import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isThere } from '../../setup/machine.ts'
 import { namespacesNamed } from '../lab/iproute.ts'
+import { fallbackIfMissing } from '../lab/leftovers.ts'
 import { execute } from '../lab/programs.ts'
-import { fallbackIfMissing } from '../lab/remains.ts'
 
 /** Directories of settings that containers can change. */
 const sysctlFolders = ['/proc/sys/net/ipv4', '/proc/sys/net/ipv6', '/proc/sys/net/bridge']

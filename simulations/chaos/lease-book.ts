@@ -2,7 +2,7 @@
 
 import { repeat } from '../lab/poll.ts'
 import type { ChaosHost } from './chaos-host.ts'
-import type { ChaosLogLine } from './judge/record.ts'
+import type { ChaosLogLine } from './evaluation/record.ts'
 
 const turnMs = 1_000
 const callMs = 3_000

@@ -3,7 +3,7 @@
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, unclaimedHostNumber } from './judge/record.ts'
+import { type ChaosLogLine, unclaimedHostNumber } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
 /** Subnets at the end of the default pool. The last unclaimed one is probed. */

@@ -6,10 +6,10 @@ import { inspectCluster } from '../lab/checkers.ts'
 import type { Docker } from '../lab/docker.ts'
 import type { Dockerd } from '../lab/dockerd.ts'
 import { ip, namespacesNamed } from '../lab/iproute.ts'
+import { removeMounts, removeNamespaces } from '../lab/leftovers.ts'
 import { monotonicNow, RouteObserver } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
 import { run } from '../lab/programs.ts'
-import { removeMounts, removeNamespaces } from '../lab/remains.ts'
 import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
@@ -22,7 +22,7 @@ import {
   runDirectoryOf,
   stateDirectoryOf,
 } from './compose-file.ts'
-import type { ChaosLogLine } from './judge/record.ts'
+import type { ChaosLogLine } from './evaluation/record.ts'
 import { TrafficMesh } from './mesh.ts'
 import { pool } from './pool.ts'
 

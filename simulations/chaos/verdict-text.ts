@@ -1,7 +1,7 @@
 /** Formats the verdict of a chaos run for a terminal. */
 
 import { median, percentile } from '../statistics.ts'
-import type { ChaosResult } from './judge/judge.ts'
+import type { ChaosResult } from './evaluation/evaluate.ts'
 
 const shownMax = 40
 

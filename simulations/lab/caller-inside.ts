@@ -1,5 +1,5 @@
 /**
- * The child process of caller.ts. It echoes on the ports given as arguments, and makes the connections that each input
+ * The child process of connectivity-tester.ts. It echoes on the ports given as arguments, and makes the connections that each input
  * line requests.
  */
 
@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ConnectionBatch, TestConnection } from './caller.ts'
+import type { ConnectionBatch, TestConnection } from './connectivity-tester.ts'
 
 const expectedMs = 8_000
 const unexpectedMs = 100

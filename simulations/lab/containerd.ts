@@ -8,8 +8,8 @@ import { copyPrograms } from '../chaos/image.ts'
 import type { Container } from './container.ts'
 import { startDaemon } from './daemon.ts'
 import type { LabHost } from './host.ts'
+import { removeLeftovers } from './leftovers.ts'
 import { run, stopProcess } from './programs.ts'
-import { removeLeftovers } from './remains.ts'
 
 /** CRI needs a plugin for the loopback interface. */
 const plugins = ['bridge', 'portmap', 'bandwidth', 'loopback'] as const

@@ -10,9 +10,9 @@ import { startDaemon } from './daemon.ts'
 import { Docker } from './docker.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
+import { type DockerdLocation, removeLeftovers } from './leftovers.ts'
 import { LineProgram } from './line-program.ts'
 import { requirePackages, stopProcess } from './programs.ts'
-import { type DockerdLocation, removeLeftovers } from './remains.ts'
 
 /** Rejects with an error that names what is missing. */
 export async function requireDocker(): Promise<void> {

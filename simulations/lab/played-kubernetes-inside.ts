@@ -1,5 +1,5 @@
 /**
- * The child process of played-kubernetes.ts: a fake API server that serves lists and watches. Lines on stdin change its
+ * The child process of fake-kubernetes.ts: a fake API server that serves lists and watches. Lines on stdin change its
  * objects.
  */
 
@@ -10,7 +10,7 @@ import { createServer } from 'node:https'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { loopbackCertificate } from './certificate.ts'
-import type { ApiObject } from './played-kubernetes.ts'
+import type { ApiObject } from './fake-kubernetes.ts'
 
 interface Collection {
   /** The objects as JSON, keyed by namespace and name. */

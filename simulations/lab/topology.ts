@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { registerCleanup } from './command.ts'
 import { LabHost } from './host.ts'
 import { addNamespace, ip } from './iproute.ts'
-import { removeNamespaces } from './remains.ts'
+import { removeNamespaces } from './leftovers.ts'
 
 export interface LabOptions {
   /** Prefix of all namespaces, so that labs with different names do not interfere. */

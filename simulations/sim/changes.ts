@@ -4,10 +4,10 @@
  */
 
 import { prefixOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { portNames } from './host-ports.ts'
 import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 /**
  * The time allowed for detecting a duplicate identity. A cloned host looks for the original at startup, and then every

@@ -3,9 +3,9 @@
  * mistaken for dead hosts.
  */
 
+import type { SimulatedCluster } from './cluster.ts'
 import { NoteCounts } from './note-counts.ts'
 import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 const retentionMs = 60_000
 /** How many nodes join and leave in each repetition of the scenario. */

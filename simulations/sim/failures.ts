@@ -1,9 +1,9 @@
 /** Scenarios in which hosts die, freeze, lose their state and return. */
 
 import { addressOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 /** The time limit for all kernels to converge after a change, in virtual time. */
 const soonMs = 10_000

@@ -1,12 +1,12 @@
 /** The faults that the simulator can inject. */
 
-import { recordAttacks } from '../insider/words.ts'
+import { recordAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { PortFault, SimulatedHost } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import { portNames } from './host-ports.ts'
 import { ownedRoutesOf } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
 /** Injects a fault and returns a function that repairs it. Hosts to which the fault cannot apply are skipped. */

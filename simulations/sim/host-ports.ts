@@ -3,7 +3,7 @@
  * them.
  */
 
-import type { AsyncResult } from '../../src/ports/answer.ts'
+import type { AsyncResult } from '../../src/ports/async-result.ts'
 import type { EffectRunnerDeps } from '../../src/runtime/effect-runner.ts'
 import type { FakeKernel } from './kernel.ts'
 import { FakeWireguard } from './wireguard.ts'

@@ -6,9 +6,9 @@ import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts
 import { decodeEntry } from '../../src/wire/codec.ts'
 import { type KeyPair, keyPairFromSeed } from '../../src/wire/signature.ts'
 import { EntryForger } from '../insider/forge.ts'
-import type { RecordAttack } from '../insider/words.ts'
+import type { RecordAttack } from '../insider/record-attacks.ts'
 import type { SimulatedNetwork } from './network.ts'
-import type { SimulatedTransport } from './station.ts'
+import type { SimulatedTransport } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
 
 /** The insider's address. It is on the hosts' network, but no host uses it. */

@@ -8,8 +8,8 @@ import {
   createKeyChange,
   type KeyChangeRelation,
 } from '../../src/wire/key-history.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 const newKey = ({ world }: SimulatedCluster): string =>
   Buffer.from(world.random.bytes(32)).toString('hex')

@@ -8,10 +8,10 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { SyncMessage } from '../../src/core/sync-message.ts'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import type { SimulatedConnection } from './connection.ts'
-import { Connectivity } from './lines.ts'
+import { Connectivity } from './connectivity.ts'
 import type { NetworkLocation } from './location.ts'
 import type { Random } from './random.ts'
-import { SimulatedTransport, type SimulatedTransportDeps } from './station.ts'
+import { SimulatedTransport, type SimulatedTransportDeps } from './transport.ts'
 import type { SimulatedWorld } from './world.ts'
 
 export interface NetworkFaults {

@@ -5,6 +5,7 @@
 
 import type { NodeId } from '../../src/core/records/record.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { distributeClusterKey, rotateKey, switchKey } from './keys.ts'
@@ -13,7 +14,6 @@ import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
 import { keepAlive } from './sites.ts'
 import { reportExpiryMs, type StormHooks, stormScenario } from './storm.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 /** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000

@@ -1,9 +1,9 @@
 /** Scenarios with hosts on several LANs around a router, or on a network that drops packets. */
 
 import { fullMeshMax } from '../../src/core/records/peers.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 const lans = 3
 

@@ -4,8 +4,8 @@ import type { CoreTiming } from '../../src/core/config.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
 import { prefixOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 export interface Scenario {
   readonly name: string

@@ -5,16 +5,16 @@
 
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { KernelRoute } from '../../src/core/kernel/route.ts'
-import { recordAttacks } from '../insider/words.ts'
+import { recordAttacks } from '../insider/record-attacks.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import { hostChangeScenarios } from './changes.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { enduranceScenarios } from './endurance.ts'
 import { hostFailureScenarios } from './failures.ts'
 import type { SimulatedHost } from './host.ts'
 import { routerScenarios } from './routers.ts'
 import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
 import { siteScenarios } from './sites.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 /** Returns a pool with fewer subnets than hosts: the largest power of two below their number. */
 const narrow = (nodes: number): Pool => {

@@ -7,10 +7,10 @@ import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
 import { areSeparatedInRing } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { faults, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 export const scenarioFromSchedule = (schedule: ChaosSchedule, file: string): Scenario => ({
   name: 'schedule',

@@ -1,13 +1,13 @@
 /** Runs one scenario. The run is fully determined by its random seed. */
 
 import type { Millis } from '../../src/core/step/rng.ts'
+import { SimulatedCluster } from './cluster.ts'
 import type { NetworkFaults } from './network.ts'
 import type { Violation } from './observed.ts'
 import type { PhaseMeasurements } from './phase.ts'
 import { ScenarioAborted } from './referee.ts'
 import type { ClusterSample, TimelineMark } from './sampling.ts'
 import type { Scenario } from './scenario.ts'
-import { SimulatedCluster } from './swarm.ts'
 import { Trace } from './trace.ts'
 import { SimulatedWorld } from './world.ts'
 

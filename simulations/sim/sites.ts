@@ -2,13 +2,13 @@
 
 import type { Note } from '../../src/core/note.ts'
 import { addressOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { type Fault, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
 import { behindNat } from './location.ts'
 import { enableEncryption, uplinkAddressesOf } from './make-host.ts'
 import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
-import type { SimulatedCluster } from './swarm.ts'
 import { checkNoPlaintext } from './traffic.ts'
 import { wireguardDeviceName } from './wireguard.ts'
 

@@ -4,9 +4,9 @@ import type { LeaseChange } from '../../src/core/addresses/lease.ts'
 import type { OwnNodeState, StoredLists, StoredState } from '../../src/core/effect.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { EntryWithTtl } from '../../src/core/sync-message.ts'
-import type { AsyncResult } from '../../src/ports/answer.ts'
-import { VirtualPromise } from './later.ts'
+import type { AsyncResult } from '../../src/ports/async-result.ts'
 import { LeaseTable } from './lease-table.ts'
+import { VirtualPromise } from './virtual-promise.ts'
 
 const emptyOwn: OwnNodeState = { entry: undefined, incarnation: 0, announced: [], gateways: [] }
 

@@ -4,13 +4,13 @@
  */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import { compareWithFreshCluster } from './afresh.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { faults } from './faults.ts'
+import { compareWithFreshCluster } from './fresh-cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { Random } from './random.ts'
 import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
 import { forbidPlaintext, placeBehindOneRouter, siteFaults, spreadOverSites } from './sites.ts'
-import type { SimulatedCluster } from './swarm.ts'
 import { hostMoveFaults, networkFaults } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 

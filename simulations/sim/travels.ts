@@ -5,11 +5,11 @@
 
 import { defaultTiming } from '../../src/core/config.ts'
 import { addressOf, prefixOf } from '../literal.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import { type Fault, faults, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { uplinkIndex } from './kernel.ts'
 import { behindNat, type NetworkLocation } from './location.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 const home = behindNat(addressOf('203.0.113.77'))
 /** The shortest stay at another site. It is long enough for the agent to detect its new NAT situation. */

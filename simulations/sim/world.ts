@@ -2,7 +2,7 @@
 
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import { EventHeap } from './agenda.ts'
+import { EventHeap } from './event-heap.ts'
 import { Random } from './random.ts'
 import { Trace } from './trace.ts'
 

@@ -2,7 +2,7 @@
 
 import grpc, { type ServiceError } from '@grpc/grpc-js'
 import type { FailureCode } from '../core/note.ts'
-import { CodedError } from '../ports/thrown.ts'
+import { CodedError } from '../ports/errors.ts'
 import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.ts'
 import {
   buildOperatorService,

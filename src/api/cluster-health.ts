@@ -2,9 +2,9 @@
 
 import type { MissingReportReason, NodeHealth } from '../core/health.ts'
 import type { Convergence } from '../core/view.ts'
-import type { AgentControl } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
-import { unwrapCommandResult } from './answer.ts'
+import { unwrapCommandResult } from './grpc-handlers.ts'
 
 const worstFirst = ['unknown', 'not-converged', 'problems', 'ok']
 

@@ -7,7 +7,7 @@ import { shortenNodeName } from '../core/records/node-name.ts'
 import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView, ClaimView, NodeView } from '../core/view.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { CallRefusedError } from './answer.ts'
+import { CallRefusedError } from './grpc-handlers.ts'
 import { formatTimestamp } from './lease-views.ts'
 import { claimMessage, type LinkNames, peerMessage, routeMessage } from './views.ts'
 

@@ -8,7 +8,7 @@ import type { NodeRecord } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import type { InspectedFlow } from '../ports/inspection.ts'
 import type { ExplainPathResponse, InspectResponse, StepMessage } from '../wire/proto/starling.ts'
-import { CallRefusedError, toCallRefusedError } from './answer.ts'
+import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 
 /**
  * Asks a node's agent, possibly the local agent, to inspect its host's part of the path in both directions. Rejects

@@ -1,10 +1,10 @@
 /** The hooks through which a feature extends the operator API. */
 
 import type { AgentView } from '../core/view.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { FeatureOffers } from '../ports/offers.ts'
-import type { AgentControl } from '../ports/operator.ts'
 import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
-import type { CallHandlers } from './answer.ts'
+import type { CallHandlers } from './grpc-handlers.ts'
 import type { ProtoPart } from './service.ts'
 
 export interface FeatureApi {

@@ -5,27 +5,27 @@ import type { Keyring } from '../core/admission/keyring.ts'
 import type { Command } from '../core/event.ts'
 import { type Prefix, parseInterfaceAddress, parsePrefix } from '../core/ip/prefix.ts'
 import type { DescribeNote } from '../messages/catalogue.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { HostInspector } from '../ports/inspection.ts'
 import type { FeatureOffers } from '../ports/offers.ts'
-import type { AgentControl } from '../ports/operator.ts'
-import type { PeerRpc } from '../ports/remote.ts'
+import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import {
-  type CallHandlers,
-  CallRefusedError,
-  toGrpcHandlers,
-  unwrapCommandResult,
-} from './answer.ts'
+import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
 import { explainPath, type QueryHost } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
 import { createHostQuery, createLeaseQuery, parseFlow } from './forward.ts'
+import {
+  type CallHandlers,
+  CallRefusedError,
+  toGrpcHandlers,
+  unwrapCommandResult,
+} from './grpc-handlers.ts'
 import { inspectHost } from './inspect.ts'
-import { createRateLimiter, type LongRunningCalls } from './lasting.ts'
 import { leaseHandlers, parseRequestAddress } from './leases.ts'
 import { readLinkNames } from './link-names.ts'
 import {

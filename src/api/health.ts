@@ -4,8 +4,8 @@
  */
 
 import type { ServerWritableStream, UntypedServiceImplementation } from '@grpc/grpc-js'
-import { CallRefusedError, toGrpcHandlers } from './answer.ts'
-import type { LongRunningCalls } from './lasting.ts'
+import type { LongRunningCalls } from './call-limits.ts'
+import { CallRefusedError, toGrpcHandlers } from './grpc-handlers.ts'
 
 interface Request {
   readonly service: string

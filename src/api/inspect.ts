@@ -7,13 +7,8 @@ import { type Address, isLinkLocal } from '../core/ip/address.ts'
 import { gatewayOf } from '../core/ip/pool.ts'
 import { containsAddress, hostPrefix } from '../core/ip/prefix.ts'
 import { isEncapsulating } from '../core/kernel/route.ts'
-import { isHostGone } from '../core/liveness/observations.ts'
+import { isHostGone } from '../core/liveness/failure-reports.ts'
 import type { Problem } from '../core/note.ts'
-import {
-  type ContainerReply,
-  type HostPacketFacts,
-  tracePacketOnHost,
-} from '../core/paths/explain/judge.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
@@ -21,6 +16,11 @@ import {
 } from '../core/paths/explain/lookup.ts'
 import { findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
+import {
+  type ContainerReply,
+  type HostPacketFacts,
+  tracePacketOnHost,
+} from '../core/paths/explain/trace-host.ts'
 import type { NodeId } from '../core/records/record.ts'
 import type { AgentView } from '../core/view.ts'
 import { describeBaseNote } from '../messages/catalogue.ts'

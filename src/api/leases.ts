@@ -4,9 +4,9 @@ import type { Attachment, HeldAddress, LeaseSource } from '../core/addresses/lea
 import { toDnsNaming } from '../core/addresses/naming.ts'
 import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
-import type { AgentControl } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { LeaseMessage, LeaseResponse, ReleaseLeaseRequest } from '../wire/proto/starling.ts'
-import { type CallHandlers, CallRefusedError, unwrapCommandResult } from './answer.ts'
+import { type CallHandlers, CallRefusedError, unwrapCommandResult } from './grpc-handlers.ts'
 import { leaseMessages, subnetUsageMessage } from './lease-views.ts'
 
 const idBytesMax = 1_024

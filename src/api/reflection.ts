@@ -2,7 +2,7 @@
 
 import grpc, { type ServerDuplexStream, type UntypedServiceImplementation } from '@grpc/grpc-js'
 import protobuf from 'protobufjs/light.js'
-import type { LongRunningCalls } from './lasting.ts'
+import type { LongRunningCalls } from './call-limits.ts'
 import type { ProtoFile } from './service.ts'
 
 interface Request {

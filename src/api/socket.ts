@@ -6,14 +6,14 @@ import { lstat, mkdir, unlink } from 'node:fs/promises'
 import { connect, type Server, type Socket } from 'node:net'
 import { dirname } from 'node:path'
 import type { Clock } from '../ports/clock.ts'
-import type { ClosableListener } from '../ports/listener.ts'
 import {
   CodedError,
   errorCodeOf,
   errorMessageOf,
   ignoreMissingFile,
   toError,
-} from '../ports/thrown.ts'
+} from '../ports/errors.ts'
+import type { ClosableListener } from '../ports/listener.ts'
 
 export class SocketError extends CodedError<
   'already-running' | 'not-a-socket' | 'socket-unusable'

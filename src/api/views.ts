@@ -13,7 +13,7 @@ import type { AgentView, ClaimView, NodeView, RouteState, RouteView } from '../c
 import { type DescribeNote, describeBaseNote } from '../messages/catalogue.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type * as api from '../wire/proto/starling.ts'
-import { collectInBatches } from './in-turns.ts'
+import { collectInBatches } from './collect-in-batches.ts'
 import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease-views.ts'
 
 export type LinkNames = ReadonlyMap<number, string>

@@ -1,7 +1,7 @@
 /** Waits for convergence and makes the agent compare digests meanwhile. */
 
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { AgentControl } from '../ports/operator.ts'
 
 /**
  * Returns a function that waits until the agent converges, the timeout expires or `signal` aborts. Concurrent waits

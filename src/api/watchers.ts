@@ -2,7 +2,7 @@
 
 import type { EventEmitter } from 'node:events'
 import type { DescribeNote } from '../messages/catalogue.ts'
-import type { AgentControl } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 import type { TimestampedNote } from '../ports/telemetry.ts'
 import type { EventMessage } from '../wire/proto/starling.ts'
 import { eventMessage } from './views.ts'

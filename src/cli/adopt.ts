@@ -3,7 +3,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseInterfaceAddress } from '../core/ip/prefix.ts'
-import { errorCodeOf } from '../ports/thrown.ts'
+import { errorCodeOf } from '../ports/errors.ts'
 import { type JsonObject, objectOrEmpty, parseObjectOrEmpty } from '../wire/files/foreign-json.ts'
 import { decodeText } from '../wire/files/text.ts'
 import type { LeaseMessage } from '../wire/proto/starling.ts'

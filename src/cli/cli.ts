@@ -2,7 +2,7 @@
 
 import { Command, CommanderError } from 'commander'
 import { version } from '../config/version.ts'
-import { CodedError } from '../ports/thrown.ts'
+import { CodedError } from '../ports/errors.ts'
 import { addAdminCommands } from './admin-commands.ts'
 import { type CommandRunner, settingsCommands } from './command-runner.ts'
 import {

@@ -19,7 +19,7 @@ import { formatRouteLookup, formatRouteState, formatWantedRoute } from '../messa
 import type * as api from '../wire/proto/starling.ts'
 import { colourize, formatLabelledRows, wrapText } from './layout.ts'
 import { formatLeaseHolder } from './lease-text.ts'
-import { resolveNodeOrContainer } from './named.ts'
+import { resolveNodeOrContainer } from './resolve-name.ts'
 import {
   actionTimeoutMs,
   type CommonOptions,

@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { replaceFile } from '../adapters/host/whole-file.ts'
+import { replaceFile } from '../adapters/host/atomic-file.ts'
 import { formatOperatorKey } from '../wire/credential.ts'
 import { decodeLines } from '../wire/files/text.ts'
 import { type KeyPair, keyPairFromSeed } from '../wire/signature.ts'

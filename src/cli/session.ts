@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ApiClient } from '../api/client.ts'
 import type { FailureCode } from '../core/note.ts'
 import { toPrintable } from '../core/text/printable.ts'
-import { CodedError } from '../ports/thrown.ts'
+import { CodedError } from '../ports/errors.ts'
 import type { Calls } from '../wire/proto/starling.ts'
 import { type CliFeatures, loadFeatureProtos } from './feature.ts'
 

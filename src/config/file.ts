@@ -2,7 +2,7 @@
 
 import { readFileSync, statSync } from 'node:fs'
 import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument, stringify } from 'yaml'
-import { errorMessageOf } from '../ports/thrown.ts'
+import { errorMessageOf } from '../ports/errors.ts'
 import { decodeLines, decodeText } from '../wire/files/text.ts'
 import { didYouMean } from './names.ts'
 import { hexKeyParser as clusterKey } from './parsers.ts'

@@ -9,7 +9,7 @@ import { createRequire, getCompileCacheDir } from 'node:module'
 import { join } from 'node:path'
 import { constants, Script } from 'node:vm'
 import { crc32 } from 'node:zlib'
-import { replaceFile } from '../adapters/host/whole-file.ts'
+import { replaceFile } from '../adapters/host/atomic-file.ts'
 import type { AgentExit } from './hooks.ts'
 
 const name = 'agent.js'

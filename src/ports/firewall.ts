@@ -2,7 +2,7 @@
 
 import type { FirewallRequest, ResourceOutcome } from '../core/kernel/resources.ts'
 import type { OwnTables } from '../core/kernel/tables/tables.ts'
-import type { AsyncResult } from './answer.ts'
+import type { AsyncResult } from './async-result.ts'
 
 export interface Firewall {
   /**

@@ -24,7 +24,7 @@ import type {
 } from '../core/kernel/route.ts'
 import type { PrefixActivity } from '../core/kernel/tables/activity.ts'
 import type { Uplink } from '../core/kernel/uplink.ts'
-import type { AsyncResult } from './answer.ts'
+import type { AsyncResult } from './async-result.ts'
 
 export type KernelEvent = Extract<
   Event,

@@ -1,7 +1,7 @@
 /** Reports a condition when it begins, changes or ends. */
 
 import type { ProblemReport } from '../core/event.ts'
-import { errorMessageOf } from './thrown.ts'
+import { errorMessageOf } from './errors.ts'
 
 /**
  * Returns a function to call with the current error, or with undefined or an empty string once the problem has cleared.

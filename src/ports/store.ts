@@ -3,7 +3,7 @@
 import type { LeaseChange } from '../core/addresses/lease.ts'
 import type { OwnNodeState, StoredLists, StoredState } from '../core/effect.ts'
 import type { EntryWithTtl } from '../core/sync-message.ts'
-import type { AsyncResult } from './answer.ts'
+import type { AsyncResult } from './async-result.ts'
 
 export interface Store {
   /**

@@ -2,7 +2,7 @@
 
 import type { CommandResult } from '../core/effect.ts'
 import type { Command, Event } from '../core/event.ts'
-import type { AgentControl } from '../ports/operator.ts'
+import type { AgentControl } from '../ports/agent-control.ts'
 
 export class AgentOperator implements AgentControl {
   readonly view: AgentControl['view']

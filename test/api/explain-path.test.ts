@@ -8,9 +8,9 @@ import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
 import { createHostQuery, serveForwardedCalls } from '../../src/api/forward.ts'
 import { buildOperatorService, serviceMethod } from '../../src/api/service.ts'
+import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
-import type { AgentControl } from '../../src/ports/operator.ts'
-import type { PeerRpc } from '../../src/ports/remote.ts'
+import type { PeerRpc } from '../../src/ports/peer-rpc.ts'
 import { addressOf, fakeInspection, healthyView, nodeB } from '../cli/fake-agent.ts'
 
 const from = addressOf('172.16.4.7')

@@ -11,7 +11,7 @@ import { connectApi } from '../../src/api/client.ts'
 import { type AgentApiServer, readOnlySocketPath, serveApi } from '../../src/api/server.ts'
 import { SocketError } from '../../src/api/socket.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
-import type { AgentControl } from '../../src/ports/operator.ts'
+import type { AgentControl } from '../../src/ports/agent-control.ts'
 import {
   fakeInspection,
   healthyView,

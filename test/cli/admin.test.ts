@@ -12,8 +12,8 @@ import {
   parseOperatorKey,
   parseToken,
 } from '../../src/wire/credential.ts'
-import { nodeOf } from '../core/specimens.ts'
-import { textEncodings } from '../wire/files/savings.ts'
+import { nodeOf } from '../core/fixtures.ts'
+import { textEncodings } from '../wire/files/text-encodings.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 

@@ -2,7 +2,7 @@
 
 import { version } from '../../src/config/version.ts'
 import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
-import type { Liveness } from '../../src/core/liveness/observations.ts'
+import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
 import type { Claim, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
 import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from './fake-agent.ts'

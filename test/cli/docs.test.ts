@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { buildOwnHealthReport } from '../../src/core/health.ts'
 import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
-import { nodeOf } from '../core/specimens.ts'
+import { nodeOf } from '../core/fixtures.ts'
 import {
   failureShape,
   invalidConfigShape,

@@ -11,7 +11,7 @@ import { flagOf, variableOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { schema } from '../product.ts'
-import { textEncodings } from '../wire/files/savings.ts'
+import { textEncodings } from '../wire/files/text-encodings.ts'
 import { configOf } from './configured.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-config-'))

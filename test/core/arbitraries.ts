@@ -5,7 +5,7 @@ import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { Claim, Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
-import { defaultPool, findNodeFixture, nodeOf, prefixOf, recordOf } from './specimens.ts'
+import { defaultPool, findNodeFixture, nodeOf, prefixOf, recordOf } from './fixtures.ts'
 
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.

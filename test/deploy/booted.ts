@@ -4,9 +4,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
+import { removeControlGroups, removeLeftovers } from '../../simulations/lab/leftovers.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { LabProgramResult } from '../../simulations/lab/programs.ts'
-import { removeControlGroups, removeLeftovers } from '../../simulations/lab/remains.ts'
 import { type BareDebian, outcomeOf } from './bare-debian.ts'
 
 /**

@@ -7,7 +7,7 @@ import { printedShape } from './type-shapes.ts'
 const event = messageShape('Event')
 const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
-const network = printedShape('src/cli/network-place.ts', 'printNetwork')
+const network = printedShape('src/cli/network-parameters.ts', 'printNetwork')
 const removed = printedShape('src/features/cni/cli/install.ts', 'printRemoved')
 
 export const jsonOutputShapes = {

@@ -16,7 +16,7 @@ const files = [
   'src/cli/admin.ts',
   'src/features/cni/cli/install.ts',
   'src/cli/config.ts',
-  'src/cli/network-place.ts',
+  'src/cli/network-parameters.ts',
   'src/cli/doctor/doctor.ts',
   'src/features/podman/cli/podman.ts',
   'src/cli/session.ts',

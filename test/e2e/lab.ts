@@ -11,7 +11,7 @@ import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/api/client.ts'
 import { version } from '../../src/config/version.ts'
 import type { LeaseMessage, StatusRequest, StatusResponse } from '../../src/wire/proto/starling.ts'
-import { queryAgent } from './inquiry.ts'
+import { queryAgent } from './query-agent.ts'
 
 /**
  * Polls until a condition holds, backing off to 500 ms. Many checks start a process, and ten a second would use much of

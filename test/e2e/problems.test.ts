@@ -25,7 +25,7 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import { inNamespace } from '../adapters/netlink/in-namespace.ts'
 import type { InsiderCommand, InsiderSettings } from './insider.ts'
 import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
-import { injectNetlinkFailures } from './refusing.ts'
+import { injectNetlinkFailures } from './netlink-failures.ts'
 
 const run = promisify(execFile)
 

@@ -30,7 +30,7 @@ import {
   revocationOf,
   tokenOf,
 } from '../core/admission/operator.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/specimens.ts'
+import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/fixtures.ts'
 import { fuzz, ignoringErrors } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 

@@ -11,7 +11,7 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
 import type { Transport } from '../../src/ports/transport.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
-import { addressOf, nodeOf, prefixOf, recordOf } from '../core/specimens.ts'
+import { addressOf, nodeOf, prefixOf, recordOf } from '../core/fixtures.ts'
 
 const node = nodeOf(1)
 const entry = node.seal(recordOf(node))

@@ -7,11 +7,11 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
+import { removeControlGroups } from '../../simulations/lab/leftovers.ts'
 import { LineProgram } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import { childrenOf } from '../../simulations/lab/processes.ts'
 import { execute, type LabProgramResult, run, waitForExit } from '../../simulations/lab/programs.ts'
-import { removeControlGroups } from '../../simulations/lab/remains.ts'
 import { project } from '../tiers.ts'
 
 /** These directories survive a power cut. /run does not. */

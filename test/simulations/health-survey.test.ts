@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { healthMessage } from '../../src/api/cluster-health.ts'
 import { restart, testEncryptedCluster as storyBehindNat } from './stories.ts'
 

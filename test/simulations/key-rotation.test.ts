@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { distributeClusterKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
 import { rolloutStorm } from '../../simulations/sim/rollout.ts'
 import { firstHostAsSeed, type Scenario, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
 import { canReach, codesOf, nodeOf, restart } from './stories.ts'

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { behindNat } from '../../simulations/sim/location.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { hostMoveFaults } from '../../simulations/sim/travels.ts'
 import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
 

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { behindNat } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
 
 const guests = behindNat(addressOf('203.0.113.1'), 'guests')

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { widePool } from '../../simulations/sim/scenario.ts'
-import { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import { canReach, nodeOf, restart } from './stories.ts'

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { keepAlive } from '../../simulations/sim/sites.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { canReach, codesOf, restart } from './stories.ts'
 
 function story(

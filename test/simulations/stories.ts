@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
+import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { placeBehindOneRouter, spreadOverSites } from '../../simulations/sim/sites.ts'
-import type { SimulatedCluster } from '../../simulations/sim/swarm.ts'
 import { canExchangePackets } from '../../simulations/sim/traffic.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 

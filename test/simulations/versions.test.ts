@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
-import { SimulatedCluster } from '../../simulations/sim/swarm.ts'
+import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 
 /** The number of seeds. Each kills at other moments. */

@@ -18,7 +18,7 @@ import {
 import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
 import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
-import { findNodeFixture, nodeOf } from '../core/specimens.ts'
+import { findNodeFixture, nodeOf } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))

@@ -32,7 +32,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../core/specimens.ts'
+} from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 import { anyBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'

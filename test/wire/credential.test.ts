@@ -30,7 +30,7 @@ import {
   untrustedOperator,
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
-import { nodeOf, prefixOf, testClusterName } from '../core/specimens.ts'
+import { nodeOf, prefixOf, testClusterName } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 import { signedEnvelope } from './signed.ts'
 

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { type HealthReport, healthLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { healthCodec } from '../../src/wire/health.ts'
-import { nodeOf, recordOf } from '../core/specimens.ts'
+import { nodeOf, recordOf } from '../core/fixtures.ts'
 import { catalogue } from '../product.ts'
 
 const author = nodeOf(1)

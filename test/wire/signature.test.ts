@@ -11,7 +11,7 @@ import {
   SignerIdentity,
   verifySignature,
 } from '../../src/wire/signature.ts'
-import { nodeOf, recordOf } from '../core/specimens.ts'
+import { nodeOf, recordOf } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const seed = fc.uint8Array({ minLength: 32, maxLength: 32 })

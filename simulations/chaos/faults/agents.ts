@@ -9,7 +9,7 @@ import { poll } from '../../lab/poll.ts'
 import { descriptorCount } from '../../lab/processes.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEvidence } from '../judge/record.ts'
+import type { FaultEvidence } from '../evaluation/record.ts'
 import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
 
 const starvedCpus = '0.05'

@@ -1,7 +1,7 @@
 /** Types for injecting and repairing faults. */
 
 import type { ChaosHost } from '../chaos-host.ts'
-import type { FaultEvidence } from '../judge/record.ts'
+import type { FaultEvidence } from '../evaluation/record.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 import type { ChaosCluster } from '../site.ts'
 

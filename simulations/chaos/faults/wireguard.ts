@@ -4,7 +4,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { restartAgent } from './agents.ts'
 import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
-import { dropFrames } from './lines.ts'
+import { dropFrames } from './network.ts'
 
 /** Sets the WireGuard device down. The kernel then drops its routes, which leaves only the default route. */
 export const takeWireguardDown: InjectFault = async ({ host }) => {

@@ -5,8 +5,12 @@ import type { Prefix } from '../../core/ip/prefix.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { type IptablesVariant, readIptablesVariants, tablesSeenBy } from '../firewall/flavours.ts'
 import { type ReadRules, readBaseChains, readNftBaseChains } from '../firewall/forwarded.ts'
+import {
+  type IptablesVariant,
+  readIptablesVariants,
+  tablesSeenBy,
+} from '../firewall/iptables-variants.ts'
 import {
   evaluateNftChain,
   type NftBaseChain,

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { hasNetAdmin } from '../host/abilities.ts'
+import { hasNetAdmin } from '../host/limitations.ts'
 import { type HostFact, knownFact, tryReadText, unknownFact } from './fact.ts'
 
 /** The checked settings by their path below /proc/sys/net. Undefined if the kernel does not have the setting. */

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { type HostFact, knownFact, unknownFact } from './fact.ts'
 
 export interface StateDirectorySpace {

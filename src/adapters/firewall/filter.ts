@@ -1,7 +1,7 @@
 /** Computes the changes to the iptables `filter` table that allow forwarding to and from the bridge. */
 
 import type { ForwardOpening } from '../../core/kernel/resources.ts'
-import type { IptablesTable as Filter } from './flavours.ts'
+import type { IptablesTable as Filter } from './iptables-variants.ts'
 import { bridgeRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
 
 export interface OwnIptablesRules {

@@ -11,11 +11,12 @@ import type {
 import { isNameUsableInRules, type TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { OwnTables } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
 import type { ListenToNftables, NftChange, NftListener } from '../../ports/nftables.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
 import { HostRulesCache } from './host-rules.ts'
-import { ManagedTables } from './kept-tables.ts'
+import { type FirewallLeftovers, findFirewallLeftovers } from './leftovers.ts'
+import { ManagedTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
 import { ForwardOpener } from './opening.ts'
 import {
@@ -25,7 +26,6 @@ import {
   stopSpareNft,
   type WriteRules,
 } from './program.ts'
-import { type FirewallLeftovers, findFirewallLeftovers } from './remains.ts'
 import { surveyHostRules } from './survey.ts'
 import { kernelTableNames, removeTable, TableMissingError, type TableOutcome } from './table.ts'
 import { doesDockerStartAtBoot } from './transit/host-settings.ts'

@@ -6,8 +6,8 @@
 import type { Family } from '../../core/ip/address.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
-import { readIptablesVariants, tablesSeenBy } from './flavours.ts'
 import { parseIptablesChains } from './iptables-chains.ts'
+import { readIptablesVariants, tablesSeenBy } from './iptables-variants.ts'
 import {
   type IptablesTableNames,
   type NftBaseChain,

@@ -1,6 +1,6 @@
 /** Parses the chains that may drop packets from the output of `iptables-save`. */
 
-import { parseIptablesTable } from './flavours.ts'
+import { parseIptablesTable } from './iptables-variants.ts'
 import {
   allOrUnknown,
   anyOrUnknown,

@@ -19,7 +19,7 @@ import {
   parseIptablesTable,
   readIptablesVariants,
   tablesSeenBy,
-} from './flavours.ts'
+} from './iptables-variants.ts'
 import { NftForwardOpener } from './nft-opening.ts'
 import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from './program.ts'
 import type { TableOutcome } from './table.ts'

@@ -10,7 +10,7 @@ import type {
   TableObjects,
 } from '../../core/kernel/tables/table.ts'
 import { memoized } from '../../core/step/memoized.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import {
   firstErrorLine,
   ignoreMissingProgram,

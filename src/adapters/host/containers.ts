@@ -4,7 +4,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { ContainerLivenessQuery, ContainerLivenessResult } from '../../core/addresses/lease.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 
 /** True for a namespace without a name, found through a process: `/proc/4711/ns/net`. */
 export const isProcessNamespacePath = (path: string): boolean =>

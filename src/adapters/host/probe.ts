@@ -3,7 +3,7 @@
 import { lookup } from 'node:dns/promises'
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 
 export interface TcpProbeTarget {
   readonly host: string

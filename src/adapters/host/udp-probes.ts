@@ -4,8 +4,8 @@ import { createHmac, generateKeySync, timingSafeEqual } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Address, Family } from '../../core/ip/address.ts'
 import type { ProbeBatch } from '../../core/paths/probe.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import type { ProbeEvent, ProbePort } from '../../ports/probes.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
 
 /** The datagram's first byte. The rest of the header is opaque to the receiver, which echoes it. */
 const kind = { probe: 1, echo: 2 } as const

@@ -2,7 +2,7 @@
 
 import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
-import { toError } from '../../ports/thrown.ts'
+import { toError } from '../../ports/errors.ts'
 
 const callMsMax = 5_000
 const frameBytesMax = 65_536

@@ -11,8 +11,8 @@ import type { NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { PeerAccounts } from './accounts.ts'
+import { FairSlots, type SlotLimits } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
-import { FairSlots, type SlotLimits } from './shares.ts'
 
 export interface GateLimits {
   /**

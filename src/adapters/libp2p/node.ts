@@ -5,7 +5,7 @@ import type { ComponentLogger, ConnectionGater, Logger } from '@libp2p/interface
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
 import type { Address } from '../../core/ip/address.ts'
-import { CodedError, errorMessageOf } from '../../ports/thrown.ts'
+import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import type { KeyPair } from '../../wire/signature.ts'
 import {
   type CertificateWatcher,

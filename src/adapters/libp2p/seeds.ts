@@ -5,7 +5,7 @@ import { isIP, isIPv4 } from 'node:net'
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { parseSeedEndpoint } from '../../wire/seed.ts'
 
 export interface Seed {

@@ -16,6 +16,11 @@ import { type CallServer, callPeer, callStreamsMax } from './calls.ts'
 import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
 import { DialNetworks } from './dial-networks.ts'
+import {
+  createNeighbourDialler,
+  createSeedDiallers,
+  seedDiallerFactory,
+} from './dialler-factories.ts'
 import { addressKey, ConnectionGate } from './gate.ts'
 import { Gossip } from './gossip.ts'
 import { AdaptiveHandshakeTimeout } from './handshake-limit.ts'
@@ -25,8 +30,7 @@ import { createNode, type Libp2pNode, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
 import type { HandshakeWatcher } from './protector.ts'
 import { RedialScheduler } from './redial.ts'
-import type { SeedDialler } from './seed-seeker.ts'
-import { createNeighbourDialler, createSeedDiallers, seedDiallerFactory } from './seekers.ts'
+import type { SeedDialler } from './seed-dialler.ts'
 import { SentinelConnections } from './sentinels.ts'
 import { createWantedPeerDialler, dialableAddresses } from './wanted-peers.ts'
 

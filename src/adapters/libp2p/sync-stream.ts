@@ -3,7 +3,7 @@
 import type { Stream } from '@libp2p/interface'
 import { lpStream } from '@libp2p/utils'
 import { syncLimits } from '../../core/sync-message.ts'
-import { toError } from '../../ports/thrown.ts'
+import { toError } from '../../ports/errors.ts'
 
 /**
  * Limit on the send queue, enough for a thousand records without DNS names. Further frames are dropped, and

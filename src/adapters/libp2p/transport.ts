@@ -3,7 +3,7 @@
  * stream.
  */
 
-import type { PeerRpc } from '../../ports/remote.ts'
+import type { PeerRpc } from '../../ports/peer-rpc.ts'
 import type { Transport } from '../../ports/transport.ts'
 import { encodeMessage } from '../../wire/codec.ts'
 import { CallServer } from './calls.ts'

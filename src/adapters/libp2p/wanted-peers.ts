@@ -4,9 +4,9 @@ import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { DialNetworks } from './dial-networks.ts'
+import type { DiallingDeps } from './dialler-factories.ts'
 import type { RedialScheduler } from './redial.ts'
 import { tcpMultiaddr } from './seeds.ts'
-import type { DiallingDeps } from './seekers.ts'
 
 /** Keeps one redial task for each wanted peer that this node must dial. */
 export function createWantedPeerDialler(

@@ -4,8 +4,8 @@
  */
 
 import { sysctlName } from '../../core/text/sysctl.ts'
+import { ignoreMissingFile } from '../../ports/errors.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import { ignoreMissingFile } from '../../ports/thrown.ts'
 import { isSameAddress } from './bridge.ts'
 import { ensureSysctl, kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import type { LinkEdit, LinkEditor } from './link-editor.ts'

@@ -3,7 +3,7 @@
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ForwardingAnswer } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
-import { errorCodeOf, ignoreMissingFile } from '../../ports/thrown.ts'
+import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 
 const families = { 4: 'ipv4', 6: 'ipv6' } as const
 

@@ -5,7 +5,7 @@ import type { Address } from '../../core/ip/address.ts'
 import type { HostAddress, Link } from '../../core/kernel/route.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { type AddressWrite, writeAddress } from './address-message.ts'
 import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import {

@@ -6,8 +6,8 @@
 import { writeSync } from 'node:fs'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
 import { MessageWriter, walkMessages } from './message.ts'
-import { decodeMonitorConfig } from './monitor-order.ts'
-import { headerOnlyMessage, NotificationFilter } from './monitor-sieve.ts'
+import { decodeMonitorConfig } from './monitor-config.ts'
+import { headerOnlyMessage, NotificationFilter } from './notification-filter.ts'
 import {
   messageFlag,
   messageType,

@@ -2,7 +2,7 @@
 
 import { getSystemErrorName } from 'node:util'
 import { RawNetlinkSocket } from 'netlink/dist/raw.js'
-import { CodedError, toError } from '../../ports/thrown.ts'
+import { CodedError, toError } from '../../ports/errors.ts'
 import {
   errnoOf,
   MessageWriter,

@@ -7,7 +7,7 @@ import { type Address, addressBits, includesAddress } from '../../core/ip/addres
 import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
 import { tunnelDevice } from '../../core/text/device-names.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { LinkEditor } from './link-editor.ts'
 
 export async function configureTunnel(

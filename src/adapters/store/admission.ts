@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import type { AdmissionConfig } from '../../core/config.ts'
 import type { OwnNodeState } from '../../core/effect.ts'
 import type { Address } from '../../core/ip/address.ts'
-import { ignoreMissingFile } from '../../ports/thrown.ts'
+import { ignoreMissingFile } from '../../ports/errors.ts'
 import {
   certifyWithToken,
   credentialReader,

@@ -6,8 +6,8 @@
 import { randomBytes } from 'node:crypto'
 import { link, open, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { coalesceRuns } from '../../ports/shared-run.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { writerPidOf } from './state-files.ts'
 import { unreadableError, unwritableError } from './store-error.ts'
 

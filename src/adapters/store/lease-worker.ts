@@ -4,7 +4,7 @@ import { existsSync, renameSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { LeaseChange } from '../../core/addresses/lease.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import {
   type FromLeaseWorker,
   LeaseDatabase,

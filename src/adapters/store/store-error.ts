@@ -1,6 +1,6 @@
 /** Describes problems with the state directory, with the file and a fix. */
 
-import { CodedError, errorCodeOf, errorMessageOf } from '../../ports/thrown.ts'
+import { CodedError, errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 
 export type StoreErrorCode =
   /** The file is truncated, altered, or not from an agent. */

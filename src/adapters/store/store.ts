@@ -7,8 +7,8 @@ import { existsSync, readFileSync } from 'node:fs'
 import type { StoredState } from '../../core/effect.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { type NodeId, recordIn } from '../../core/records/record.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { Store } from '../../ports/store.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
 import {
   DiskReserve,
   DurableFile,

@@ -1,7 +1,7 @@
 /** Passes each note to the log, the metrics and subscribers, and remembers the latest ones. */
 
 import type { Note } from '../../core/note.ts'
-import type { AgentControl } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Telemetry, TimestampedNote } from '../../ports/telemetry.ts'
 
 export type NoteFanOut = Telemetry & Pick<AgentControl, 'watch'>

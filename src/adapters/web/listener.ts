@@ -5,8 +5,8 @@ import { readFileSync } from 'node:fs'
 import { createServer, type RequestListener, type Server, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { isIP, type Socket } from 'node:net'
+import { CodedError, errorMessageOf } from '../../ports/errors.ts'
 import { type ClosableListener, describeListenError } from '../../ports/listener.ts'
-import { CodedError, errorMessageOf } from '../../ports/thrown.ts'
 import { decodeText } from '../../wire/files/text.ts'
 
 export interface WebEndpoint {

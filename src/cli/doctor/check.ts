@@ -11,7 +11,7 @@ import type {
   NetworkManagerFacts,
 } from '../../adapters/doctor/services.ts'
 import type { FsyncResult, StateDirectorySpace } from '../../adapters/doctor/state-directory.ts'
-import type { IptablesVariant } from '../../adapters/firewall/flavours.ts'
+import type { IptablesVariant } from '../../adapters/firewall/iptables-variants.ts'
 import type { TcpProbeResult } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'

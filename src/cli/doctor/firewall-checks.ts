@@ -1,8 +1,11 @@
 /** Checks that other programs' firewall rules let containers' packets pass. */
 
 import { type ForwardingChain, samplePacketsIn } from '../../adapters/doctor/forwarding.ts'
-import { type IptablesVariant, parseIptablesTable } from '../../adapters/firewall/flavours.ts'
 import { parseIptablesChains } from '../../adapters/firewall/iptables-chains.ts'
+import {
+  type IptablesVariant,
+  parseIptablesTable,
+} from '../../adapters/firewall/iptables-variants.ts'
 import { defaultOutcomeOf } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { formatShortList } from '../../core/text/listed.ts'

@@ -1,7 +1,7 @@
 /** Removes what an agent has left in the kernel. */
 
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
-import { findFirewallLeftovers, removeRules } from '../../adapters/firewall/remains.ts'
+import { findFirewallLeftovers, removeRules } from '../../adapters/firewall/leftovers.ts'
 import type { Config } from '../../config/derived.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import {
@@ -11,7 +11,7 @@ import {
   wireguardDevice,
 } from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { StepReporter } from '../steps.ts'
 

@@ -6,7 +6,7 @@ import { decodeSettingsFile, readYaml } from '../../config/file.ts'
 import { didYouMean, flagOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { type LoadedConfig, splitRawValues } from '../../config/source.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { SettingsFile } from '../settings-file.ts'
 

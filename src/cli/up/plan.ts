@@ -26,10 +26,10 @@ import {
   type RawSettingValues,
   type SettingsSource,
 } from '../../config/source.ts'
-import { findUnusedPool, poolClashesWith } from '../../core/ip/clear-pool.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
+import { findUnusedPool, poolClashesWith } from '../../core/ip/unused-pool.ts'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import { CommandError } from '../session.ts'
 import { defaultSettingsPath, serviceEnvironmentFile } from './service.ts'

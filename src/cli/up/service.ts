@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { parseEnv, promisify } from 'node:util'
 import { readProgramOutput, readText } from '../../adapters/doctor/fact.ts'
 import type { Environment } from '../../config/environment.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { CommandError } from '../session.ts'
 

@@ -6,7 +6,7 @@ import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Context } from '../step/context.ts'
 import { FreeAddresses, type TakenAddress } from './free-addresses.ts'
 import { isPlaceholderLease, type Lease, type LeaseRequest, type ReleasedAddress } from './lease.ts'
-import type { LeaseIndex } from './lease-book.ts'
+import type { LeaseIndex } from './lease-index.ts'
 import { formatLeaseAddresses, type LeaseWriteQueue } from './lease-writes.ts'
 
 export class AddressAllocator {

@@ -23,7 +23,7 @@ import {
   type ReleasedAddress,
   type StoredLeases,
 } from './lease.ts'
-import { compareLeasesByAddress, LeaseIndex } from './lease-book.ts'
+import { compareLeasesByAddress, LeaseIndex } from './lease-index.ts'
 import {
   adoptedResult,
   formatLeaseAddresses,

@@ -9,9 +9,9 @@
  */
 
 import type { Family } from '../ip/address.ts'
-import { widerPool } from '../ip/clear-pool.ts'
 import { formatPool, isSubnet, type Pool } from '../ip/pool.ts'
 import { overlaps, type Prefix } from '../ip/prefix.ts'
+import { widerPool } from '../ip/unused-pool.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordLimits } from '../records/record.ts'
 import type { Context } from '../step/context.ts'

@@ -21,7 +21,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { type AnnouncedPrefix, AnnouncerIndex, type ExtraPrefixDeps } from './extras.ts'
-import { KeptAddressIndex } from './keepers.ts'
+import { KeptAddressIndex } from './kept-address-index.ts'
 import { type ClaimStanding, type OwnedClaim, PrefixOwnership } from './ownership.ts'
 import { type ContestedClaim, HolderTenure, WitnessReportIndex } from './tenure.ts'
 

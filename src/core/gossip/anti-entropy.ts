@@ -1,119 +1,322 @@
 /**
- * Builds the messages of anti-entropy, the exchange that gives two peers the same records.
+ * Schedules and runs anti-entropy, which repairs whatever gossip has missed. Also compares clocks.
  *
- * 1. `probe`: A sends the root digest of its records.
- * 2. `match` or `buckets`: B confirms the digest, or sends the digest of each bucket.
- * 3. `summary`: A lists its ids and versions in the buckets that differ.
- * 4. `delta`: B sends the entries that A lacks and requests those that it lacks itself, which A then sends.
- *
- * Each reply depends only on the request and the current records, so an interrupted exchange can simply be repeated.
- * All messages are bounded in size.
+ * This node compares digests on each new connection, periodically with a random peer, and soon after a comparison has
+ * brought new entries. It also queries peers whose digest keeps differing from ours, at growing intervals, unless this
+ * node is overloaded. Connected nodes therefore converge on the same records even if gossip is lost. The first
+ * completed exchange puts a joining node in sync. anti-entropy-messages.ts describes the messages.
  */
 
+import type { Admission } from '../admission/admission.ts'
+import type { KeyRotation } from '../admission/key-rotation.ts'
+import type { SubnetClaimant } from '../claims/claimant.ts'
+import type { Peers } from '../records/peers.ts'
+import type { NodeId } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
+import type { Context } from '../step/context.ts'
+import { unreachable } from '../step/invariant.ts'
+import { OverloadTracker } from '../step/overload.ts'
 import type { Millis } from '../step/rng.ts'
+import type { Timer } from '../step/timer.ts'
+import type { DeltaMessage, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
 import {
-  type DeltaMessage,
-  type EntryWithTtl,
-  type SyncMessage,
-  syncLimits,
-  type VersionStamp,
-} from '../sync-message.ts'
+  answerBuckets,
+  answerDigestProbe,
+  answerEntryRequest,
+  answerSummary,
+  digestProbeMessage,
+} from './anti-entropy-messages.ts'
+import { PeerClocks } from './clocks.ts'
+import type { ClusterJoiner } from './joining.ts'
+import type { PeerOverlay } from './overlay.ts'
+import type { EntryReceiver } from './receiver.ts'
+import type { JoinSponsor } from './sponsor.ts'
 
-export const digestProbeMessage = (set: RecordMap): SyncMessage => ({
-  type: 'probe',
-  root: set.root,
-})
+/** Digests often differ briefly while messages are in flight. Peers are asked only about lasting differences. */
+const agreementMs = 1_000
+const spreadMs = 200
+/**
+ * Digests rarely match while containers start and stop. If only container lists have changed since the last match, the
+ * peer is queried again after `askMs`, and counts as agreeing for `agreesMs`.
+ */
+const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
-export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
-  return root === set.root
-    ? { type: 'match', root }
-    : { type: 'buckets', root: set.root, buckets: set.buckets }
+export interface AntiEntropyDeps {
+  readonly records: RecordMap
+  readonly peers: Peers
+  readonly admission: Admission
+  readonly rotation: KeyRotation
+  readonly receiver: EntryReceiver
+  readonly joining: ClusterJoiner
+  readonly claimant: SubnetClaimant
+  readonly sponsor: JoinSponsor
+  readonly overlay: PeerOverlay
 }
 
-/** Lists what this node has in the buckets that differ, in messages of bounded size. */
-export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
-  const ours = set.buckets
-  const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
-  const byBucket = differing.map((bucket): [number, VersionStamp[]] => [bucket, set.stamps(bucket)])
-  return chunk(byBucket, ([, stamps]) => stamps.length, syncLimits.stamps).map(
-    (part, index, parts) => ({
-      type: 'summary',
-      buckets: part.map(([bucket]) => bucket),
-      // An oversized bucket is truncated. The peer may then offer entries that this node already has, but none is lost.
-      stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
-      last: index === parts.length - 1,
-    }),
-  )
-}
+export class AntiEntropy {
+  readonly #context: Context
+  readonly #deps: AntiEntropyDeps
+  readonly #agreementTimer: Timer
+  readonly #antiEntropyTimer: Timer
+  readonly #clocks = new PeerClocks()
+  /** The digest last sent to peers. */
+  #sentRoot = ''
+  /** Delay before peers that still differ are asked again. */
+  #agreementMs = agreementMs
+  /** When each peer's digest last matched ours. Cleared by any record change that affects more than container lists. */
+  readonly #agreedAt = new Map<NodeId, Millis>()
+  #listsChangedAt: Millis = Number.NEGATIVE_INFINITY
+  /** True if something other than container lists has changed since the digest was last sent. */
+  #hasNews = false
+  readonly #overload = new OverloadTracker()
+  readonly #skewed = new Set<string>()
 
-/** Returns the entries that the sender of the summary lacks and the list of those that this node wants. */
-export function answerSummary(
-  set: RecordMap,
-  summary: Extract<SyncMessage, { type: 'summary' }>,
-  now: Millis,
-): SyncMessage[] {
-  const theirs = new Map(summary.stamps.map((stamp) => [stamp.id, stamp]))
-  const give = summary.buckets
-    .flatMap((bucket) => set.stamps(bucket))
-    .filter((ours) => isAhead(ours, theirs.get(ours.id)))
-    .map(({ id }) => id)
-  const want = summary.stamps
-    .filter((stamp) => set.takes(stamp.id) && isAhead(stamp, set.stamp(stamp.id)))
-    .map(({ id }) => id)
-  return buildDeltaMessages(set, { give, want, last: summary.last }, now)
-}
-
-/** Answers the request in a delta. This ends the exchange if the delta was the last one. */
-export function answerEntryRequest(
-  set: RecordMap,
-  request: { readonly want: readonly string[]; readonly last: boolean },
-  now: Millis,
-): SyncMessage[] {
-  return buildDeltaMessages(set, { give: request.want, want: [], last: request.last }, now)
-}
-
-/** Splits entries and requests into messages of bounded size. */
-export function buildDeltaMessages(
-  set: RecordMap,
-  exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
-  now: Millis,
-): DeltaMessage[] {
-  // Keyed by hash because a tombstone may be requested both as itself and as proof of its fences.
-  const byHash = new Map<string, EntryWithTtl>()
-  for (const id of exchange.give) {
-    const item = set.carried(id, now)
-    if (item) byHash.set(item.entry.hash, item)
+  constructor(context: Context, deps: AntiEntropyDeps) {
+    this.#context = context
+    this.#deps = deps
+    this.#agreementTimer = context.timer('agreement', () => this.#seekAgreement())
+    this.#antiEntropyTimer = context.timer('anti-entropy', () => this.#compare())
   }
-  const carried = [...byHash.values()]
-  const parts = chunk(carried, ({ entry }) => entry.envelope.length + 16, syncLimits.targetBytes)
-  // Requests go in a message of their own: together with entries they would exceed the size limit.
-  if (parts.length === 0 || exchange.want.length > 0) parts.push([])
-  return parts.map((part, index) => ({
-    type: 'delta',
-    carried: part,
-    want: index === parts.length - 1 ? exchange.want.slice(0, syncLimits.wants) : [],
-    last: exchange.last && index === parts.length - 1,
-  }))
-}
 
-function isAhead(a: VersionStamp, b: VersionStamp | undefined): boolean {
-  if (!b) return true
-  const order = a.version[0] - b.version[0] || a.version[1] - b.version[1]
-  return order > 0 || (order === 0 && a.hash !== b.hash)
-}
+  start(): void {
+    this.#antiEntropyTimer.dueIn(this.#context.config.timing.antiEntropyMs)
+  }
 
-/** Splits `items` into consecutive parts of at most `most` by weight. A single heavier item gets its own part. */
-function chunk<T>(items: readonly T[], weigh: (item: T) => number, most: number): T[][] {
-  const parts: T[][] = []
-  let weight = Number.POSITIVE_INFINITY
-  for (const item of items) {
-    weight += weigh(item)
-    if (weight > most) {
-      parts.push([])
-      weight = weigh(item)
+  /** Schedules an early anti-entropy round, to propagate changes that gossip does not carry. */
+  spreadSoon(): void {
+    this.#antiEntropyTimer.dueIn(spreadMs * (0.5 + this.#context.rng()))
+  }
+
+  connected(peer: NodeId): void {
+    const { records, admission } = this.#deps
+    const isFirst = this.#context.config.self < peer
+    this.#sendClock(peer)
+    this.#agreementMs = agreementMs
+    this.#agreementTimer.dueIn(agreementMs)
+    if (isFirst) admission.compare(peer)
+    // The node with the lower id starts the comparison. A joining node always starts one, because it needs the reply.
+    if (isFirst || !this.#context.isInSync) this.#context.send(peer, digestProbeMessage(records))
+  }
+
+  disconnected(peer: NodeId): void {
+    this.#agreedAt.delete(peer)
+    this.#clocks.disconnected(peer)
+    this.#reportClock(`clock/${peer}`, 0, { node: peer, name: '' })
+    this.reportClocks()
+  }
+
+  #compare(): void {
+    const { records, peers, admission } = this.#deps
+    const { config, rng } = this.#context
+    const ids = peers.ids()
+    const peer = ids[Math.floor(rng() * ids.length)]
+    if (peer) {
+      admission.compare(peer)
+      if (this.#clocks.seemsBehind(peer)) this.#sendClock(peer)
+      this.#context.send(peer, digestProbeMessage(records))
     }
-    parts.at(-1)?.push(item)
+    // The jitter keeps nodes that started together from comparing at the same moment.
+    this.#antiEntropyTimer.dueIn(config.timing.antiEntropyMs * (0.75 + rng() / 2))
   }
-  return parts
+
+  probeDiffering(): void {
+    const { records, peers } = this.#deps
+    for (const peer of peers.differing(records.root))
+      this.#context.send(peer, digestProbeMessage(records))
+  }
+
+  /** Returns whether the peer has the same records as this node, or undefined before the first comparison. */
+  agrees(peer: NodeId): boolean | undefined {
+    const { records, peers, rotation } = this.#deps
+    const root = peers.get(peer)?.root
+    if (root === undefined) return undefined
+    // Records are expected to differ during a key rotation, which is reported separately. Periodic anti-entropy repairs
+    // any other difference.
+    if (rotation.hasOtherKey(peer)) return true
+    return root === records.root || this.#differsByLists(peer, despiteLists.agreesMs)
+  }
+
+  changed(what: 'lists' | 'more'): void {
+    if (what === 'lists') this.#listsChangedAt = this.#context.now
+    else this.#hasNews = true
+    this.#context.wake('digest')
+  }
+
+  /** If this node's digest has changed, passes it to the transport and schedules a new comparison with the peers. */
+  flush(): void {
+    const { records, peers } = this.#deps
+    const { root } = records
+    const { now, rng } = this.#context
+    const before = this.#sentRoot
+    const hasNews = this.#hasNews
+    this.#hasNews = false
+    if (root === before) return
+    if (hasNews) this.#agreedAt.clear()
+    else for (const peer of peers.ids()) this.#noteAgreement(peer, before)
+    this.#sentRoot = root
+    this.#agreementMs = agreementMs
+    this.#context.emit({ type: 'digest', root })
+    if (peers.size === 0) return
+    const at = now + agreementMs * (0.75 + rng() / 2)
+    // Container lists may change continuously, so their changes must not postpone the comparison.
+    if (hasNews) this.#agreementTimer.dueAt(at)
+    else this.#agreementTimer.dueBy(at)
+  }
+
+  starved(): void {
+    this.#overload.noticed(this.#context.now)
+  }
+
+  handleDigest(peer: NodeId, root: string): void {
+    this.#handleRoot(peer, root)
+    if (root === this.#deps.records.root || this.#agreementTimer.isSet) return
+    this.#agreementTimer.dueIn(agreementMs)
+  }
+
+  /**
+   * Compares with every peer that is not known to have the same records, until all agree. A node thus knows within
+   * seconds whether it agrees with its peers, however large the cluster. Of two peers, the one with the lower id asks
+   * first, since the answer informs both.
+   */
+  #seekAgreement(): void {
+    const { records, peers, rotation } = this.#deps
+    const { self, timing } = this.#context.config
+    const { now } = this.#context
+    // An overloaded node's digest differs because it is behind on gossip. Comparing would only add to its load.
+    if (this.#isOverloaded) return this.#agreementTimer.dueAt(this.#overload.until)
+    const open = peers
+      .differing(records.root)
+      .filter((peer) => !rotation.hasOtherKey(peer) || this.agrees(peer) === undefined)
+    const areListsChanging = now - this.#listsChangedAt < agreementMs / 2
+    for (const peer of open) {
+      if (areListsChanging && this.#differsByLists(peer, despiteLists.askMs)) continue
+      if (self < peer || peers.waited(peer)) this.#context.send(peer, digestProbeMessage(records))
+    }
+    if (open.length === 0) return
+    // Back off, so that two nodes that cannot agree do not keep querying each other at a high rate.
+    this.#agreementTimer.dueIn(this.#agreementMs)
+    this.#agreementMs = Math.min(this.#agreementMs + 500, timing.antiEntropyMs)
+  }
+
+  handle(
+    peer: NodeId,
+    message: Exclude<SyncMessage, { type: 'path' | 'nat' } | HealthMessage | ListMessage>,
+  ): void {
+    const { records, admission, joining, claimant, overlay } = this.#deps
+    if ('root' in message) this.#handleRoot(peer, message.root)
+    switch (message.type) {
+      case 'probe': {
+        const answer = answerDigestProbe(records, message.root)
+        this.#context.send(peer, answer)
+        if (answer.type === 'match') joining.enter('peer')
+        return
+      }
+      case 'match':
+        // The peer matched the digest that we sent, so this node has at least all of the peer's records.
+        return joining.enter('peer')
+      case 'welcome':
+        if (this.#context.isInSync) return
+        overlay.sponsored(peer)
+        return claimant.offered(message.subnets)
+      case 'agreed':
+        return message.root === records.root ? claimant.agreed() : undefined
+      case 'buckets':
+        return this.#answer(peer, answerBuckets(records, message.buckets))
+      case 'summary':
+        // A summary never puts this node in sync, because replies to earlier parts may still be in flight. This node
+        // relies on its own probe for that.
+        return this.#answer(peer, answerSummary(records, message, this.#context.now))
+      case 'clock':
+        return this.#handleClock(peer, message.wallMs)
+      case 'trust':
+        return admission.handleDigest(peer, message)
+      case 'papers':
+        return admission.learn(message.credentials, peer)
+      case 'delta':
+        return this.#handleDelta(peer, message)
+      default:
+        return unreachable(message)
+    }
+  }
+
+  /** Reports wrong clocks: this node's, and those of peers whose names are known. */
+  reportClocks(): void {
+    const { records, peers, claimant } = this.#deps
+    const own = this.#clocks.ownAheadMs
+    claimant.clockAheadMs = own
+    this.#reportClock('clock-self', own, { node: undefined, name: this.#context.config.name })
+    for (const node of peers.ids()) {
+      const name = records.record(node)?.name
+      if (name === undefined) continue
+      this.#reportClock(`clock/${node}`, this.#clocks.aheadMs(node), { node, name })
+    }
+  }
+
+  get #isOverloaded(): boolean {
+    return this.#context.now < this.#overload.until
+  }
+
+  #handleRoot(peer: NodeId, root: string): void {
+    this.#deps.peers.handleDigest(peer, root)
+    this.#deps.sponsor.answered(peer)
+    this.#noteAgreement(peer, this.#deps.records.root)
+  }
+
+  #noteAgreement(peer: NodeId, root: string): void {
+    if (this.#deps.peers.get(peer)?.root === root) this.#agreedAt.set(peer, this.#context.now)
+  }
+
+  #differsByLists(peer: NodeId, withinMs: Millis): boolean {
+    const at = this.#agreedAt.get(peer)
+    return at !== undefined && at <= this.#listsChangedAt && this.#context.now - at < withinMs
+  }
+
+  #answer(peer: NodeId, answers: readonly SyncMessage[]): void {
+    for (const answer of answers) this.#context.send(peer, answer)
+  }
+
+  #handleDelta(peer: NodeId, { carried, want, last, isSponsored }: DeltaMessage): void {
+    const { records, receiver, joining, overlay } = this.#deps
+    if (isSponsored) overlay.sponsored(peer)
+    let isNews = false
+    for (const item of carried) {
+      const received = receiver.receive(item, peer)
+      isNews = received.isNews || isNews
+      if (received.isUrgent && !receiver.isBurst()) {
+        this.#context.emit({ type: 'publish', entry: item.entry })
+      }
+    }
+    if (want.length > 0) {
+      this.#answer(peer, answerEntryRequest(records, { want, last }, this.#context.now))
+    }
+    if (isNews && !this.#isOverloaded) this.spreadSoon()
+    if (!last) return
+    joining.enter('peer')
+    // Compare again only if the delta changed something. Otherwise two nodes that cannot agree would compare forever.
+    if (isNews && want.length === 0 && !this.#isOverloaded)
+      this.#context.send(peer, digestProbeMessage(records))
+  }
+
+  #handleClock(peer: NodeId, wallMs: number): void {
+    const { now, wallMs: own } = this.#context
+    if (this.#clocks.read(peer, wallMs - own, now)) this.#sendClock(peer)
+    this.reportClocks()
+  }
+
+  #sendClock(peer: NodeId): void {
+    const wallMs = Math.max(0, Math.round(this.#context.wallMs))
+    this.#context.send(peer, { type: 'clock', wallMs })
+  }
+
+  /** Reports each wrong clock once, although the measured difference varies with each connection. */
+  #reportClock(
+    key: string,
+    aheadMs: Millis,
+    whose: { readonly node: NodeId | undefined; readonly name: string },
+  ): void {
+    if (aheadMs !== 0 && this.#skewed.has(key)) return
+    if (aheadMs === 0) this.#skewed.delete(key)
+    else this.#skewed.add(key)
+    this.#context.report(key, aheadMs !== 0 && { code: 'clock-skew', ...whose, aheadMs })
+  }
 }

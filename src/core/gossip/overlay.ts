@@ -1,8 +1,8 @@
 /** Chooses the nodes to stay connected to. Depends only on the list of members. */
 
 import type { WantedPeer } from '../effect.ts'
+import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { type Entry, type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'

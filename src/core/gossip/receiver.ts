@@ -6,15 +6,15 @@
 import type { Admission } from '../admission/admission.ts'
 import type { TrustFault } from '../admission/credential.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
-import type { MembershipReporter } from '../claims/members.ts'
+import type { MembershipReporter } from '../claims/membership-reporter.ts'
 import type { GossipVerdict } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
 import type { ListReplication } from '../lists/lists.ts'
 import { recordCost } from '../lists/pacing.ts'
-import type { Evictions } from '../liveness/endings.ts'
+import type { Evictions } from '../liveness/evictions.ts'
+import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
@@ -29,8 +29,8 @@ import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
-import type { LeaveAnnouncer } from './farewell.ts'
 import type { IdentityGuard } from './identity.ts'
+import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
 /**

@@ -6,15 +6,15 @@
 
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Prefix } from '../ip/prefix.ts'
+import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
-import { isNodeDown } from '../liveness/observations.ts'
 import { fullMeshMax, type Peers } from '../records/peers.ts'
 import { type NodeId, recordIn } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { buildDeltaMessages, digestProbeMessage } from './anti-entropy.ts'
+import { buildDeltaMessages, digestProbeMessage } from './anti-entropy-messages.ts'
 
 /**
  * How long this node relays entries for a joining peer. Covers the peer's longest dial delay plus the dials themselves.

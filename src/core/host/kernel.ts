@@ -11,7 +11,7 @@ import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
 import { ExclusionUpdates } from './exclusion-updates.ts'
 import { HostResources, type HostResourcesDeps } from './host-resources.ts'
-import { KernelEventHandler } from './kernel-follower.ts'
+import { KernelEventHandler } from './kernel-event-handler.ts'
 import { Router } from './router.ts'
 import { StalenessTracker } from './staleness.ts'
 

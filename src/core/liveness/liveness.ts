@@ -2,7 +2,7 @@
  * Decides which nodes are alive, and updates routes and connections accordingly.
  *
  * This node probes its ring neighbours (watch.ts), and publishes failure reports in its record. The reports of all
- * nodes are combined into a state for each node (observations.ts). A host that is reported as gone stays `suspect`, and
+ * nodes are combined into a state for each node (failure-reports.ts). A host that is reported as gone stays `suspect`, and
  * keeps its routes, if it has just sent us a message or if the reports may be stale. When this node is reported itself,
  * it raises its incarnation, which cancels all reports about it.
  */
@@ -29,8 +29,8 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
-import { StaleReportTracker } from './doubts.ts'
-import { FailureReports, isHostGone, isNodeDown, type Liveness } from './observations.ts'
+import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
+import { StaleReportTracker } from './stale-reports.ts'
 import { type PeerProbeResult, RingWatcher } from './watch.ts'
 
 /** A deadline this late means that the process was not running. */

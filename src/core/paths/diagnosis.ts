@@ -3,7 +3,7 @@
 import type { CoreConfig } from '../config.ts'
 import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
-import { isNodeDown, type Liveness } from '../liveness/observations.ts'
+import { isNodeDown, type Liveness } from '../liveness/failure-reports.ts'
 import type { Note, Problem } from '../note.ts'
 import type { Underlay } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'

@@ -27,7 +27,7 @@ import {
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
 import { Path, type RelayDetour } from './path.ts'
-import { updatePathCandidates } from './review.ts'
+import { updatePathCandidates } from './update-candidates.ts'
 
 export interface PathTableDeps {
   readonly host: HostInterfaces

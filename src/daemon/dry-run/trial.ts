@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { createFirewall } from '../../adapters/firewall/firewall.ts'
-import { createListenOnlyTransport } from '../../adapters/libp2p/listener.ts'
+import { createListenOnlyTransport } from '../../adapters/libp2p/listen-only-transport.ts'
 import { libp2pTransport } from '../../adapters/libp2p/transport.ts'
 import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'

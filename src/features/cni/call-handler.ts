@@ -15,12 +15,12 @@ import {
 import { areLeasesUnreadable, findReadinessProblem } from '../../core/addresses/readiness.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import type { Millis } from '../../core/step/rng.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
-import type { AgentControl } from '../../ports/operator.ts'
 import type { DnsServer, StartGate } from '../offers.ts'
-import type { PluginConnection, PluginResponse } from './caller.ts'
 import { DelQueue } from './del-queue.ts'
+import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import {
   checkAgainstPrevResult,

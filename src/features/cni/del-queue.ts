@@ -3,8 +3,8 @@
 import { readdirSync, statSync } from 'node:fs'
 import { readdir, readFile, rename, stat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { coalesceRuns } from '../../ports/shared-run.ts'
-import { ignoreMissingFile } from '../../ports/thrown.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import { ignoreMissingFile } from '../../ports/errors.ts'
 import { callBytesMax } from './wire/call.ts'
 
 export class DelQueue {

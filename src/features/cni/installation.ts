@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { readdir, readFile, rm } from 'node:fs/promises'
 import { basename, dirname, extname, join, resolve } from 'node:path'
 import { mtuOf } from '../../adapters/host/mtu.ts'
-import { ignoreMissingFile } from '../../ports/thrown.ts'
+import { ignoreMissingFile } from '../../ports/errors.ts'
 import { parseJson } from '../../wire/files/json.ts'
 import { decodeText } from '../../wire/files/text.ts'
 import {

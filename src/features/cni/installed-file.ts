@@ -4,8 +4,8 @@ import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { createFile, replaceFile } from '../../adapters/host/whole-file.ts'
-import { CodedError, errorCodeOf } from '../../ports/thrown.ts'
+import { createFile, replaceFile } from '../../adapters/host/atomic-file.ts'
+import { CodedError, errorCodeOf } from '../../ports/errors.ts'
 import { ipamPlugin } from './wire/conflist.ts'
 
 /** An installation failed. Files that were already written remain, which is harmless. */

@@ -10,7 +10,7 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { CniCallHandler, type CniCallHandlerDeps } from './call-handler.ts'
-import { PluginConnection } from './caller.ts'
+import { PluginConnection } from './plugin-connection.ts'
 
 /**
  * Starts serving the plugin, and resolves after the first attempt to listen. `listen` binds the server to the root-only

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import {
   type JsonObject,
   objectOrEmpty,

@@ -1,7 +1,7 @@
 /** A multicast DNS socket on one link. */
 
 import { createSocket, type Socket } from 'node:dgram'
-import { errorMessageOf } from '../../ports/thrown.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import { isOnLink, type MulticastLink } from './link.ts'
 
 export interface MulticastSocket {

@@ -2,7 +2,7 @@
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { constants } from 'node:os'
-import { CodedError } from '../../ports/thrown.ts'
+import { CodedError } from '../../ports/errors.ts'
 import { objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { splitLines } from '../../wire/lines.ts'
 

@@ -2,7 +2,7 @@
 
 import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
-import type { AgentControl } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
 import { daemonJson, findGlobalDnsKeys, networkNameFile } from './dockerd.ts'
 import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'

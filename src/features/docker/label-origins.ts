@@ -5,10 +5,10 @@
 
 import { readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { replaceFile } from '../../adapters/host/whole-file.ts'
+import { replaceFile } from '../../adapters/host/atomic-file.ts'
 import { workloadOf } from '../../core/addresses/workload.ts'
 import { isEqual } from '../../core/step/equal.ts'
-import { coalesceRuns } from '../../ports/shared-run.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { objectOrEmpty, parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import type { WorkloadLabels } from './workload.ts'
 

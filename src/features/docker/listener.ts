@@ -4,8 +4,8 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { withGracefulClose } from '../../api/socket.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
 import {
   createDriverHandlers,
   type DriverDeps,

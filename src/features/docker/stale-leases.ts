@@ -3,7 +3,7 @@
 import type { Lease } from '../../core/addresses/lease.ts'
 import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
-import type { AgentControl } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 import type { FindSilentAddresses } from './driver.ts'
 import { type DockerEngine, ignoreNotFound } from './engine.ts'
 

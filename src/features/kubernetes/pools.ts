@@ -2,7 +2,6 @@
 
 import type { ConfigMap } from 'kubernetes-types/core/v1.d.ts'
 import { addressBits, parseAddress } from '../../core/ip/address.ts'
-import { findUnusedPool } from '../../core/ip/clear-pool.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import {
   contains,
@@ -11,6 +10,7 @@ import {
   parseInterfaceAddress,
   prefix,
 } from '../../core/ip/prefix.ts'
+import { findUnusedPool } from '../../core/ip/unused-pool.ts'
 import { type KubernetesClient, KubernetesStatusError } from './api-server.ts'
 import type { KubernetesNode } from './nodes.ts'
 

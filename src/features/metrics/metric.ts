@@ -4,8 +4,8 @@ import type { Note } from '../../core/note.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { FeatureMetric, MetricSample } from '../../daemon/hooks.ts'
 import type { DescribeNote } from '../../messages/catalogue.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 import type { DurationHistogram } from '../../ports/durations.ts'
-import type { AgentControl } from '../../ports/operator.ts'
 import type { TrafficCounters } from '../../ports/traffic.ts'
 
 /** A metric's definition. Label values must never contain strings that other nodes supply. */

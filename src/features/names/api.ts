@@ -1,8 +1,8 @@
 /** Shows the names of the cluster's containers in the API. */
 
-import { CallRefusedError } from '../../api/answer.ts'
+import { collectInBatches } from '../../api/collect-in-batches.ts'
 import type { FeatureApi } from '../../api/feature.ts'
-import { collectInBatches } from '../../api/in-turns.ts'
+import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
 import { compareStrings } from '../../core/text/order.ts'

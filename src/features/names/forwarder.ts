@@ -3,10 +3,10 @@
 import packet from 'dns-packet'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
+import { ClientConcurrencyLimit } from './concurrency-limit.ts'
 import { type DnsExchange, sendQuery } from './exchange.ts'
 import { type DnsTransport, rcode, rcodeOf } from './message.ts'
 import type { ResolverOptions } from './resolv-conf.ts'
-import { ClientConcurrencyLimit } from './shares.ts'
 
 /** How long to wait before also querying the next resolver, unless resolv.conf sets a timeout. */
 const failoverMs = 1_000

@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
+import { ClientConcurrencyLimit } from './concurrency-limit.ts'
 import { type DnsTransport, frameForTcp, readTcpMessages } from './message.ts'
-import { ClientConcurrencyLimit } from './shares.ts'
 
 export interface DnsResponder {
   admits(client: string): boolean | Promise<boolean>

@@ -6,6 +6,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
 import type { DockerContainer, DockerContainers, NamesView } from '../offers.ts'
+import { ClientConcurrencyLimit } from './concurrency-limit.ts'
 import type { DnsForwarder } from './forwarder.ts'
 import type { DnsResponder } from './listener.ts'
 import {
@@ -18,7 +19,6 @@ import {
   rcode,
   truncateIfTooLong,
 } from './message.ts'
-import { ClientConcurrencyLimit } from './shares.ts'
 import { answerQuestion, mayBeClusterName } from './zone.ts'
 
 export interface NameResponderDeps {

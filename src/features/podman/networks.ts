@@ -2,7 +2,7 @@
 
 import { execFile } from 'node:child_process'
 import { quoteShellWord } from '../../core/text/shell-word.ts'
-import { CodedError } from '../../ports/thrown.ts'
+import { CodedError } from '../../ports/errors.ts'
 
 export class PodmanError extends CodedError<'no-podman' | 'podman-refused'> {}
 

@@ -1,7 +1,7 @@
 /** Shows network policy in the API. */
 
-import { CallRefusedError } from '../../api/answer.ts'
 import type { FeatureApi } from '../../api/feature.ts'
+import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import files from './proto/files.json' with { type: 'json' }
 import type { ContainerPolicyMessage, FoundContainersMessage } from './proto/starling.ts'

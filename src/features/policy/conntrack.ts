@@ -12,7 +12,7 @@ import { type Address, address } from '../../core/ip/address.ts'
 import type { Pool } from '../../core/ip/pool.ts'
 import { containsAddress } from '../../core/ip/prefix.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
-import { errorCodeOf, errorMessageOf } from '../../ports/thrown.ts'
+import { errorCodeOf, errorMessageOf } from '../../ports/errors.ts'
 
 interface Removal {
   readonly from: Address

@@ -14,9 +14,9 @@ import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
 import { isNameUsableInRules } from '../../core/kernel/tables/table.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
+import { errorMessageOf } from '../../ports/errors.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import { coalesceRuns } from '../../ports/shared-run.ts'
-import { errorMessageOf } from '../../ports/thrown.ts'
 import type { BridgeLinks, ObservedPort } from './core/ports.ts'
 
 const pauseMs = { min: 10, max: 10_000 }

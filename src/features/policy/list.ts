@@ -3,7 +3,7 @@
 import { runProgram } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
 import { compareStrings } from '../../core/text/order.ts'
-import { coalesceRuns } from '../../ports/shared-run.ts'
+import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { PolicyLists } from './api.ts'
 import { type DirectionName, isolatedSetName } from './core/connection-rules.ts'
 import { describePeer, formatPorts, openDirection } from './core/isolation.ts'

@@ -3,7 +3,7 @@
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { PortCheck } from './core/own-containers.ts'
-import { probeTcpPort } from './handshake.ts'
+import { probeTcpPort } from './tcp-probe.ts'
 
 const pauseMs = { open: 500, closed: 200 }
 

@@ -1,7 +1,7 @@
 /** Offers Stellar's service to clients, and to agents that forward their calls. */
 
-import { CallRefusedError } from '../../api/answer.ts'
 import { forwardCall } from '../../api/forward.ts'
+import { CallRefusedError } from '../../api/grpc-handlers.ts'
 import { readProto } from '../../api/read-proto.ts'
 import { type FeatureService, loadService, type UnaryHandler } from '../../api/service.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'

@@ -1,7 +1,7 @@
 /** Implements Stellar's network API. Calls that concern another node are forwarded to it. */
 
 import grpc from '@grpc/grpc-js'
-import { CallRefusedError, unwrapCommandResult } from '../../api/answer.ts'
+import { CallRefusedError, unwrapCommandResult } from '../../api/grpc-handlers.ts'
 import type { Attachment, Lease } from '../../core/addresses/lease.ts'
 import type { Command } from '../../core/event.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
@@ -9,7 +9,7 @@ import { gatewayOf, type Pool, subnetAt, subnetCount } from '../../core/ip/pool.
 import { contains, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
 import type { Claim, NodeRecord } from '../../core/records/record.ts'
-import type { AgentControl } from '../../ports/operator.ts'
+import type { AgentControl } from '../../ports/agent-control.ts'
 
 /** Stellar's clients match these exact error messages. */
 const text = {

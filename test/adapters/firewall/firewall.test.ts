@@ -12,13 +12,13 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { createFirewall } from '../../../src/adapters/firewall/firewall.ts'
+import { findFirewallLeftovers } from '../../../src/adapters/firewall/leftovers.ts'
 import {
   ProgramError,
   runProgram,
   tryRunProgram,
   type WriteRules,
 } from '../../../src/adapters/firewall/program.ts'
-import { findFirewallLeftovers } from '../../../src/adapters/firewall/remains.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { NftablesListener } from '../../../src/adapters/netlink/nftables-listener.ts'
 import type { DesiredResources } from '../../../src/core/kernel/resources.ts'

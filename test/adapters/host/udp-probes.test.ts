@@ -9,7 +9,7 @@ import { setImmediate } from 'node:timers/promises'
 import { until } from '../../../simulations/lab/poll.ts'
 import { UdpProbes } from '../../../src/adapters/host/udp-probes.ts'
 import type { ProbeEvent } from '../../../src/ports/probes.ts'
-import { addressOf, nodeOf } from '../../core/specimens.ts'
+import { addressOf, nodeOf } from '../../core/fixtures.ts'
 
 const loopback = addressOf('127.0.0.1')
 

@@ -9,7 +9,7 @@ import { systemClock } from '../../../src/ports/system-clock.ts'
 import { emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
 import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../../src/wire/signature.ts'
-import { prefixOf } from '../../core/specimens.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 import { freePort } from '../free-port.ts'
 
 export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, { type: T }>

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DialNetworks } from '../../../src/adapters/libp2p/dial-networks.ts'
-import { prefixOf } from '../../core/specimens.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 
 test('private, shared and link-local addresses are dialled, public and loopback ones are not', () => {
   const networks = new DialNetworks(undefined)

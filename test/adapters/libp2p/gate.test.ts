@@ -9,7 +9,7 @@ import { PeerAccounts, peerRateLimits } from '../../../src/adapters/libp2p/accou
 import { addressKey, ConnectionGate, gateLimits } from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodeOf, recordOf } from '../../core/specimens.ts'
+import { nodeOf, recordOf } from '../../core/fixtures.ts'
 import { FakeClock } from './fake-clock.ts'
 
 class FakeConnection extends EventTarget {

@@ -6,7 +6,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
-import { nodesInOrder, recordOf } from '../../core/specimens.ts'
+import { nodesInOrder, recordOf } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
 const clock = new ManualClock()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { prefixOf } from '../../core/specimens.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 import { freePort } from '../free-port.ts'
 import { ascendingKeys, startTestNode } from './cluster.ts'
 

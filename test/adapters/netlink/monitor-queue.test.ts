@@ -10,11 +10,11 @@ import {
   MonitorQueue,
   type NotificationBatch,
 } from '../../../src/adapters/netlink/monitor-queue.ts'
+import { readNotifications } from '../../../src/adapters/netlink/notification.ts'
 import {
   headerOnlyMessage,
   NotificationFilter,
-} from '../../../src/adapters/netlink/monitor-sieve.ts'
-import { readNotifications } from '../../../src/adapters/netlink/notification.ts'
+} from '../../../src/adapters/netlink/notification-filter.ts'
 import { writeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import { byteScope, ScopeFilter, watchKey } from '../../../src/adapters/netlink/scope.ts'

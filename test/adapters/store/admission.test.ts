@@ -7,8 +7,8 @@ import { describe, it } from 'node:test'
 import { loadAdmissionConfig } from '../../../src/adapters/store/admission.ts'
 import { formatCredential, formatOperatorKey, formatToken } from '../../../src/wire/credential.ts'
 import { certificateFor, operator, tokenOf } from '../../core/admission/operator.ts'
-import { nodeOf, testClusterName } from '../../core/specimens.ts'
-import { textEncodings } from '../../wire/files/savings.ts'
+import { nodeOf, testClusterName } from '../../core/fixtures.ts'
+import { textEncodings } from '../../wire/files/text-encodings.ts'
 import { withTempDirectory } from './scratch.ts'
 
 const node = nodeOf(1)

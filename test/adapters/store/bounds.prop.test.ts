@@ -12,7 +12,7 @@ import {
   packOwnState,
 } from '../../../src/adapters/store/frame.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
-import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy.ts'
+import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import { addressBits } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
@@ -20,7 +20,7 @@ import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
-import { addressOf, claimOf, nodeOf, recordOf } from '../../core/specimens.ts'
+import { addressOf, claimOf, nodeOf, recordOf } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { anyBodyBy } from '../../wire/arbitraries.ts'
 

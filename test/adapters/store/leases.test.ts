@@ -11,7 +11,7 @@ import { type OpenedLeases, openLeases } from '../../../src/adapters/store/lease
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
 import { type DnsNaming, toDnsNaming } from '../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
-import { addressOf, nodeOf, prefixOf } from '../../core/specimens.ts'
+import { addressOf, nodeOf, prefixOf } from '../../core/fixtures.ts'
 
 const owner = nodeOf(1).id
 

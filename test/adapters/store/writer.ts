@@ -6,7 +6,7 @@ import { chmodSync } from 'node:fs'
 import { openIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import type { AsyncResult } from '../../../src/ports/answer.ts'
+import type { AsyncResult } from '../../../src/ports/async-result.ts'
 import { ownState, selfKeys } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)

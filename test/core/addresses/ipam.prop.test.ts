@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { fc } from '../../seed.ts'
-import { AllocatorFixture } from './desk.ts'
+import { AllocatorFixture } from './allocator-fixture.ts'
 
 const id = fc.integer({ min: 0, max: 7 }).map((number) => `c${number}`)
 const address = fc.integer({ min: 0, max: 7 }).map((host) => `172.16.8.${host}`)

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { parseReservedRange } from '../../../src/core/addresses/reserve.ts'
-import { addressOf, prefixOf } from '../specimens.ts'
-import { AllocatorFixture, formatAllocationResult } from './desk.ts'
+import { addressOf, prefixOf } from '../fixtures.ts'
+import { AllocatorFixture, formatAllocationResult } from './allocator-fixture.ts'
 
 const small = '172.16.8.0/29'
 

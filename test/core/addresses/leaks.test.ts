@@ -6,8 +6,8 @@ import { LeaseLeakDetector } from '../../../src/core/addresses/leaks.ts'
 import type { ContainerLivenessResult } from '../../../src/core/addresses/lease.ts'
 import type { Effect } from '../../../src/core/effect.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { addressOf } from '../specimens.ts'
-import { AllocatorFixture } from './desk.ts'
+import { addressOf } from '../fixtures.ts'
+import { AllocatorFixture } from './allocator-fixture.ts'
 
 const leakMs = 60_000
 const codes: readonly string[] = ['lease-leaked', 'leaks-held-back']

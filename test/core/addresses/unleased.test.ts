@@ -7,8 +7,8 @@ import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
 import { UnleasedAddressScanner } from '../../../src/core/addresses/unleased.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
-import { prefixOf } from '../specimens.ts'
-import { AllocatorFixture } from './desk.ts'
+import { prefixOf } from '../fixtures.ts'
+import { AllocatorFixture } from './allocator-fixture.ts'
 
 describe('the search for containers without a lease', () => {
   let fixture: AllocatorFixture

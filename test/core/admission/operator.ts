@@ -11,7 +11,7 @@ import {
   signRevocation,
 } from '../../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../../src/wire/signature.ts'
-import { type NodeFixture, testClusterName } from '../specimens.ts'
+import { type NodeFixture, testClusterName } from '../fixtures.ts'
 
 export const operator = keyPairFromSeed(new Uint8Array(32).fill(200))
 export const untrustedOperator = keyPairFromSeed(new Uint8Array(32).fill(201))

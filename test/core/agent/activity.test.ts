@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
-import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const recordNumber = (number: number) =>

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { CommandResult } from '../../../src/core/effect.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { messages } from '../../product.ts'
-import { type NodeFixture, nodesInOrder } from '../specimens.ts'
+import { type NodeFixture, nodesInOrder } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]

@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }

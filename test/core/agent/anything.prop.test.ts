@@ -8,7 +8,7 @@ import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
 import { anyEntry, anyOverlappingSubnet, anyPrefix, plainRecord } from '../arbitraries.ts'
-import { addressOf, nodeOf, poolOf } from '../specimens.ts'
+import { addressOf, nodeOf, poolOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** One of the eight nodes of the generated entries, so that some entries are about this one. */

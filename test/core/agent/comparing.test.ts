@@ -11,7 +11,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]

@@ -5,14 +5,7 @@ import { describe, it } from 'node:test'
 import { earliestValidClockMs } from '../../../src/core/claims/ownership.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
-import {
-  claimOf,
-  type NodeFixture,
-  nodeOf,
-  nodesInOrder,
-  prefixOf,
-  recordOf,
-} from '../specimens.ts'
+import { claimOf, type NodeFixture, nodeOf, nodesInOrder, prefixOf, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const minute = 60_000

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { DiscoveredHost } from '../../../src/core/event.ts'
-import { nodeOf } from '../specimens.ts'
+import { nodeOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const a = nodeOf(1)

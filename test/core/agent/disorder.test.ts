@@ -11,7 +11,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]

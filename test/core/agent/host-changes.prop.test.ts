@@ -8,7 +8,7 @@ import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import { sameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf } from '../specimens.ts'
+import { addressOf, claimOf, nodeOf, prefixOf, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /**

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { addressOf, nodeOf } from '../specimens.ts'
+import { addressOf, nodeOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const a = nodeOf(1)

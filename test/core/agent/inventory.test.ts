@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { ListedHost } from '../../../src/core/event.ts'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
-import { nodeOf } from '../specimens.ts'
+import { nodeOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const listed = (number: number, state: ListedHost['state'], subnet = ''): ListedHost => ({

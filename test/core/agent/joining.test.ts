@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
-import { answerEntryRequest } from '../../../src/core/gossip/anti-entropy.ts'
+import { answerEntryRequest } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { KernelRoute } from '../../../src/core/kernel/route.ts'
 import { bucketOf } from '../../../src/core/records/digest.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
@@ -17,7 +17,7 @@ import {
   nodesInOrder,
   prefixOf,
   recordOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
-import { requestOf } from '../addresses/desk.ts'
+import { requestOf } from '../addresses/allocator-fixture.ts'
 import {
   addressOf,
   claimOf,
@@ -12,7 +12,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const subnet = prefixOf('172.16.0.0/22')

@@ -15,7 +15,7 @@ import {
   nodesInOrder,
   prefixOf,
   recordOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInOrder(1) as [NodeFixture]

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { formatAllocationResult, requestOf } from '../addresses/desk.ts'
-import { nodeOf } from '../specimens.ts'
+import { formatAllocationResult, requestOf } from '../addresses/allocator-fixture.ts'
+import { nodeOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 it('grants only from a confirmed subnet, marks the claim as used, and knows its leases after a crash', () => {

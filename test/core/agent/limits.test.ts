@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { claimOf, type NodeFixture, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { claimOf, type NodeFixture, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const self = nodeOf(1)

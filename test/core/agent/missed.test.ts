@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { defaultTiming } from '../../../src/core/config.ts'
-import { claimOf, type NodeFixture, nodesInOrder, recordOf } from '../specimens.ts'
+import { claimOf, type NodeFixture, nodesInOrder, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]

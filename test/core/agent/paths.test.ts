@@ -9,8 +9,8 @@ import { address } from '../../../src/core/ip/address.ts'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordIn } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
-import { requestOf } from '../addresses/desk.ts'
-import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../specimens.ts'
+import { requestOf } from '../addresses/allocator-fixture.ts'
+import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }

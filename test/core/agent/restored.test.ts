@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import type { StoredState } from '../../../src/core/effect.ts'
-import { nodeOf, poolOf } from '../specimens.ts'
+import { nodeOf, poolOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 function allocate(host: TestHost, id: string): number {

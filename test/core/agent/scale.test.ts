@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
 import { countSteps } from '../../steps.ts'
-import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../specimens.ts'
+import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const count = 4_095

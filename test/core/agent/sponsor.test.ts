@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { fullMeshMax } from '../../../src/core/records/peers.ts'
-import { nodeOf, prefixOf } from '../specimens.ts'
+import { nodeOf, prefixOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** A full mesh whose sponsorships have ended. */

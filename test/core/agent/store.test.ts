@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { requestOf } from '../addresses/desk.ts'
-import { type NodeFixture, nodesInOrder, prefixOf } from '../specimens.ts'
+import { requestOf } from '../addresses/allocator-fixture.ts'
+import { type NodeFixture, nodesInOrder, prefixOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]

@@ -10,7 +10,7 @@ import {
   nodesInOrder,
   prefixOf,
   recordOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 import { transcriptOf } from './transcript.ts'
 

@@ -18,7 +18,7 @@ import {
   poolOf,
   prefixOf,
   recordOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInOrder(1) as [NodeFixture]

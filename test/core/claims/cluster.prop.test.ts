@@ -23,7 +23,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 
 const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(prefixOf)
 const extras = ['10.1.0.0/16', '10.1.2.0/24', '10.0.0.0/8', '172.16.4.0/24'].map(prefixOf)

@@ -17,7 +17,7 @@ import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { Claim, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anyClaim, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, defaultPool, nodesInOrder, prefixOf } from '../specimens.ts'
+import { claimOf, defaultPool, nodesInOrder, prefixOf } from '../fixtures.ts'
 
 const nodes = nodesInOrder(8).map(({ id }) => id)
 const node = fc.constantFrom(...nodes)

@@ -20,7 +20,7 @@ import {
   prefix,
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
-import { defaultPool, nodesInOrder, poolOf, prefixOf } from '../specimens.ts'
+import { defaultPool, nodesInOrder, poolOf, prefixOf } from '../fixtures.ts'
 
 const occupied = (...taken: readonly string[]) => occupiedBy(taken.map(prefixOf))
 

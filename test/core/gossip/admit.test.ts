@@ -17,7 +17,7 @@ import {
   recordOf,
   testClusterName,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 
 const node = nodeOf(1)
 const author = nodeOf(2)

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { PeerClocks } from '../../../src/core/gossip/clocks.ts'
 import { TestCluster } from '../agent/harness.ts'
-import { nodeOf, recordOf } from '../specimens.ts'
+import { nodeOf, recordOf } from '../fixtures.ts'
 
 const year = 31_536_000_000
 

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import { selectOverlayNeighbours } from '../../../src/core/gossip/overlay.ts'
 import { fullMeshMax } from '../../../src/core/records/peers.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodesInOrder } from '../specimens.ts'
+import { nodesInOrder } from '../fixtures.ts'
 
 const idsOf = (count: number): NodeId[] => nodesInOrder(count).map(({ id }) => id)
 

@@ -18,7 +18,7 @@ import type {
   RouteTarget,
 } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, prefixOf } from '../specimens.ts'
+import { addressOf, prefixOf } from '../fixtures.ts'
 
 /** Few keys and few targets, so that wanted and existing routes often collide. */
 const key: fc.Arbitrary<RouteKey> = fc.record({

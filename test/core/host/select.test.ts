@@ -13,7 +13,7 @@ import {
   poolOf,
   prefixOf,
   recordOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 
 const [self, low, high] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 

@@ -11,7 +11,7 @@ import {
 } from '../../../src/core/ip/address-list.ts'
 import { fc } from '../../seed.ts'
 import { anyPrefix } from '../arbitraries.ts'
-import { addressOf, prefixOf } from '../specimens.ts'
+import { addressOf, prefixOf } from '../fixtures.ts'
 
 const textsIn = (list: AddressList): string[] => [...addressesIn(list)].map(({ text }) => text)
 

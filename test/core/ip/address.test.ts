@@ -16,7 +16,7 @@ import {
 import { parseAddressFast } from '../../../src/core/ip/fast-parser.ts'
 import { fc } from '../../seed.ts'
 import { addressIn, anyAddress, anyFamily } from '../arbitraries.ts'
-import { addressOf } from '../specimens.ts'
+import { addressOf } from '../fixtures.ts'
 
 const canonical: readonly [string, string][] = [
   // From RFC 5952, sections 4.1 to 4.3: examples of wrong spellings, with the right ones.

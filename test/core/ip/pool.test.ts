@@ -12,7 +12,7 @@ import {
   subnetIndex,
 } from '../../../src/core/ip/pool.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
-import { poolOf, prefixOf } from '../specimens.ts'
+import { poolOf, prefixOf } from '../fixtures.ts'
 
 describe('the pool 172.16.0.0/12 divided into /22', () => {
   const pool = poolOf('172.16.0.0/12', 22)

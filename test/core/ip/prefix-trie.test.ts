@@ -6,7 +6,7 @@ import { comparePrefixes, contains, overlaps, type Prefix } from '../../../src/c
 import { PrefixTrie } from '../../../src/core/ip/prefix-trie.ts'
 import { fc } from '../../seed.ts'
 import { anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
-import { prefixOf } from '../specimens.ts'
+import { prefixOf } from '../fixtures.ts'
 
 const key = fc.oneof(
   { weight: 4, arbitrary: anyOverlappingPrefix },

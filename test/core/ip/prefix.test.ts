@@ -16,7 +16,7 @@ import {
 } from '../../../src/core/ip/prefix.ts'
 import { fc } from '../../seed.ts'
 import { anyAddress, anyOverlappingPrefix, anyPrefix } from '../arbitraries.ts'
-import { prefixOf } from '../specimens.ts'
+import { prefixOf } from '../fixtures.ts'
 
 const refused: readonly string[] = [
   '10.1.2.3/24',

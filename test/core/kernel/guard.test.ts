@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
-import { addressOf, prefixOf } from '../specimens.ts'
+import { addressOf, prefixOf } from '../fixtures.ts'
 import { costlyRules } from './costly-rules.ts'
 
 test("a packet for another port than the tunnel's costs one comparison in each chain", () => {

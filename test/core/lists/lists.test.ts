@@ -9,7 +9,7 @@ import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordIn } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
-import { type NodeFixture, nodeOf, nodesInOrder, recordOf } from '../specimens.ts'
+import { type NodeFixture, nodeOf, nodesInOrder, recordOf } from '../fixtures.ts'
 import { storedLines } from './stored-lines.ts'
 
 const kind = plainListKind({ name: 'test', bytesMax: 1_000 })

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { ringNeighbours } from '../../../src/core/records/ring.ts'
 import { fc } from '../../seed.ts'
-import { nodesInOrder } from '../specimens.ts'
+import { nodesInOrder } from '../fixtures.ts'
 
 const ids = nodesInOrder(64).map(({ id }) => id)
 

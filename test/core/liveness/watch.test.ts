@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { type PeerProbeResult, RingWatcher } from '../../../src/core/liveness/watch.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodesInOrder } from '../specimens.ts'
+import { nodesInOrder } from '../fixtures.ts'
 
 const [self, a, b, c] = nodesInOrder(4).map(({ id }) => id) as [NodeId, NodeId, NodeId, NodeId]
 

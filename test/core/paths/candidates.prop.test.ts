@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
 import type { Underlay } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, nodeOf } from '../specimens.ts'
+import { addressOf, nodeOf } from '../fixtures.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }
 const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))

@@ -14,7 +14,7 @@ import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
 import { countSteps } from '../../steps.ts'
 import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY

@@ -24,7 +24,7 @@ import { cniVersions } from '../../../src/features/cni/wire/netconf.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { until } from './office.ts'
+import { until } from './listener-fixture.ts'
 import { fakePlugin, requireNative } from './wire/plugins.ts'
 
 let directory: string

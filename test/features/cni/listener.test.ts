@@ -5,7 +5,13 @@ import { mkdirSync, rmdirSync, statSync, utimesSync, writeFileSync } from 'node:
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { CniListenerFixture, FakePluginClient, timestampedBody, until, uptimeMs } from './office.ts'
+import {
+  CniListenerFixture,
+  FakePluginClient,
+  timestampedBody,
+  until,
+  uptimeMs,
+} from './listener-fixture.ts'
 import { netconfWith } from './wire/calls.ts'
 
 let fixture: CniListenerFixture

@@ -13,7 +13,7 @@ import {
 } from '../../../src/features/discovery/packet.ts'
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { addressOf } from '../../core/specimens.ts'
+import { addressOf } from '../../core/fixtures.ts'
 import { discoveryLinkWith, FakeMulticastLan } from './lan.ts'
 
 const uplink = { link: 'eth0', nextHops: [] }

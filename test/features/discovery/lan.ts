@@ -2,7 +2,7 @@
 
 import type { MulticastLink } from '../../../src/features/discovery/link.ts'
 import type { openSocket } from '../../../src/features/discovery/socket.ts'
-import { prefixOf } from '../../core/specimens.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 
 type Listener = Parameters<typeof openSocket>[1]
 

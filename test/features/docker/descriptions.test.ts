@@ -9,8 +9,8 @@ import { DockerWatch } from '../../../src/features/docker/watch.ts'
 import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeEngine } from '../../cli/fake-engine.ts'
-import { requestOf } from '../../core/addresses/desk.ts'
-import { prefixOf } from '../../core/specimens.ts'
+import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 import { FakeOperator } from './fake-operator.ts'
 
 type Answer = readonly [status: number, body: object]

@@ -14,7 +14,7 @@ import { type Address, address } from '../../../src/core/ip/address.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { containsAddress, type Prefix } from '../../../src/core/ip/prefix.ts'
 import type { AgentView } from '../../../src/core/view.ts'
-import type { AgentControl } from '../../../src/ports/operator.ts'
+import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 
 export class FakeOperator implements AgentControl {

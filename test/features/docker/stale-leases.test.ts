@@ -6,7 +6,7 @@ import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
 import type { DockerNetwork } from '../../../src/features/docker/engine.ts'
 import { releaseStaleLeases } from '../../../src/features/docker/stale-leases.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
-import { requestOf } from '../../core/addresses/desk.ts'
+import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { FakeOperator } from './fake-operator.ts'
 
 test('a lease ends only if Docker lists it neither before nor after it was silent', async () => {

@@ -9,8 +9,8 @@ import { ContainerDescriber } from '../../../src/features/docker/descriptions.ts
 import { createDockerClient } from '../../../src/features/docker/engine.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeEngine } from '../../cli/fake-engine.ts'
-import { requestOf } from '../../core/addresses/desk.ts'
-import { prefixOf } from '../../core/specimens.ts'
+import { requestOf } from '../../core/addresses/allocator-fixture.ts'
+import { prefixOf } from '../../core/fixtures.ts'
 import { FakeOperator } from './fake-operator.ts'
 
 const sighup = 1

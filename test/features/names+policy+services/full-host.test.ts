@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { lanPrefixLength } from '../../../simulations/sim/host.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
-import { requestOf } from '../../core/addresses/desk.ts'
+import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost } from '../../core/agent/harness.ts'
-import { addressOf, nodesInOrder, poolOf } from '../../core/specimens.ts'
+import { addressOf, nodesInOrder, poolOf } from '../../core/fixtures.ts'
 import { backendOf, featureParts, featureTables } from './parts.ts'
 
 const options = {

@@ -8,9 +8,9 @@ import { flattenTableParts, withoutCommonParts } from '../../../src/core/kernel/
 import type { TableContents, TableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
-import { requestOf } from '../../core/addresses/desk.ts'
+import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { nodeOf } from '../../core/specimens.ts'
+import { nodeOf } from '../../core/fixtures.ts'
 import { linksRead } from '../policy/links.ts'
 import { backendOf, featureParts, featureTables } from './parts.ts'
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addressOf } from '../../core/specimens.ts'
+import { addressOf } from '../../core/fixtures.ts'
 import { createResponderFixture, noContainers } from '../names/serve.ts'
 import {
   addressIn,

@@ -4,10 +4,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { Random } from '../../../simulations/sim/random.ts'
 import { stormScenario } from '../../../simulations/sim/storm.ts'
-import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/swarm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'

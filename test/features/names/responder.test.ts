@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
-import { addressOf } from '../../core/specimens.ts'
+import { addressOf } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { createResponderFixture, sampleNameList, upstream } from './serve.ts'
 

@@ -10,9 +10,9 @@ import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/m
 import { NameResponder } from '../../../src/features/names/responder.ts'
 import type { DockerContainers } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
-import { formatAllocationResult, requestOf } from '../../core/addresses/desk.ts'
+import { formatAllocationResult, requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/specimens.ts'
+import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/fixtures.ts'
 
 export const upstream = Buffer.from('the answer of a resolver')
 

@@ -3,7 +3,7 @@
  * container, while each host starts one container a minute.
  */
 
-import { measurePropagation } from '../../../simulations/sim/spread.ts'
+import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
 import type { CreatePart } from '../../../src/core/feature-part.ts'
 import { createPart } from '../../../src/features/policy/core/projects.ts'

@@ -18,7 +18,7 @@ import {
   podReader,
   policyFacts,
 } from '../../../src/features/policy/kubernetes-facts.ts'
-import { addressOf, prefixOf } from '../../core/specimens.ts'
+import { addressOf, prefixOf } from '../../core/fixtures.ts'
 
 export type Labels = Readonly<Record<string, string>>
 

@@ -3,7 +3,7 @@
  * may have arbitrary addresses, so each gets a host route. Pods on the same host communicate over its bridge.
  */
 
-import { ConnectivityTester } from '../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../simulations/lab/connectivity-tester.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../simulations/lab/iproute.ts'
 import type { Lab } from '../../../simulations/lab/topology.ts'

@@ -14,7 +14,7 @@ import { loadService } from '../../../src/api/service.ts'
 import { SocketError } from '../../../src/api/socket.ts'
 import { service } from '../../../src/features/stellar/agent.ts'
 import { describeBaseNote } from '../../../src/messages/catalogue.ts'
-import type { AgentControl } from '../../../src/ports/operator.ts'
+import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
   fakeInspection,

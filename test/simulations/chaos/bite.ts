@@ -8,9 +8,9 @@ import { cp, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
-import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
-import type { CheckerName } from '../../../simulations/chaos/judge/violation.ts'
+import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
+import type { CheckerName } from '../../../simulations/chaos/evaluation/violation.ts'
 import { type FaultName, kindOf } from '../../../simulations/chaos/plan/catalogue.ts'
 import type { ChaosSchedule } from '../../../simulations/chaos/plan/schedule.ts'
 import { ChaosSession } from '../../../simulations/chaos/session.ts'
@@ -62,7 +62,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'stop-agent',
     changes: [
       {
-        file: 'src/core/liveness/observations.ts',
+        file: 'src/core/liveness/failure-reports.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'host-down' || liveness === 'displaced' || liveness === 'agent-down'",
       },
@@ -73,7 +73,7 @@ const breaks: Readonly<Record<string, Break>> = {
     fault: 'power-off',
     changes: [
       {
-        file: 'src/core/liveness/observations.ts',
+        file: 'src/core/liveness/failure-reports.ts',
         from: "liveness === 'host-down' || liveness === 'displaced'",
         to: "liveness === 'displaced'",
       },

@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
-import type { ChaosLogLine } from '../../../simulations/chaos/judge/record.ts'
+import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
+import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { oneFault } from './one-fault.ts'
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { decodeLines, decodeText, unquote } from '../../../src/wire/files/text.ts'
-import { textEncodings } from './savings.ts'
+import { textEncodings } from './text-encodings.ts'
 
 const text = '# Grüße\nport: 1\n\nname: a\n'
 

@@ -1,7 +1,11 @@
 /** Reads and writes the `filter` table through the variant of iptables that Docker uses. */
 
 import type { Family } from '../../../core/ip/address.ts'
-import { type IptablesTable, parseIptablesTable, readIptablesVariants } from '../flavours.ts'
+import {
+  type IptablesTable,
+  parseIptablesTable,
+  readIptablesVariants,
+} from '../iptables-variants.ts'
 import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from '../program.ts'
 import { hasDockerChains } from './pass-chain.ts'
 

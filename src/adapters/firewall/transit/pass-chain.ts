@@ -7,7 +7,7 @@ import type { Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ClusterTraffic } from '../../../core/kernel/resources.ts'
 import { isOwnBridge } from '../../../core/text/device-names.ts'
-import type { IptablesTable } from '../flavours.ts'
+import type { IptablesTable } from '../iptables-variants.ts'
 
 export const passChainName = (name: string): string => `${name.toUpperCase()}-PASS`
 

@@ -11,7 +11,7 @@ import type {
   DevicePeer,
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
-import { errorCodeOf } from '../../../ports/thrown.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import { errorName } from '../socket.ts'
 import {
   formatEndpoint,

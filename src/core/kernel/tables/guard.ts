@@ -13,7 +13,7 @@ import {
   type TableContents,
   type TableDefinition,
 } from './table.ts'
-import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './translation.ts'
+import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
 
 /**
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that

@@ -8,7 +8,7 @@ import {
   type TableContents,
   type TableDefinition,
 } from './table.ts'
-import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './translation.ts'
+import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
 
 /**
  * The rules that block plaintext. Traffic from or to `covered`, and from `hosts` to `sources`, must use the WireGuard

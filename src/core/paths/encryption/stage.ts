@@ -1,7 +1,7 @@
 /** Decides when a host may go from offering encryption to requiring it. */
 
+import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
-import { isNodeDown } from '../../liveness/observations.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import type { StagedSettings } from '../../records/staged-settings.ts'
 import type { Path } from '../path.ts'

@@ -7,8 +7,8 @@
  * forwards. The list is published in the record, so both ends of a path derive the same relay.
  */
 
+import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
-import { isNodeDown } from '../../liveness/observations.ts'
 import type { OwnRecord } from '../../records/own-record.ts'
 import { type NodeId, recordLimits } from '../../records/record.ts'
 import type { RecordMap } from '../../records/record-map.ts'

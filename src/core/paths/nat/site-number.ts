@@ -4,8 +4,8 @@
  */
 
 import { type Address, includesAddress } from '../../ip/address.ts'
+import { isNodeDown } from '../../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../../liveness/liveness.ts'
-import { isNodeDown } from '../../liveness/observations.ts'
 import {
   type NatLocation,
   type NodeId,

@@ -11,7 +11,7 @@ import {
   warningFinding,
 } from '../../../cli/doctor/check.ts'
 import { formatShortList } from '../../../core/text/listed.ts'
-import { errorCodeOf } from '../../../ports/thrown.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import { type CniInspection, inspectCniInstallation } from '../installation.ts'
 
 export interface CniFacts extends DoctorFacts {

@@ -8,7 +8,7 @@ import {
   type RuntimeLeftovers,
   type RuntimeSetup,
 } from '../../../cli/runtime.ts'
-import { errorMessageOf } from '../../../ports/thrown.ts'
+import { errorMessageOf } from '../../../ports/errors.ts'
 import type { CniSettings } from '../feature.ts'
 import {
   inspectCniInstallation,

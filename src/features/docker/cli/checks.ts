@@ -1,6 +1,6 @@
 /** Checks that routed packets can reach Docker's containers. */
 
-import { parseIptablesTable } from '../../../adapters/firewall/flavours.ts'
+import { parseIptablesTable } from '../../../adapters/firewall/iptables-variants.ts'
 import {
   type CheckFindings,
   type DoctorCheck,

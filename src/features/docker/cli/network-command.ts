@@ -6,7 +6,7 @@ import {
   type NetworkProperty,
   printNetwork,
   withNetworkParameters,
-} from '../../../cli/network-place.ts'
+} from '../../../cli/network-parameters.ts'
 import { type CommonOptions, reportFailure } from '../../../cli/session.ts'
 import { rootlessDockerMessage } from '../dockerd.ts'
 import {

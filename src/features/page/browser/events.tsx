@@ -2,7 +2,7 @@
 
 import { useSignal } from '@preact/signals'
 import { events, missedEventCount, type ShownEvent } from './follow.ts'
-import { formatCount, formatLocalTime } from './words.ts'
+import { formatCount, formatLocalTime } from './format.ts'
 
 export function Events() {
   const heldAt = useSignal<number | undefined>(undefined)

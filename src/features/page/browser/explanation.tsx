@@ -11,14 +11,14 @@ import {
 import type * as api from '../../../wire/proto/starling.ts'
 import { currentExplanation, type ExplanationState, explain } from './explained.ts'
 import { nodes, routes } from './follow.ts'
-import { ExplainLink, PeerState } from './lists.tsx'
 import {
   describeAddress,
   formatCount,
   formatHolder,
   formatKernelColumn,
   formatLocalTime,
-} from './words.ts'
+} from './format.ts'
+import { ExplainLink, PeerState } from './lists.tsx'
 
 export function Search() {
   return (

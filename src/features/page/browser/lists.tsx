@@ -24,15 +24,15 @@ import {
   routes,
   snapshotHeader,
 } from './follow.ts'
-import { tintOf } from './paint.ts'
-import { type PageColumn, Table } from './table.tsx'
 import {
   formatCount,
   formatHolder,
   formatKernelColumn,
   formatLocalTime,
   groupDigits,
-} from './words.ts'
+} from './format.ts'
+import { tintOf } from './paint.ts'
+import { type PageColumn, Table } from './table.tsx'
 
 /** A link that opens the explanation of an address, prefix or node. */
 export function ExplainLink({

@@ -10,11 +10,11 @@ import { Events } from './events.tsx'
 import { followAddressBar } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
 import { agentNow, followAgent, snapshotHeader, streamState } from './follow.ts'
+import { formatCount, formatLocalTime, groupDigits } from './format.ts'
 import { followHealth, Health } from './health.tsx'
 import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
 import { Services } from './services.tsx'
-import { formatCount, formatLocalTime, groupDigits } from './words.ts'
 
 const problemsMax = 50
 const marks: Readonly<Record<StatusSummary['tone'], string>> = { good: '✓', warn: '!', bad: '✕' }

@@ -14,9 +14,9 @@ import {
 } from './cells.ts'
 import { explain } from './explained.ts'
 import { claims, excludedPrefixes, formerHolders, nodes, pools } from './follow.ts'
+import { groupDigits } from './format.ts'
 import { extentOf, indexAt, type Point, pointAt } from './hilbert.ts'
 import { paintCell, paletteOf, tintOf } from './paint.ts'
-import { groupDigits } from './words.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMessage }) {
   const cells = useComputed(() =>

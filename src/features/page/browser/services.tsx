@@ -3,9 +3,9 @@
 import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
 import { services, snapshotHeader } from './follow.ts'
+import { formatCount } from './format.ts'
 import { compareNatural, ExplainLink, Filter } from './lists.tsx'
 import { type PageColumn, Table } from './table.tsx'
-import { formatCount } from './words.ts'
 
 const readyIn = ({ containers }: ServiceRow): number =>
   containers.filter(({ ready }) => ready).length

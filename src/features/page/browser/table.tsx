@@ -2,7 +2,7 @@
 
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
-import { groupDigits } from './words.ts'
+import { groupDigits } from './format.ts'
 
 export interface PageColumn<R> {
   readonly title: string

@@ -7,7 +7,7 @@ import {
   type NetworkProperty,
   printNetwork,
   withNetworkParameters,
-} from '../../../cli/network-place.ts'
+} from '../../../cli/network-parameters.ts'
 import { type CommonOptions, printResult, reportFailure } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
 import { printRemoved } from '../../cni/cli/install.ts'

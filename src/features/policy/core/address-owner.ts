@@ -2,7 +2,7 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
-import { isHostGone } from '../../../core/liveness/observations.ts'
+import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
 export function routedNodeOf({ cluster, liveness }: Base, address: Address): NodeId | undefined {

@@ -12,7 +12,7 @@ import type { Label } from '../../../core/addresses/workload.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../../core/ip/prefix.ts'
 import { labelKeys } from '../../offers.ts'
-import { isValidLabelName } from './member-words.ts'
+import { isValidLabelName } from './member-tokens.ts'
 
 export interface PolicyLabels {
   /** Undefined without the label `starling.allow`. */

@@ -11,7 +11,7 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { labelSpellingOf, nameTokens, projectToken } from './member-words.ts'
+import { labelSpellingOf, nameTokens, projectToken } from './member-tokens.ts'
 
 /** The first word on a line whose agent publishes only DNS spellings. */
 export const inexactMark = '~'

@@ -21,7 +21,7 @@ import {
   parseMemberLine,
   projectKey,
 } from './member-list.ts'
-import { formatProject, labelSpellingOf, matchesExactly } from './member-words.ts'
+import { formatProject, labelSpellingOf, matchesExactly } from './member-tokens.ts'
 
 /** Tracks whether the name in a label has exact matches. */
 interface Spelling {

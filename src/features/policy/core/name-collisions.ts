@@ -6,7 +6,7 @@
 import { type LineChange, linesOf } from '../../../core/lists/pages.ts'
 import type { PageId, WordIndex } from '../../../core/lists/word-index.ts'
 import { isProjectToken, parseMemberLine } from './member-list.ts'
-import { formatProject } from './member-words.ts'
+import { formatProject } from './member-tokens.ts'
 
 export interface NameCollision {
   readonly name: string

@@ -4,7 +4,7 @@ import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
 import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
-import { errorCodeOf } from '../../../ports/thrown.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import type { ServiceMessage } from '../proto/starling.ts'
 
 export function services(

@@ -4,14 +4,14 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address, Family } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { families } from '../../../core/kernel/tables/table.ts'
-import { isHostGone } from '../../../core/liveness/observations.ts'
+import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
+import { type BackendSet, createBackendSet } from './backend-set.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
 import type { Backend, ServiceContainer } from './listing.ts'
-import { type BackendSet, createBackendSet } from './spread.ts'
 
 export interface ServedAddress {
   readonly service: string

@@ -2,7 +2,7 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { hasList } from '../../../core/lists/list-kind.ts'
-import { isNodeDown } from '../../../core/liveness/observations.ts'
+import { isNodeDown } from '../../../core/liveness/failure-reports.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'

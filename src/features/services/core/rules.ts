@@ -10,9 +10,9 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
+import { type BackendSet, buildBackendObjects, randomDnatRules } from './backend-set.ts'
 import type { LanForward } from './lan/plan.ts'
 import type { LocalBackendRule } from './local-calls.ts'
-import { type BackendSet, buildBackendObjects, randomDnatRules } from './spread.ts'
 
 export interface ServiceRulesLayout {
   readonly families: readonly Family[]

@@ -8,7 +8,7 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
 import type { LanReplyCheck } from '../core/lan/lan.ts'
-import { probeTcpPort } from '../handshake.ts'
+import { probeTcpPort } from '../tcp-probe.ts'
 
 const pauseMs = 5_000
 

@@ -15,7 +15,7 @@ import { type Address, addressBits } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { firewallName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
-import { errorCodeOf } from '../../../ports/thrown.ts'
+import { errorCodeOf } from '../../../ports/errors.ts'
 import {
   type LanElectionAction,
   type LanObservation,

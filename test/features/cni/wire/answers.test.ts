@@ -24,7 +24,7 @@ import { formatCniFailure, toCniFailure } from '../../../../src/features/cni/wir
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { checkPrefixLengths } from '../../../../src/features/cni/wire/requested.ts'
 import { healthyView } from '../../../cli/fake-agent.ts'
-import { addressOf, poolOf, prefixOf } from '../../../core/specimens.ts'
+import { addressOf, poolOf, prefixOf } from '../../../core/fixtures.ts'
 import {
   bootId,
   ipv4Lease,

@@ -5,7 +5,7 @@ import type { Lease, NamespaceIdentity } from '../../../../src/core/addresses/le
 import { type CniCall, parseCall } from '../../../../src/features/cni/wire/call.ts'
 import { CniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { type CniRequest, parseRequest } from '../../../../src/features/cni/wire/request.ts'
-import { addressOf, prefixOf } from '../../../core/specimens.ts'
+import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 
 export const bootId = 'b2a7f0de-0000-4000-8000-000000000001'
 

@@ -6,7 +6,7 @@ import { parseCall } from '../../../../src/features/cni/wire/call.ts'
 import { formatCniFailure } from '../../../../src/features/cni/wire/failure.ts'
 import { cniVersions, responseVersionOf } from '../../../../src/features/cni/wire/netconf.ts'
 import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
-import { textEncodings } from '../../../wire/files/savings.ts'
+import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
   bodyOf,
   bootId,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, afterEach, before, describe, test } from 'node:test'
-import { checkNetwork } from '../../../../src/cli/network-place.ts'
+import { checkNetwork } from '../../../../src/cli/network-parameters.ts'
 import type { AgentView } from '../../../../src/core/view.ts'
 import {
   compareNetworks,

@@ -13,7 +13,7 @@ import {
 import { indexKeysOf, nameListKind } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
@@ -23,7 +23,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../../../core/specimens.ts'
+} from '../../../core/fixtures.ts'
 
 const [a, b, c, d] = nodesInOrder(4) as [NodeFixture, NodeFixture, NodeFixture, NodeFixture]
 const dns = { parts: [createPart], tables: [dnsTable] }

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
+import { addressOf } from '../../../core/fixtures.ts'
 import { costlyRules } from '../../../core/kernel/costly-rules.ts'
-import { addressOf } from '../../../core/specimens.ts'
 
 const contents = dnsTable.contents({
   gateways: ['172.16.0.1', 'fd00:10::1'].map(addressOf),

@@ -8,7 +8,7 @@ import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
 import { createPart } from '../../../../src/features/policy/core/projects.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
 import {
   addressOf,
@@ -16,7 +16,7 @@ import {
   type NodeFixture,
   nodesInOrder,
   recordOf,
-} from '../../../core/specimens.ts'
+} from '../../../core/fixtures.ts'
 import { linksRead } from '../links.ts'
 
 export const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]

@@ -10,7 +10,7 @@ import {
 } from '../../../../src/features/policy/core/isolation.ts'
 import { ContainerPlacement } from '../../../../src/features/policy/core/placement.ts'
 import type { ObservedPort } from '../../../../src/features/policy/core/ports.ts'
-import { addressOf, prefixOf } from '../../../core/specimens.ts'
+import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
 const slots = [1, 2, 3, 4, 5]

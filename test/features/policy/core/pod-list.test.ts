@@ -6,7 +6,7 @@ import { recordIn } from '../../../../src/core/records/record.ts'
 import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
 import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
-import { claimOf, recordOf } from '../../../core/specimens.ts'
+import { claimOf, recordOf } from '../../../core/fixtures.ts'
 import { admits, c, runContainer, startHostPair, stopContainer } from './hosts.ts'
 
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })

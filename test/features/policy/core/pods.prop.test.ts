@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../seed.ts'
-import { probesOf, sceneSequence } from '../drawn.ts'
-import { isAllowedBySpec } from '../naive.ts'
+import { probesOf, sceneSequence } from '../random-scenes.ts'
+import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { CompilingNode } from '../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {

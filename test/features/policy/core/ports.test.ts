@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease, LeaseSource } from '../../../../src/core/addresses/lease.ts'
 import { matchNewPorts } from '../../../../src/features/policy/core/ports.ts'
-import { addressOf, prefixOf } from '../../../core/specimens.ts'
+import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { linksOf } from '../links.ts'
 
 const leaseOf = (last: number, grantor: LeaseSource, more: Partial<Lease> = {}): Lease => ({

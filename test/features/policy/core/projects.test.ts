@@ -7,7 +7,7 @@ import { legacyListOf, recordIn } from '../../../../src/core/records/record.ts'
 import { membersField } from '../../../../src/features/policy/core/fields.ts'
 import { decideStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
-import { formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../../core/agent/harness.ts'
 import {
   addressOf,
@@ -16,7 +16,7 @@ import {
   poolOf,
   recordOf,
   tombstoneOf,
-} from '../../../core/specimens.ts'
+} from '../../../core/fixtures.ts'
 import { linksRead } from '../links.ts'
 import {
   a,

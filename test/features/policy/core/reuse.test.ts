@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
-import { addressOf } from '../../../core/specimens.ts'
+import { addressOf } from '../../../core/fixtures.ts'
 import { linksRead } from '../links.ts'
 import { runContainer, startHostPair, stopContainer, writtenRulesOf } from './hosts.ts'
 

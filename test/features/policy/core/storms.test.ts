@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { SimulatedCluster } from '../../../../simulations/sim/cluster.ts'
 import { startStoppedHosts } from '../../../../simulations/sim/faults.ts'
 import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
 import { type StormHooks, stormScenario } from '../../../../simulations/sim/storm.ts'
-import type { SimulatedCluster } from '../../../../simulations/sim/swarm.ts'
 import type { CreatePart } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'

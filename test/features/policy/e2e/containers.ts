@@ -1,8 +1,11 @@
 /** Starts containers through CNI on lab hosts, and tests connections between them. */
 
 import assert from 'node:assert/strict'
-import { ConnectivityTester, type TestConnection } from '../../../../simulations/lab/caller.ts'
 import { type CniAttachment, CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
+import {
+  ConnectivityTester,
+  type TestConnection,
+} from '../../../../simulations/lab/connectivity-tester.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../../../../simulations/lab/iproute.ts'
 import { until } from '../../../e2e/lab.ts'

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { fc } from '../../../seed.ts'
-import { addressesAt, podsMax, probesOf, sceneSequence } from '../drawn.ts'
-import { isAllowedBySpec } from '../naive.ts'
+import { addressesAt, podsMax, probesOf, sceneSequence } from '../random-scenes.ts'
+import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyTestbed } from '../stage.ts'
 
 test('packets pass exactly where the policies allow', () =>

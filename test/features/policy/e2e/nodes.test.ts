@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConnectivityTester } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import {
   type ApiObject,
   FakeKubernetes,
   type ResourcePlural,
-} from '../../../../simulations/lab/played-kubernetes.ts'
+} from '../../../../simulations/lab/fake-kubernetes.ts'
 import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { networks, ports } from '../sizes.ts'
 import { assertPasses, eventually, PolicyTestRuntime } from './containers.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FakeKubernetes } from '../../../../simulations/lab/played-kubernetes.ts'
+import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { problems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { assertPasses, eventually, isAnswered, PolicyTestRuntime } from './containers.ts'
 

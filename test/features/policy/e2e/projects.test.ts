@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConnectivityTester } from '../../../../simulations/lab/caller.ts'
+import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import {
   ownSubnets,

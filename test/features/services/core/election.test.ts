@@ -9,7 +9,7 @@ import {
   lanAddressLifetimeMs,
 } from '../../../../src/features/services/core/lan/election.ts'
 import { isHoldConfirmed } from '../../../../src/features/services/core/listing.ts'
-import { addressOf } from '../../../core/specimens.ts'
+import { addressOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
 
 const stepMs = 25

@@ -7,9 +7,13 @@ import type { Problem } from '../../../../src/core/note.ts'
 import { mixedHash } from '../../../../src/core/text/fnv1a.ts'
 import { servicesPartFactory } from '../../../../src/features/services/core/services.ts'
 import { lanTable, servicesTable } from '../../../../src/features/services/core/table.ts'
-import { attachmentOf, formatAllocationResult, requestOf } from '../../../core/addresses/desk.ts'
+import {
+  attachmentOf,
+  formatAllocationResult,
+  requestOf,
+} from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../../../core/agent/harness.ts'
-import { addressOf, nodesInOrder } from '../../../core/specimens.ts'
+import { addressOf, nodesInOrder } from '../../../core/fixtures.ts'
 
 export const createPart = servicesPartFactory({
   mac: '02:00:00:00:00:01',

@@ -16,7 +16,7 @@ import {
   serviceIdOf,
 } from '../../../../src/features/services/core/labels.ts'
 import { parseServiceLine } from '../../../../src/features/services/core/listing.ts'
-import { prefixOf } from '../../../core/specimens.ts'
+import { prefixOf } from '../../../core/fixtures.ts'
 
 const pools = ['10.48.0.0/12', 'fd00:10::/48'].map(prefixOf)
 

@@ -6,8 +6,8 @@ import { type NodeRecord, recordIn } from '../../../../src/core/records/record.t
 import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
+import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/fixtures.ts'
 import { storedLines } from '../../../core/lists/stored-lines.ts'
-import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/specimens.ts'
 import {
   addressIn,
   collidingServiceNames,

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { problems, shell, until, withLab } from '../../../e2e/lab.ts'
+import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
 import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
-import { injectNetlinkFailures } from '../../../e2e/refusing.ts'
 import {
   assertProblem,
   startServiceContainer,

@@ -12,7 +12,7 @@
 import { type Address, compareAddresses } from '../../../../core/ip/address.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
-import { type ForeignMachine, ForeignMachineTracker } from './strangers.ts'
+import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
 export interface LanCandidacy {

@@ -2,7 +2,7 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
-import { isHostGone, isNodeDown } from '../../../../core/liveness/observations.ts'
+import { isHostGone, isNodeDown } from '../../../../core/liveness/failure-reports.ts'
 import { isSameSite, type NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'

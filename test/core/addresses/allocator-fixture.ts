@@ -15,7 +15,7 @@ import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
-import { addressOf, configOf, nodeOf, prefixOf } from '../specimens.ts'
+import { addressOf, configOf, nodeOf, prefixOf } from '../fixtures.ts'
 
 export interface AllocationOptions {
   readonly name?: string

@@ -1,7 +1,7 @@
 /** Decides which notifications reach the agent. native/starling-monitor.c has the same rules. */
 
 import type { NetlinkMessage } from './message.ts'
-import type { MonitorConfig } from './monitor-order.ts'
+import type { MonitorConfig } from './monitor-config.ts'
 import { type RouteFacts, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'

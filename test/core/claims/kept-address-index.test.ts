@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { KeptAddressIndex } from '../../../src/core/claims/keepers.ts'
+import { KeptAddressIndex } from '../../../src/core/claims/kept-address-index.ts'
 import { packAddresses } from '../../../src/core/ip/address-list.ts'
 import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import {
@@ -13,7 +13,7 @@ import {
   prefixOf,
   recordOf,
   tombstoneOf,
-} from '../specimens.ts'
+} from '../fixtures.ts'
 
 const [self, low, high, holder] = nodesInOrder(4) as [
   NodeFixture,

@@ -1,6 +1,6 @@
 /** A promise-like result that is delivered in virtual time, which a real promise cannot do. */
 
-import type { AsyncResult } from '../../src/ports/answer.ts'
+import type { AsyncResult } from '../../src/ports/async-result.ts'
 
 export class VirtualPromise<T> implements AsyncResult<T> {
   readonly #plan: (callback: () => void) => void

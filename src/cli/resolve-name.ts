@@ -1,7 +1,7 @@
 /** Resolves a name on the command line to a node or a container. */
 
 import type { ApiClient } from '../api/client.ts'
-import { errorCodeOf } from '../ports/thrown.ts'
+import { errorCodeOf } from '../ports/errors.ts'
 import { type CliFeatures, loadFeatureCommands, type NameSearchResult } from './feature.ts'
 import { actionTimeoutMs, fetchStatus } from './session.ts'
 

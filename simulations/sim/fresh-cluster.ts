@@ -4,11 +4,11 @@
  */
 
 import type { AgentView } from '../../src/core/view.ts'
+import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
 import { keepAlive } from './sites.ts'
-import type { SimulatedCluster } from './swarm.ts'
 
 /**
  * How long to wait for stale state to expire. The longest-lived state is the problem that reports a rejected

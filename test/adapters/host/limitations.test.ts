@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readlinkSync } from 'node:fs'
 import { describe, it } from 'node:test'
-import type { AgentLimitation } from '../../../src/adapters/host/abilities.ts'
+import type { AgentLimitation } from '../../../src/adapters/host/limitations.ts'
 import { inNamespace } from '../netlink/in-namespace.ts'
 
-const module = new URL('../../../src/adapters/host/abilities.ts', import.meta.url).pathname
+const module = new URL('../../../src/adapters/host/limitations.ts', import.meta.url).pathname
 
 const contained = ['unshare', '--pid', '--fork', '--mount-proc']
 const ofCtr = '/proc/4711/ns/net'

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { excusedPeriods } from '../../../simulations/chaos/judge/excuse.ts'
-import { evaluateRun } from '../../../simulations/chaos/judge/judge.ts'
+import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
+import { excusedPeriods } from '../../../simulations/chaos/evaluation/excuse.ts'
 import {
   type ChaosLogLine,
   formatChaosLogLine,
   parseChaosLog,
-} from '../../../simulations/chaos/judge/record.ts'
-import { renderChaosReport } from '../../../simulations/chaos/judge/report-page.ts'
+} from '../../../simulations/chaos/evaluation/record.ts'
+import { renderChaosReport } from '../../../simulations/chaos/evaluation/report-page.ts'
 import type { FaultName } from '../../../simulations/chaos/plan/catalogue.ts'
 import { oneFault } from './one-fault.ts'
 

@@ -6,7 +6,7 @@
 
 import { connect } from 'node:net'
 import type { Address } from '../../core/ip/address.ts'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 import { portCheckDscp } from './core/rules.ts'
 
 interface Target {

@@ -7,7 +7,7 @@ import grpc, {
 } from '@grpc/grpc-js'
 import type { CommandResult } from '../core/effect.ts'
 import type { FailureCode } from '../core/note.ts'
-import { CodedError } from '../ports/thrown.ts'
+import { CodedError } from '../ports/errors.ts'
 import type { BaseCalls } from '../wire/proto/starling.ts'
 import { errorCodeMetadataKey } from './service.ts'
 

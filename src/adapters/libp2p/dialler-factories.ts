@@ -7,7 +7,7 @@ import type { Dialler } from './dial.ts'
 import type { DialNetworks } from './dial-networks.ts'
 import type { PeerLinks } from './links.ts'
 import type { Libp2pOptions } from './options.ts'
-import { isListening, SeedDialler, type SeedDiallerDeps } from './seed-seeker.ts'
+import { isListening, SeedDialler, type SeedDiallerDeps } from './seed-dialler.ts'
 import { parseSeed, type Seed, SeedResolver } from './seeds.ts'
 
 export interface DiallingDeps {

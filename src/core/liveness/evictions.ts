@@ -25,9 +25,9 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
+import { isNodeDown } from './failure-reports.ts'
 import type { HostInventory } from './inventory.ts'
 import type { LivenessTracker, NodeOutage } from './liveness.ts'
-import { isNodeDown } from './observations.ts'
 
 /**
  * How long to postpone the eviction of a node that is not reported as down. The nodes that monitor it find out within

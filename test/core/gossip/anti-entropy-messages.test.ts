@@ -8,14 +8,14 @@ import {
   answerEntryRequest,
   answerSummary,
   digestProbeMessage,
-} from '../../../src/core/gossip/anti-entropy.ts'
+} from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { type EntryWithTtl, type SyncMessage, syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
-import { claimOf, nodeOf, recordOf, tombstoneOf } from '../specimens.ts'
+import { claimOf, nodeOf, recordOf, tombstoneOf } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY

@@ -2,7 +2,7 @@
 
 import type { EventEmitter } from 'node:events'
 import { type Clock, sleep } from '../ports/clock.ts'
-import { CallRefusedError, toServiceError } from './answer.ts'
+import { CallRefusedError, toServiceError } from './grpc-handlers.ts'
 
 /** Limit on simultaneous waits and watches. Further callers are refused. */
 const longRunningCallsMax = 64

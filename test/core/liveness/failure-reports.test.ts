@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { FailureReports, type Liveness } from '../../../src/core/liveness/observations.ts'
+import { FailureReports, type Liveness } from '../../../src/core/liveness/failure-reports.ts'
 import type { FailureReport, NodeFailureState, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { nodesInOrder } from '../specimens.ts'
+import { nodesInOrder } from '../fixtures.ts'
 
 const [a, b, c, d, x, y] = nodesInOrder(6).map(({ id }) => id) as [
   NodeId,

@@ -8,8 +8,8 @@ import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { prefixOf } from '../literal.ts'
 import { leaseRequest } from './allocations.ts'
+import { SimulatedCluster, type SimulatedClusterOptions } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import { SimulatedCluster, type SimulatedClusterOptions } from './swarm.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface PropagationOptions extends Pick<SimulatedClusterOptions, 'nodes' | 'parts'> {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { OwnWriteLog } from '../../../src/adapters/netlink/ledger.ts'
+import { OwnWriteLog } from '../../../src/adapters/netlink/own-write-log.ts'
 import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
 import { hostKeys, prefixOf } from './host.ts'
 

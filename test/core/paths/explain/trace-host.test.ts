@@ -2,16 +2,16 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import {
-  type HostPacketFacts,
-  tracePacketOnHost,
-} from '../../../../src/core/paths/explain/judge.ts'
 import type { RouteLookup } from '../../../../src/core/paths/explain/lookup.ts'
 import {
   concludeTrace,
   type TraceHop,
   type TraceStep,
 } from '../../../../src/core/paths/explain/step.ts'
+import {
+  type HostPacketFacts,
+  tracePacketOnHost,
+} from '../../../../src/core/paths/explain/trace-host.ts'
 import { addressOf } from '../../../cli/fake-agent.ts'
 
 const lookupOf = (given: Partial<RouteLookup>): RouteLookup => ({

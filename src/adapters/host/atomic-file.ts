@@ -2,7 +2,7 @@
 
 import { chmod, chown, link, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { errorCodeOf } from '../../ports/thrown.ts'
+import { errorCodeOf } from '../../ports/errors.ts'
 
 type Write = (
   path: string,

@@ -2,7 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readIptablesVariants, tablesSeenBy } from '../../../src/adapters/firewall/flavours.ts'
+import {
+  readIptablesVariants,
+  tablesSeenBy,
+} from '../../../src/adapters/firewall/iptables-variants.ts'
 import { ProgramError } from '../../../src/adapters/firewall/program.ts'
 
 const flavours = (programs: readonly string[], tables: readonly string[] = []) =>

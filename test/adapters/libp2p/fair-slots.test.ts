@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FairSlots } from '../../../src/adapters/libp2p/shares.ts'
+import { FairSlots } from '../../../src/adapters/libp2p/fair-slots.ts'
 
 const holder = (name: string) => ({ name })
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { widerPool } from '../../../src/core/ip/clear-pool.ts'
-import { prefixOf } from '../specimens.ts'
+import { widerPool } from '../../../src/core/ip/unused-pool.ts'
+import { prefixOf } from '../fixtures.ts'
 
 test('a wider pool has twice the size, and no public addresses', () => {
   for (const [pool, wider] of [

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listener.ts'
+import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listen-only-transport.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
-import { nodeOf, recordOf } from '../../core/specimens.ts'
+import { nodeOf, recordOf } from '../../core/fixtures.ts'
 
 const self = nodeOf(1)
 const other = nodeOf(2)

@@ -2,7 +2,7 @@
 
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import { ownRulesOf } from './filter.ts'
-import { legacyTables } from './flavours.ts'
+import { legacyTables } from './iptables-variants.ts'
 import { openingChainName } from './nft-opening.ts'
 import { ForwardOpener } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'

@@ -1,0 +1,119 @@
+/**
+ * Builds the messages of anti-entropy, the exchange that gives two peers the same records.
+ *
+ * 1. `probe`: A sends the root digest of its records.
+ * 2. `match` or `buckets`: B confirms the digest, or sends the digest of each bucket.
+ * 3. `summary`: A lists its ids and versions in the buckets that differ.
+ * 4. `delta`: B sends the entries that A lacks and requests those that it lacks itself, which A then sends.
+ *
+ * Each reply depends only on the request and the current records, so an interrupted exchange can simply be repeated.
+ * All messages are bounded in size.
+ */
+
+import type { RecordMap } from '../records/record-map.ts'
+import type { Millis } from '../step/rng.ts'
+import {
+  type DeltaMessage,
+  type EntryWithTtl,
+  type SyncMessage,
+  syncLimits,
+  type VersionStamp,
+} from '../sync-message.ts'
+
+export const digestProbeMessage = (set: RecordMap): SyncMessage => ({
+  type: 'probe',
+  root: set.root,
+})
+
+export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
+  return root === set.root
+    ? { type: 'match', root }
+    : { type: 'buckets', root: set.root, buckets: set.buckets }
+}
+
+/** Lists what this node has in the buckets that differ, in messages of bounded size. */
+export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
+  const ours = set.buckets
+  const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
+  const byBucket = differing.map((bucket): [number, VersionStamp[]] => [bucket, set.stamps(bucket)])
+  return chunk(byBucket, ([, stamps]) => stamps.length, syncLimits.stamps).map(
+    (part, index, parts) => ({
+      type: 'summary',
+      buckets: part.map(([bucket]) => bucket),
+      // An oversized bucket is truncated. The peer may then offer entries that this node already has, but none is lost.
+      stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
+      last: index === parts.length - 1,
+    }),
+  )
+}
+
+/** Returns the entries that the sender of the summary lacks and the list of those that this node wants. */
+export function answerSummary(
+  set: RecordMap,
+  summary: Extract<SyncMessage, { type: 'summary' }>,
+  now: Millis,
+): SyncMessage[] {
+  const theirs = new Map(summary.stamps.map((stamp) => [stamp.id, stamp]))
+  const give = summary.buckets
+    .flatMap((bucket) => set.stamps(bucket))
+    .filter((ours) => isAhead(ours, theirs.get(ours.id)))
+    .map(({ id }) => id)
+  const want = summary.stamps
+    .filter((stamp) => set.takes(stamp.id) && isAhead(stamp, set.stamp(stamp.id)))
+    .map(({ id }) => id)
+  return buildDeltaMessages(set, { give, want, last: summary.last }, now)
+}
+
+/** Answers the request in a delta. This ends the exchange if the delta was the last one. */
+export function answerEntryRequest(
+  set: RecordMap,
+  request: { readonly want: readonly string[]; readonly last: boolean },
+  now: Millis,
+): SyncMessage[] {
+  return buildDeltaMessages(set, { give: request.want, want: [], last: request.last }, now)
+}
+
+/** Splits entries and requests into messages of bounded size. */
+export function buildDeltaMessages(
+  set: RecordMap,
+  exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
+  now: Millis,
+): DeltaMessage[] {
+  // Keyed by hash because a tombstone may be requested both as itself and as proof of its fences.
+  const byHash = new Map<string, EntryWithTtl>()
+  for (const id of exchange.give) {
+    const item = set.carried(id, now)
+    if (item) byHash.set(item.entry.hash, item)
+  }
+  const carried = [...byHash.values()]
+  const parts = chunk(carried, ({ entry }) => entry.envelope.length + 16, syncLimits.targetBytes)
+  // Requests go in a message of their own: together with entries they would exceed the size limit.
+  if (parts.length === 0 || exchange.want.length > 0) parts.push([])
+  return parts.map((part, index) => ({
+    type: 'delta',
+    carried: part,
+    want: index === parts.length - 1 ? exchange.want.slice(0, syncLimits.wants) : [],
+    last: exchange.last && index === parts.length - 1,
+  }))
+}
+
+function isAhead(a: VersionStamp, b: VersionStamp | undefined): boolean {
+  if (!b) return true
+  const order = a.version[0] - b.version[0] || a.version[1] - b.version[1]
+  return order > 0 || (order === 0 && a.hash !== b.hash)
+}
+
+/** Splits `items` into consecutive parts of at most `most` by weight. A single heavier item gets its own part. */
+function chunk<T>(items: readonly T[], weigh: (item: T) => number, most: number): T[][] {
+  const parts: T[][] = []
+  let weight = Number.POSITIVE_INFINITY
+  for (const item of items) {
+    weight += weigh(item)
+    if (weight > most) {
+      parts.push([])
+      weight = weigh(item)
+    }
+    parts.at(-1)?.push(item)
+  }
+  return parts
+}
