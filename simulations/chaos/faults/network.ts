@@ -14,7 +14,7 @@ import type { InjectFault, RepairFault } from './fault.ts'
 const flapMs = 1_000
 const stepMs = 300
 const nobodysMac = '02:00:00:00:00:fe'
-/** The minimum and maximum delay that the `addLatency` fault adds. */
+/** The minimum and maximum delay that the `delay` fault adds. */
 const delayMs = [20, 120] as const
 
 export const partitionCluster: InjectFault = ({ site, fault, hosts }) =>

@@ -16,13 +16,13 @@ import type { TcpProbeResult } from '../../adapters/host/probe.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import type * as api from '../../wire/proto/starling.ts'
 
-/** The result of a check. `unknownFinding` means that the check could not run, which is neither a pass nor a failure. */
+/** The result of a check. `unknown` means that the check could not run, which is neither a pass nor a failure. */
 export type CheckVerdict = 'ok' | 'warn' | 'fail' | 'unknown'
 
 export type CheckGroup = 'host' | 'network' | 'firewall' | 'containers' | 'cluster'
 
 export interface CheckFinding {
-  /** `ok`, `warningFinding`, `failureFinding` or `unknownFinding` (it could not be checked). */
+  /** `ok`, `warn`, `fail` or `unknown` (it could not be checked). */
   readonly verdict: CheckVerdict
   /** What was found. */
   readonly message: string
@@ -146,7 +146,7 @@ export const warningFinding = finding('warn')
 export const failureFinding = finding('fail')
 export const unknownFinding = finding('unknown')
 
-/** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknownFinding` finding. */
+/** Evaluates a fact with the given callback. If the fact could not be determined, returns an `unknown` finding. */
 export function evaluateFact<T>(
   fact: HostFact<T>,
   what: string,

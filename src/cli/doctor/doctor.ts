@@ -40,7 +40,7 @@ export async function doctor(args: readonly string[], features: CliFeatures): Pr
   const verdict = worstVerdict(lines)
   const { reachability } = facts
   const json = {
-    /** The most severe verdict of all lines: `reportFailure`, `warn`, `unknown` or `ok`. */
+    /** The most severe verdict of all lines: `fail`, `warn`, `unknown` or `ok`. */
     verdict,
     lines,
     /** Results of probing the other nodes' gateways. */

@@ -85,8 +85,8 @@ const breaks: Readonly<Record<string, Break>> = {
     changes: [
       {
         file: 'src/core/host/rib.ts',
-        from: 'return refusesUnclaimed ?',
-        to: 'return !refusesUnclaimed ?',
+        from: '...(refusesUnclaimed ?',
+        to: '...(!refusesUnclaimed ?',
       },
     ],
   },
