@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { compileCache } from '../simulations/lab/agent-host.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { ip, namespacesNamed } from '../simulations/lab/iproute.ts'
+import { ip, namespacesWithPrefix } from '../simulations/lab/iproute.ts'
 import {
   monotonicNow,
   type ObservedRouteChange,
@@ -59,7 +59,7 @@ export async function withCluster<T>(
 
 /** Removes the remains of killed runs, but not those of running ones. */
 async function sweep(): Promise<void> {
-  const left = await namespacesNamed(`${labName}-`)
+  const left = await namespacesWithPrefix(`${labName}-`)
   const owners = new Set(left.map((name) => Number(name.slice(labName.length + 1).split('-')[0])))
   for (const owner of owners) {
     if (!existsSync(`/proc/${owner}`)) await new Lab({ name: `${labName}-${owner}` }).down()

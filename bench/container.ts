@@ -5,7 +5,7 @@ import type { ComposeHost } from '../simulations/chaos/host.ts'
 import { buildImage } from '../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
-import type { Docker } from '../simulations/lab/docker.ts'
+import type { DockerCli } from '../simulations/lab/docker.ts'
 import { Dockerd, requireDocker } from '../simulations/lab/dockerd.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { execute } from '../simulations/lab/programs.ts'
@@ -45,7 +45,7 @@ export async function lackingDocker(): Promise<string | undefined> {
 
 /** Provides a cluster from docker-compose.yml and removes it afterwards. */
 export async function withImage<T>(
-  docker: Docker,
+  docker: DockerCli,
   use: (cluster: ComposeCluster) => Promise<T>,
 ): Promise<T> {
   const cluster = new ComposeCluster({ docker, project: name, image })
@@ -59,7 +59,7 @@ export async function withImage<T>(
 }
 
 interface Stage {
-  readonly docker: Docker
+  readonly docker: DockerCli
   readonly cluster: ComposeCluster
   readonly hosts: number
   readonly rounds: number
@@ -102,7 +102,7 @@ async function ended(cluster: ComposeCluster): Promise<ComposeHost> {
 }
 
 /** Returns the ms from `docker start` to the first route to another host. */
-async function untilFirstRoute(docker: Docker, host: ComposeHost): Promise<number> {
+async function untilFirstRoute(docker: DockerCli, host: ComposeHost): Promise<number> {
   const startedAt = monotonicNow()
   await docker.run('start', host.id)
   const namespace = `/proc/${await host.pid()}/ns/net`

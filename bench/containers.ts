@@ -3,7 +3,7 @@
 import type { ComposeCluster } from '../simulations/chaos/cluster.ts'
 import { waitUntilSettled } from '../simulations/chaos/settle.ts'
 import { canCompile } from '../simulations/lab/compiler.ts'
-import type { Docker } from '../simulations/lab/docker.ts'
+import type { DockerCli } from '../simulations/lab/docker.ts'
 import { Dockerd } from '../simulations/lab/dockerd.ts'
 import { monotonicNow, RouteObserver } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
@@ -37,7 +37,7 @@ export const containers: Benchmark = async ({ quick, print }) => {
 }
 
 async function startAtOnce(
-  docker: Docker,
+  docker: DockerCli,
   cluster: ComposeCluster,
   hosts: number,
 ): Promise<Figure[]> {

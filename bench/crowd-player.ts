@@ -21,7 +21,7 @@ import {
   answerSummary,
   digestProbeMessage,
 } from '../src/core/gossip/anti-entropy-messages.ts'
-import { answerPages } from '../src/core/lists/page-exchange.ts'
+import { answerPageRequest } from '../src/core/lists/page-exchange.ts'
 import type { Entry, NodeId } from '../src/core/records/record.ts'
 import { RecordMap } from '../src/core/records/record-map.ts'
 import { type SyncMessage, syncLimits } from '../src/core/sync-message.ts'
@@ -124,7 +124,9 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
     case 'survey':
       return healthOfShare(message.query, nodes.neighbours.indexOf(index))
     case 'want-pages':
-      return [answerPages(message, (node, name) => nodes.listsOf(indexes.get(node) ?? 0).get(name))]
+      return [
+        answerPageRequest(message, (node, name) => nodes.listsOf(indexes.get(node) ?? 0).get(name)),
+      ]
     case 'probe':
       return [answerDigestProbe(records, message.root)]
     case 'buckets':

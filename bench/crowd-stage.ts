@@ -2,9 +2,9 @@
 
 import { join } from 'node:path'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { until } from '../simulations/lab/poll.ts'
-import { openIdentity } from '../src/adapters/store/identity.ts'
+import { loadOrCreateIdentity } from '../src/adapters/store/identity.ts'
 import { subnetAt } from '../src/core/ip/pool.ts'
 import { type CrowdNodes, network, playedAddress } from './crowd-nodes.ts'
 
@@ -29,7 +29,7 @@ export async function startPlayers(
   const words = [process.execPath, player, JSON.stringify(nodes.shape), `${count}`]
   const all = await Promise.all(
     Array.from({ length: count }, (_, at) =>
-      LineProgram.startIn(stage.namespace, [...words, `${at}`]),
+      LineBasedProcess.startIn(stage.namespace, [...words, `${at}`]),
     ),
   )
   return {
@@ -52,7 +52,7 @@ export async function enlist(
 ): Promise<string[]> {
   const keys = real[which]
   if (!keys) throw new Error(`no real node ${which}`)
-  await openIdentity(join(host.directory, 'state'), () => keys.seed)
+  await loadOrCreateIdentity(join(host.directory, 'state'), () => keys.seed)
   // The seed is its neighbour on the ring.
   const seed = ['--seed', playedAddress(0)]
   return [...seed, '--pool', pool.prefix.text, '--prefix-length', `${pool.subnetLength}`]

@@ -11,7 +11,7 @@ import { type CoreConfig, defaultLimits, defaultTiming } from '../src/core/confi
 import { describeBaseNote } from '../src/messages/catalogue.ts'
 import type { Kernel } from '../src/ports/kernel.ts'
 import { systemClock } from '../src/ports/system-clock.ts'
-import { AgentOperator } from '../src/runtime/agent-operator.ts'
+import { AgentCommandChannel } from '../src/runtime/agent-operator.ts'
 import { EffectRunner } from '../src/runtime/effect-runner.ts'
 import { EventLoop } from '../src/runtime/event-loop.ts'
 import { hashText } from '../src/wire/lists.ts'
@@ -140,7 +140,7 @@ function agentOn(kernel: Kernel, entries: ReturnType<typeof entriesOf>) {
     Math.random,
     systemClock.now(),
   )
-  const operator = new AgentOperator({
+  const operator = new AgentCommandChannel({
     view: () => agent.view(),
     watch: () => () => undefined,
     push: (event) => loop.push(event),
@@ -224,7 +224,7 @@ function entriesOf(routes: number, gateway: string) {
 }
 
 /** Waits between questions, because each one looks at every route. */
-async function installed(operator: AgentOperator, routes: number): Promise<void> {
+async function installed(operator: AgentCommandChannel, routes: number): Promise<void> {
   for (let tries = 0; tries < 200; tries += 1) {
     const present = operator.view().routes.filter(({ state }) => state === 'installed').length
     if (present === routes) return

@@ -9,7 +9,7 @@ import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { Container, echoProgram } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { stopProcess } from '../simulations/lab/programs.ts'
@@ -78,7 +78,7 @@ async function gapMs(
 ): Promise<number> {
   let lastAt = 0
   let longestMs = 0
-  const pings = await LineProgram.startIn(
+  const pings = await LineBasedProcess.startIn(
     client.namespace,
     [echoProgram(), 'ping', address, '5', '1000000'],
     ([what]) => {

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { childrenOf, cpuMs, memoryMb } from '../simulations/lab/processes.ts'
-import { openIdentity } from '../src/adapters/store/identity.ts'
+import { loadOrCreateIdentity } from '../src/adapters/store/identity.ts'
 import { openStore } from '../src/adapters/store/store.ts'
 import type { NodeRecord } from '../src/core/records/record.ts'
 import { createEntrySigner, keyPairFromSeed } from '../src/wire/signature.ts'
@@ -127,7 +127,7 @@ export async function remember(
 ): Promise<void> {
   const state = join(directory, 'state')
   await mkdir(directory, { recursive: true })
-  const own = await openIdentity(state, () => seedOf(0xffff_ffff))
+  const own = await loadOrCreateIdentity(state, () => seedOf(0xffff_ffff))
   const store = await openStore(state, own.id)
   await store.persistKnown(
     Array.from({ length: count }, (_, index) => {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { dnsperf, startDnsAgent, startDnsmasq } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
@@ -122,7 +122,7 @@ async function measureRates(host: LabHost, known: number, quick: boolean) {
 
 async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]> {
   await startAgents(cluster, program, ['--dns'])
-  const askers: LineProgram[] = []
+  const askers: LineBasedProcess[] = []
   const taken: number[] = []
   const times: number[] = []
   try {
@@ -130,7 +130,11 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
       const gateway = await gatewayOf(host)
       const received = ([time]: readonly string[]) => times.push(Number(time))
       askers.push(
-        await LineProgram.startIn(host.namespace, [process.execPath, asker, gateway], received),
+        await LineBasedProcess.startIn(
+          host.namespace,
+          [process.execPath, asker, gateway],
+          received,
+        ),
       )
     }
     await pause(5_000)

@@ -6,7 +6,7 @@ import { echoProgram } from '../simulations/lab/container.ts'
 import { FakeKubernetes } from '../simulations/lab/fake-kubernetes.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { childrenOf, cpuMsExact, memoryMb } from '../simulations/lab/processes.ts'
@@ -169,8 +169,8 @@ async function measureChanges(
   await remote.ip(`route add ${server.address} via ${host.address}`)
   let answeredAt: number[] = []
   const programs = [
-    await LineProgram.startIn(server.namespace, [echoProgram(), 'serve', '0', '0', '0']),
-    await LineProgram.startIn(
+    await LineBasedProcess.startIn(server.namespace, [echoProgram(), 'serve', '0', '0', '0']),
+    await LineBasedProcess.startIn(
       remote.namespace,
       [echoProgram(), 'ping', server.address, '1', '1000000'],
       ([what]) => {
@@ -238,13 +238,13 @@ async function measureSpread(cluster: Cluster, rounds: number): Promise<number[]
   }
   const times: number[] = []
   const monitor = ['sh', '-c', 'nft monitor new elements & echo ready; cat; kill $!']
-  const monitors: LineProgram[] = []
+  const monitors: LineBasedProcess[] = []
   for (const runtime of runtimes) {
     await runtime.install()
     await add(runtime)
     const received = (words: readonly string[]) =>
       void (words[4]?.startsWith('group_') && times.push(monotonicNow()))
-    monitors.push(await LineProgram.startIn(runtime.host.namespace, monitor, received))
+    monitors.push(await LineBasedProcess.startIn(runtime.host.namespace, monitor, received))
   }
   await pause(5_000)
   const taken: number[] = []

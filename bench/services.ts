@@ -3,12 +3,12 @@
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { importPrograms } from '../simulations/chaos/image.ts'
+import { createImageFromPrograms } from '../simulations/chaos/image.ts'
 import { compileProgram } from '../simulations/lab/compiler.ts'
 import { LabDockerd } from '../simulations/lab/dockerd.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { runIn } from '../simulations/lab/iproute.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { memoryMb } from '../simulations/lab/processes.ts'
@@ -57,7 +57,7 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
   const [{ prefix = '', gateway = '' } = {}] = (await host.ask('Status')).claims
   const client = await host.addContainer(prefix.replace('.0/', '.9/'), gateway)
   const connects = compileProgram(new URL('./connects.c', import.meta.url))
-  const server = await LineProgram.startIn(stage.namespace, [connects, 'serve', '81'])
+  const server = await LineBasedProcess.startIn(stage.namespace, [connects, 'serve', '81'])
   const direct: number[] = []
   const through: number[] = []
   for (let round = 0; round < (quick ? 1 : 15); round += 1) {
@@ -104,7 +104,7 @@ async function measureStops(
   const [host] = hosts as [LabHost]
   const { docker, endpoint } = dockerd
   await dockerd.start('end with it')
-  await importPrograms(docker, 'sleeper', {
+  await createImageFromPrograms(docker, 'sleeper', {
     root: join(host.directory, 'image'),
     programs: ['sleep'],
   })
@@ -126,7 +126,7 @@ async function measureStops(
   const taken: number[] = []
   const monitors = await Promise.all(
     hosts.map((each) =>
-      LineProgram.startIn(
+      LineBasedProcess.startIn(
         each.namespace,
         monitor,
         () => void times.set(each, times.get(each) ?? monotonicNow()),

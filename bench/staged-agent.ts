@@ -9,7 +9,7 @@ import { writeFileSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { dirname, join } from 'node:path'
 import { monotonicNow } from '../simulations/lab/observer.ts'
-import { Gossip } from '../src/adapters/libp2p/gossip.ts'
+import { GossipChannel } from '../src/adapters/libp2p/gossip.ts'
 import { NetlinkRouteWriter } from '../src/adapters/netlink/route-writer.ts'
 import { DurableFile } from '../src/adapters/store/durable-file.ts'
 import { Agent } from '../src/core/agent.ts'
@@ -48,8 +48,8 @@ DurableFile.prototype.replace = async function (this: DurableFile, encode) {
   pass('persisted')
 }
 
-const { publish } = Gossip.prototype
-Gossip.prototype.publish = function (this: Gossip, entry) {
+const { publish } = GossipChannel.prototype
+GossipChannel.prototype.publish = function (this: GossipChannel, entry) {
   pass('publishing')
   publish.call(this, entry)
 }

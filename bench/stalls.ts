@@ -5,7 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import { startDnsAgent } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { LineProgram } from '../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
@@ -106,7 +106,7 @@ async function startClients(host: LabHost, nodes: CrowdNodes) {
     .map((index) => `${nameOf(index, 0)}.starling.internal`)
   const taken = { lookup: [] as Span[], ADD: [] as Span[] }
   const start = (namespace: string, into: Span[], words: readonly string[]) =>
-    LineProgram.startIn(namespace, [process.execPath, client, ...words], ([from, ms]) =>
+    LineBasedProcess.startIn(namespace, [process.execPath, client, ...words], ([from, ms]) =>
       into.push({ from: Number(from), ms: Number(ms) }),
     )
   const clients = [

@@ -1,7 +1,7 @@
 /** Reduces a failing run, of the simulator or of chaos, to a smaller one that still fails. */
 
 /** One shrinking step. It returns a smaller run, or undefined if it does not apply. */
-export type Reduction<Run> = (run: Run) => Run | undefined
+export type ShrinkStep<Run> = (run: Run) => Run | undefined
 
 export interface ShrinkOptions<Run> {
   readonly fails: (run: Run) => boolean | Promise<boolean>
@@ -12,7 +12,7 @@ export interface ShrinkOptions<Run> {
 /** Tries each reduction once, in order, and keeps those after which the run still fails. */
 export async function shrink<Run>(
   failing: Run,
-  reductions: readonly Reduction<Run>[],
+  reductions: readonly ShrinkStep<Run>[],
   { fails, hasTime }: ShrinkOptions<Run>,
 ): Promise<Run> {
   let smallest = failing

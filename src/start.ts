@@ -3,7 +3,7 @@
 import { enableCompileCache, flushCompileCache, getCompileCacheDir } from 'node:module'
 import { constants } from 'node:os'
 import { join } from 'node:path'
-import { memoryShortage } from './adapters/host/memory.ts'
+import { checkMemoryLimit } from './adapters/host/memory.ts'
 import type { Feature } from './features/feature.ts'
 
 /** Loads the features lazily, because the agent must install its signal handlers before loading anything else. */
@@ -24,7 +24,7 @@ async function cli(args: readonly string[], loadList: LoadList): Promise<number>
 
 async function agent(args: readonly string[], loadList: LoadList): Promise<number> {
   const stop = signalled()
-  const shortage = memoryShortage()
+  const shortage = checkMemoryLimit()
   if (shortage !== undefined) {
     console.error(`starling: ${shortage}`)
     return 1
@@ -35,8 +35,8 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
   const outcome = await agentCommand(args, stop, loadList)
   // Let a command such as `docker exec ... starling leave` finish before the container stops.
   if (outcome === 0) {
-    const { waitForExecSessions: callersEnded } = await import('./adapters/host/exec-sessions.ts')
-    await callersEnded()
+    const { waitForExecSessions } = await import('./adapters/host/exec-sessions.ts')
+    await waitForExecSessions()
   }
   return typeof outcome === 'string' ? endBy(outcome) : process.exit(outcome)
 }

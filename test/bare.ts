@@ -12,7 +12,7 @@ import { dirname, join } from 'node:path'
 import { registerCleanup, runCommand } from '../simulations/lab/command.ts'
 import { run, stopProcess } from '../simulations/lab/programs.ts'
 import { BareDebian } from './deploy/bare-debian.ts'
-import { project } from './tiers.ts'
+import { projectRoot } from './tiers.ts'
 
 const home = '/home/user'
 const sources = `${home}/starling`
@@ -44,9 +44,9 @@ async function main(command: string): Promise<number> {
 
 async function copySources(destination: string): Promise<void> {
   const listing = ['ls-files', '-z', '--cached', '--others', '--exclude-standard']
-  const listed = await run(['git', '-c', 'safe.directory=*', ...listing], { cwd: project })
+  const listed = await run(['git', '-c', 'safe.directory=*', ...listing], { cwd: projectRoot })
   for (const file of listed.split('\0')) {
-    const from = join(project, file)
+    const from = join(projectRoot, file)
     if (file !== '' && existsSync(from)) await cp(from, join(destination, file))
   }
 }

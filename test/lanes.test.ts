@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { runInLanes } from './lanes.ts'
+import { runJobsInParallel } from './lanes.ts'
 
 /** Runs nine jobs of different lengths. Returns the jobs that were running after each start. */
 async function play(idleCores: number, demanding?: number): Promise<number[][]> {
@@ -17,7 +17,7 @@ async function play(idleCores: number, demanding?: number): Promise<number[][]> 
       running.delete(index)
     },
   }))
-  await runInLanes(jobs, () => nextTurn(idleCores))
+  await runJobsInParallel(jobs, () => nextTurn(idleCores))
   assert.deepEqual(
     seen.map((each) => each.at(-1)),
     [...jobs.keys()],
@@ -42,6 +42,6 @@ describe('lanes', () => {
 
   it('fail if a job does', () => {
     const run = (): Promise<void> => Promise.reject(new Error('broken'))
-    return assert.rejects(runInLanes([{ run, needsCore: false }]), /broken/)
+    return assert.rejects(runJobsInParallel([{ run, needsCore: false }]), /broken/)
   })
 })

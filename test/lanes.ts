@@ -14,7 +14,7 @@ const spareCoresMin = 0.6
 const windowMs = 2_000
 
 /** Resolves with the number of cores that were idle, on average, over the next few seconds. */
-export type IdleCores = () => Promise<number>
+export type MeasureIdleCores = () => Promise<number>
 
 export interface Job {
   readonly run: () => Promise<void>
@@ -25,9 +25,9 @@ export interface Job {
 }
 
 /** Runs the jobs concurrently, starting them in order. Rejects as soon as any job rejects. */
-export async function runInLanes(
+export async function runJobsInParallel(
   jobs: readonly Job[],
-  idleCores: IdleCores = measureIdleCores,
+  idleCores: MeasureIdleCores = measureIdleCores,
 ): Promise<void> {
   const running = new Map<Job, Promise<unknown>>()
   const oneEnds = (): Promise<undefined> => Promise.race(running.values()).then(() => undefined)

@@ -8,13 +8,13 @@ import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
 import { collectCodes } from '../simulations/lab/seen-codes.ts'
 import { type FileResult, runFile } from './file-run.ts'
-import { runInLanes } from './lanes.ts'
+import { runJobsInParallel } from './lanes.ts'
 import {
   longestFirst,
   needsDedicatedCore,
-  project,
-  requirementOf,
+  projectRoot,
   selectTests,
+  systemTestGroupOf,
   type Tier,
   testsIn,
   tierOf,
@@ -34,7 +34,7 @@ const isRoot = process.getuid?.() === 0
 await runCommand(() => main(process.argv.slice(2)))
 
 async function main(args: readonly string[]): Promise<number> {
-  process.chdir(project)
+  process.chdir(projectRoot)
   const tier =
     (['long', 'system', 'runtimes', 'release'] as const).find((each) =>
       args.includes(`--${each}`),
@@ -54,7 +54,7 @@ async function main(args: readonly string[]): Promise<number> {
 
   keepTemporaryFilesInMemory()
   // Cache compiled code, because hundreds of processes load the same sources.
-  process.env.NODE_COMPILE_CACHE ??= join(project, 'node_modules/.cache/starling-test')
+  process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
   const seen = collectCodes()
   const results = await runAll(files, flags)
@@ -80,7 +80,7 @@ async function build(): Promise<void> {
   await import('../build.ts')
   restoreDistOwnerOnExit()
   // Agents and commands run the built program, which starts in half the time.
-  process.env.LAB_PROGRAM = join(project, 'dist/starling.js')
+  process.env.LAB_PROGRAM = join(projectRoot, 'dist/starling.js')
 }
 
 async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Promise<FileResult[]> {
@@ -94,7 +94,7 @@ async function runAll(files: ReadonlySet<string>, flags: readonly string[]): Pro
     console.log(`${progress} ${file} ${result.failure ?? 'passed'} (${secondsSince(fromMs)} s)`)
     if (files.size === 1 && !result.failure) console.log(result.report)
   }
-  await runInLanes(
+  await runJobsInParallel(
     longestFirst(files).map((file) => ({
       run: () => runOne(file),
       needsCore: needsDedicatedCore(file),
@@ -119,7 +119,7 @@ function printSummary(results: readonly FileResult[]): void {
 function printLeft(files: ReadonlySet<string>): void {
   for (const [tier, left] of Map.groupBy(files, tierOf)) {
     const command = tier === 'quick' ? 'npm test' : `npm run test:${tier}`
-    for (const [need, { length }] of Map.groupBy(left, requirementOf)) {
+    for (const [need, { length }] of Map.groupBy(left, systemTestGroupOf)) {
       const count = length === 1 ? '1 file' : `${length} files`
       console.log(`left to ${command}: ${count}${need === undefined ? '' : ` with ${need}`}`)
     }

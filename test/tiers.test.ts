@@ -10,7 +10,7 @@ import {
   cpuIntensiveTests,
   longestFirst,
   longTests,
-  project,
+  projectRoot,
   selectTests,
   slowestTests,
   systemTests,
@@ -18,8 +18,8 @@ import {
   tierOf,
 } from './tiers.ts'
 
-const tests = join(project, 'test')
-const read = (file: string): string => readFileSync(join(project, file), 'utf8')
+const tests = join(projectRoot, 'test')
+const read = (file: string): string => readFileSync(join(projectRoot, file), 'utf8')
 
 describe('the tiers', () => {
   it('together hold each file once', () => {
@@ -39,7 +39,7 @@ describe('the tiers', () => {
       slowestTests,
       cpuIntensiveTests,
     ].flat()) {
-      assert.notDeepEqual(testsIn(join(project, glob)), [], glob)
+      assert.notDeepEqual(testsIn(join(projectRoot, glob)), [], glob)
     }
   })
 

@@ -5,7 +5,7 @@ import { join, matchesGlob, relative } from 'node:path'
 
 export type Tier = 'quick' | 'long' | 'system' | 'runtimes' | 'release'
 
-export const project = join(import.meta.dirname, '..')
+export const projectRoot = join(import.meta.dirname, '..')
 
 /** The long tier: simulations in virtual time that take seconds of CPU each. They need neither root nor a build. */
 export const longTests: readonly string[] = [
@@ -109,18 +109,18 @@ export function tierOf(file: string): Tier {
   if (file.includes('/runtimes/')) return 'runtimes'
   if (file.startsWith('test/release/')) return 'release'
   if (longTests.some((glob) => matchesGlob(file, glob))) return 'long'
-  return requirementOf(file) === undefined ? 'quick' : 'system'
+  return systemTestGroupOf(file) === undefined ? 'quick' : 'system'
 }
 
 /** Returns the key in `systemTests`, or undefined for a file of another tier. */
-export const requirementOf = (file: string): string | undefined =>
+export const systemTestGroupOf = (file: string): string | undefined =>
   [...systemTests].find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0]
 
 /** Returns the tests of a file, folder or glob, relative to the project. */
 export function testsIn(path: string): string[] {
   const isFolder = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true
   const files = globSync(isFolder ? join(path, '**/*.test.ts') : path)
-  return files.map((file) => relative(project, file)).sort()
+  return files.map((file) => relative(projectRoot, file)).sort()
 }
 
 /**

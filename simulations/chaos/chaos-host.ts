@@ -3,11 +3,11 @@
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { AgentHost } from '../lab/agent-host.ts'
 import { CniRuntime } from '../lab/cni-runtime.ts'
-import type { Docker } from '../lab/docker.ts'
-import { ip, type ShownRoute } from '../lab/iproute.ts'
+import type { DockerCli } from '../lab/docker.ts'
+import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
 import { childrenOf, measureProcess } from '../lab/processes.ts'
-import { addressOf, agentService, namespaceHolderService } from './compose-file.ts'
+import { addressOf, agentServiceName, namespaceHolderService } from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
 import { pool } from './pool.ts'
 
@@ -18,7 +18,7 @@ const waitMs = 20_000
 
 export interface ChaosHostOptions {
   readonly number: number
-  readonly docker: Docker
+  readonly docker: DockerCli
   /** The Compose project's name, which is also the prefix of the namespaces' names. */
   readonly project: string
   /** The agent's /run/starling. */
@@ -37,7 +37,7 @@ export class ChaosHost extends AgentHost {
   /** The MAC address of the host's interface. Docker derives it from the IP address, so it survives a restart. */
   mac = ''
   protected override readonly callMs = 5_000
-  readonly #docker: Docker
+  readonly #docker: DockerCli
   readonly #project: string
   readonly #runtime: CniRuntime<ChaosHost>
 
@@ -55,7 +55,7 @@ export class ChaosHost extends AgentHost {
 
   /** The name of the Docker container that runs the agent. */
   get agent(): string {
-    return `${this.#project}_${agentService(this.number)}_1`
+    return `${this.#project}_${agentServiceName(this.number)}_1`
   }
 
   get holder(): string {
@@ -79,7 +79,7 @@ export class ChaosHost extends AgentHost {
   }
 
   /** Returns starling's routes to other hosts, without the route for the whole pool. */
-  override async routes(): Promise<ShownRoute[]> {
+  override async routes(): Promise<IpRouteEntry[]> {
     const owned = await super.routes()
     return owned.filter(({ dst }) => dst !== pool)
   }

@@ -3,11 +3,11 @@
  * single scaled service.
  */
 
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import { ComposeHost } from './host.ts'
 
 export interface ComposeClusterOptions {
-  readonly docker: Docker
+  readonly docker: DockerCli
   readonly project: string
   readonly image: string
   readonly file?: string
@@ -17,7 +17,7 @@ const composeFile = new URL('../../docker-compose.yml', import.meta.url).pathnam
 
 export class ComposeCluster {
   readonly project: string
-  readonly #docker: Docker
+  readonly #docker: DockerCli
   readonly #image: string
   readonly #file: string
 
@@ -97,7 +97,7 @@ export async function hostAt(cluster: ComposeCluster, index: number): Promise<Co
  * Lists all of the daemon's volumes. They cannot be filtered by project, because Compose does not label anonymous
  * volumes.
  */
-export async function volumes(docker: Docker): Promise<string[]> {
+export async function listDockerVolumes(docker: DockerCli): Promise<string[]> {
   return lines(await docker.run('volume', 'ls', '--quiet'))
 }
 

@@ -28,23 +28,23 @@ export interface AgentOverrides {
   readonly environment?: Readonly<Record<string, string>>
 }
 
-export const agentService = (host: number): string => `agent${host}`
+export const agentServiceName = (host: number): string => `agent${host}`
 export const namespaceHolderService = (host: number): string => `line${host}`
 export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
   join(directory, `state${host}`)
 /** The file in a host's /run/starling that contains its clock's offset. */
-export const clockFile = 'clock'
+export const clockOffsetFile = 'clock'
 /** The host's address on the shared network. */
 export const addressOf = (host: number): string => `192.168.77.${10 + host}`
 
 /** Returns the Compose file as JSON, which is also valid YAML. */
-export function composeFile(project: ChaosProject): string {
+export function buildComposeFile(project: ChaosProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
     [namespaceHolderService(host), holder(project, host)],
-    [agentService(host), agent(project, host)],
+    [agentServiceName(host), agent(project, host)],
   ])
   return JSON.stringify({
     version: '2.4',
@@ -67,7 +67,7 @@ const preloaded = '/usr/local/lib/libfaketime.so.1'
 /** The libfaketime settings. Only the wall clock is shifted, as when someone sets the system time. */
 const clockEnvironment = {
   LD_PRELOAD: preloaded,
-  FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockFile}`,
+  FAKETIME_TIMESTAMP_FILE: `/run/starling/${clockOffsetFile}`,
   FAKETIME_DONT_FAKE_MONOTONIC: '1',
   FAKETIME_CACHE_DURATION: '1',
 }

@@ -3,9 +3,9 @@
 import { mkdir, mkdtemp, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import { run } from '../lab/programs.ts'
-import { provideImage } from './kept-image.ts'
+import { buildOrReuseImage } from './kept-image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
@@ -22,14 +22,14 @@ export const commitBeforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb68
 export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
 
 /** All released versions, the latest first. */
-export const releases = [
+export const releasedCommits = [
   commitBeforeForwardPolicy,
   commitBeforeExactProjects,
   commitBeforePolicy,
   commitBeforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',
 ] as const
-export const [earlierCommit] = releases
+export const [earlierCommit] = releasedCommits
 
 /** Extracts a commit's sources into `place`. Returns false if this clone lacks the commit. */
 export async function extractEarlierVersion(place: string, commit: string): Promise<boolean> {
@@ -65,12 +65,12 @@ export async function buildEarlierVersion(
 }
 
 /** Builds an image of the latest earlier release. Returns false if this clone lacks the commit. */
-export async function buildEarlierImage(docker: Docker, tag: string): Promise<boolean> {
+export async function buildEarlierImage(docker: DockerCli, tag: string): Promise<boolean> {
   const place = await mkdtemp(join(tmpdir(), 'starling-earlier-'))
   const sources = join(place, 'sources')
   try {
     const isKnown = await extractEarlierVersion(sources, earlierCommit)
-    if (isKnown) await provideImage(docker, tag, sources)
+    if (isKnown) await buildOrReuseImage(docker, tag, sources)
     return isKnown
   } finally {
     await rm(place, { recursive: true })

@@ -1,7 +1,7 @@
 /** Runs the program that sends and answers echoes in one container, and reports lost echoes and TCP problems. */
 
 import { echoProgram } from '../lab/container.ts'
-import { LineProgram } from '../lab/line-program.ts'
+import { LineBasedProcess } from '../lab/line-program.ts'
 import type { ChaosLogLine, LossKind } from './evaluation/record.ts'
 
 export interface EchoOptions {
@@ -24,11 +24,11 @@ const pace = { everyMs: 50, fullMs: 1_000 }
 const probePace = { everyMs: 4_000, fullMs: 0 }
 
 export class EchoClient {
-  readonly #program: LineProgram
+  readonly #program: LineBasedProcess
   readonly #summed: Promise<void>
   #connected = ''
 
-  private constructor(program: LineProgram, summed: Promise<void>) {
+  private constructor(program: LineBasedProcess, summed: Promise<void>) {
     this.#program = program
     this.#summed = summed
   }
@@ -38,7 +38,7 @@ export class EchoClient {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
     const command = [echoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(String)
-    const program = await LineProgram.startIn(options.namespace, command, (words) => {
+    const program = await LineBasedProcess.startIn(options.namespace, command, (words) => {
       if (words[0] === 'summed') summed.resolve()
       else options.report(lineOf(words, options))
     })

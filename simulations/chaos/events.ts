@@ -2,7 +2,7 @@
 
 import type { ApiClient } from '../../src/api/client.ts'
 import { monotonicNow } from '../lab/observer.ts'
-import { repeat } from '../lab/poll.ts'
+import { repeatInBackground } from '../lab/poll.ts'
 import type { ChaosCluster } from './site.ts'
 
 /** Interval between attempts to reach an agent. */
@@ -21,7 +21,7 @@ export function collectEvents({ hosts, report }: ChaosCluster): () => Promise<vo
         },
       )
     // Resubscribe repeatedly, because the stream ends whenever the agent exits.
-    return repeat(() => host.withApi(watch).catch(() => undefined), againMs)
+    return repeatInBackground(() => host.withApi(watch).catch(() => undefined), againMs)
   })
   return async () => {
     ending.abort()

@@ -6,7 +6,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isThere } from '../../setup/machine.ts'
-import { namespacesNamed } from '../lab/iproute.ts'
+import { namespacesWithPrefix } from '../lab/iproute.ts'
 import { fallbackIfMissing } from '../lab/leftovers.ts'
 import { execute } from '../lab/programs.ts'
 
@@ -27,7 +27,7 @@ export async function snapshotMachine(prefix: string): Promise<MachineSnapshot> 
     ...(await shown('ip6tables', ['ip6tables-save'])),
     ...(await shown('nft', ['nft', 'list', 'ruleset'])),
     ...(await Promise.all(sysctlFolders.map(sysctls))).flat(),
-    ...(await namespacesNamed(prefix)).map((name) => `namespace ${name}`),
+    ...(await namespacesWithPrefix(prefix)).map((name) => `namespace ${name}`),
   ]
   return { lines: new Set(lines) }
 }

@@ -1,17 +1,17 @@
 /** A host of the Compose project: a container with an agent, observed through Docker, its commands and its kernel. */
 
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import { type LogLine, parseLogLine } from '../lab/host.ts'
-import { addressIn, type ShownRoute } from '../lab/iproute.ts'
+import { eth0AddressIn, type IpRouteEntry } from '../lab/iproute.ts'
 import type { ObservedHost, ObservedStatus, ReportedRoute } from '../lab/observed.ts'
 import { type LabProgramResult, run } from '../lab/programs.ts'
 
 export class ComposeHost {
   readonly id: string
   readonly name: string
-  readonly #docker: Docker
+  readonly #docker: DockerCli
 
-  constructor(docker: Docker, id: string, name: string) {
+  constructor(docker: DockerCli, id: string, name: string) {
     this.#docker = docker
     this.id = id
     this.name = name
@@ -33,8 +33,8 @@ export class ComposeHost {
     return this.#docker.attempt(['exec', this.id, 'starling', ...words])
   }
 
-  async routes(): Promise<ShownRoute[]> {
-    return JSON.parse((await this.ip('-j route show proto 83')) || '[]') as ShownRoute[]
+  async routes(): Promise<IpRouteEntry[]> {
+    return JSON.parse((await this.ip('-j route show proto 83')) || '[]') as IpRouteEntry[]
   }
 
   /** Runs this machine's `ip` in the container's network namespace, because the image has none. */
@@ -54,7 +54,7 @@ export class ComposeHost {
 
   /** Returns the address of the container's eth0. */
   address(): Promise<string> {
-    return addressIn(this)
+    return eth0AddressIn(this)
   }
 
   async log(): Promise<LogLine[]> {

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path'
 import { foldersNeeded, lockOf } from '../../packaging/lock.ts'
 import { printed as printedManifest, shippedManifest } from '../../packaging/manifest.ts'
 import { nftRoot } from '../../setup/other-nft.ts'
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import { execute, run } from '../lab/programs.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
@@ -45,7 +45,7 @@ type Builder = 'default' | 'buildkit'
  * repository. npm packages always come from this repository.
  */
 export async function buildImage(
-  docker: Docker,
+  docker: DockerCli,
   tag: string,
   {
     builder = 'default',
@@ -57,7 +57,7 @@ export async function buildImage(
   const base = `${tag}-base`
   try {
     await importBase(docker, base, join(directory, 'root'))
-    await prepareContext(context, sources)
+    await prepareBuildContext(context, sources)
     const settings = ['--build-arg', `BASE=${base}`, '--build-arg', 'PREPARED=1']
     const command = ['docker', 'build', '--tag', tag, '--network', 'none', ...settings, context]
     const variables = builder === 'buildkit' ? { DOCKER_BUILDKIT: '1' } : {}
@@ -69,8 +69,8 @@ export async function buildImage(
 }
 
 /** Creates an image that contains only these programs. `root`: a directory for its files. */
-export async function importPrograms(
-  docker: Docker,
+export async function createImageFromPrograms(
+  docker: DockerCli,
   tag: string,
   { root, programs }: { readonly root: string; readonly programs: readonly string[] },
 ): Promise<void> {
@@ -79,7 +79,7 @@ export async function importPrograms(
 }
 
 /** Creates a substitute for the Debian base image with Node, which has the needed files at the same paths. */
-async function importBase(docker: Docker, tag: string, root: string): Promise<void> {
+async function importBase(docker: DockerCli, tag: string, root: string): Promise<void> {
   await copyPrograms(root, [...programs, process.execPath])
   await copy(process.execPath, join(root, 'usr/local/bin/node'))
   for await (const extension of glob('/usr/lib/*/xtables/*.so'))
@@ -105,14 +105,14 @@ export async function copyPrograms(root: string, names: readonly string[]): Prom
   for (const file of files) await copy(file, join(root, file))
 }
 
-async function importRoot(docker: Docker, tag: string, root: string): Promise<void> {
+async function importRoot(docker: DockerCli, tag: string, root: string): Promise<void> {
   const archive = `${root}.tar`
   await run(['tar', '--create', '--file', archive, '--directory', root, '.'])
   await docker.run('import', archive, tag)
 }
 
 /** Prepares what `npm ci` and `npm run build` would create, from the installed packages. */
-export async function prepareContext(context: string, checkout: string): Promise<void> {
+export async function prepareBuildContext(context: string, checkout: string): Promise<void> {
   for (const file of imageSources)
     await cp(join(checkout, file), join(context, file), { recursive: true })
   // Build inside the context, because other tests may be using the repository's dist.

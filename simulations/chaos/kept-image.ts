@@ -14,7 +14,7 @@ import {
   utimesSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import { buildImage, imageSources } from './image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
@@ -23,12 +23,12 @@ const directory = join(repository, 'node_modules/.cache/starling-images')
 const keptMax = 3
 
 /** Like `buildImage`, but uses a cached image of the same sources if there is one. */
-export async function provideImage(
-  docker: Docker,
+export async function buildOrReuseImage(
+  docker: DockerCli,
   tag: string,
   sources = repository,
 ): Promise<void> {
-  const digest = digestOf(sources)
+  const digest = imageCacheKey(sources)
   const kept = `starling-kept:${digest}`
   const archive = join(directory, `${digest}.tar`)
   if (existsSync(archive)) {
@@ -51,7 +51,7 @@ export async function provideImage(
  * Returns the cache key: a hash of the checkout's sources, the Node version, and this repository's lock file and image
  * recipe.
  */
-export function digestOf(sources: string): string {
+export function imageCacheKey(sources: string): string {
   const hash = createHash('sha256').update(process.version)
   for (const file of ['package-lock.json', 'simulations/chaos/image.ts'])
     hash.update(readFileSync(join(repository, file)))

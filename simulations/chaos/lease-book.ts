@@ -1,6 +1,6 @@
 /** Continuously allocates and releases leases on one host, and checks that the agent's lease list matches. */
 
-import { repeat } from '../lab/poll.ts'
+import { repeatInBackground } from '../lab/poll.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
 
@@ -22,7 +22,7 @@ export class LeaseChecker {
   constructor(host: ChaosHost, report: (line: ChaosLogLine) => void) {
     this.#host = host
     this.#report = report
-    this.stop = repeat((turn) => {
+    this.stop = repeatInBackground((turn) => {
       // Ignore failed requests, because their outcome is unknown.
       this.#turn = this.#oneTurn(`book-${turn}`).catch(() => undefined)
       return this.#turn

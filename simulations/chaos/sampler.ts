@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { monotonicNow } from '../lab/observer.ts'
-import { repeat } from '../lab/poll.ts'
+import { repeatInBackground } from '../lab/poll.ts'
 import { cpuMs, descriptorCount, measureProcess, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addCounters, type NftCounters } from './counters.ts'
@@ -15,7 +15,7 @@ const port = 7871
 
 type Counted = 'leaked' | 'reported' | 'plaintext'
 
-export class Sampler {
+export class ResourceUsageSampler {
   readonly #site: ChaosCluster
   /** Stops sampling. Rejects if any sample failed. */
   readonly stop: () => Promise<void>
@@ -27,10 +27,10 @@ export class Sampler {
 
   private constructor(site: ChaosCluster, counters: Readonly<Record<Counted, NftCounters>>) {
     this.#site = site
-    this.stop = repeat(() => sleep(everyMs).then(() => this.#sample(counters)), 0)
+    this.stop = repeatInBackground(() => sleep(everyMs).then(() => this.#sample(counters)), 0)
   }
 
-  static async start(site: ChaosCluster): Promise<Sampler> {
+  static async start(site: ChaosCluster): Promise<ResourceUsageSampler> {
     const count = (hook: string, ...rules: readonly string[]): Promise<NftCounters> =>
       addCounters(
         site.daemonNamespace,
@@ -50,7 +50,7 @@ export class Sampler {
       `ip saddr ${pool} counter`,
       `ip daddr ${pool} counter`,
     )
-    return new Sampler(site, { leaked, reported, plaintext })
+    return new ResourceUsageSampler(site, { leaked, reported, plaintext })
   }
 
   async #sample({

@@ -11,11 +11,11 @@ import { buildEarlierImage } from './earlier-version.ts'
 import type { ChaosLogLine } from './evaluation/record.ts'
 import { collectEvents } from './events.ts'
 import { diffSnapshots, type MachineSnapshot, snapshotMachine } from './footprint.ts'
-import { buildImage, importPrograms } from './image.ts'
-import { provideImage } from './kept-image.ts'
-import { kindOf } from './plan/catalogue.ts'
+import { buildImage, createImageFromPrograms } from './image.ts'
+import { buildOrReuseImage } from './kept-image.ts'
+import { faultKindOf } from './plan/catalogue.ts'
 import { type ChaosSchedule, faultsOf } from './plan/schedule.ts'
-import { Sampler } from './sampler.ts'
+import { ResourceUsageSampler } from './sampler.ts'
 import { ScheduleRunner } from './schedule-runner.ts'
 import { ChaosCluster } from './site.ts'
 
@@ -87,7 +87,7 @@ export class ChaosSession {
         holderImage: images.holder,
         directory: directory(),
         isEncrypted: schedule.isEncrypted === true,
-        clockLibrary: faults.some((fault) => kindOf(fault.name).realm === 'clock')
+        clockLibrary: faults.some((fault) => faultKindOf(fault.name).realm === 'clock')
           ? findLibfaketime()
           : undefined,
       },
@@ -107,7 +107,7 @@ export class ChaosSession {
         `all are up, and a container behind each sends echoes to ${schedule.hosts - 1} others`,
       )
       const stopEvents = collectEvents(site)
-      const sampler = await Sampler.start(site)
+      const sampler = await ResourceUsageSampler.start(site)
       try {
         const sabotaging = sabotage?.(site)
         await new ScheduleRunner(site, this.#screen).play(schedule)
@@ -145,9 +145,9 @@ export class ChaosSession {
   async #makeImages(): Promise<void> {
     const { docker } = this.#daemon
     this.#screen.title('The images, built without a registry.')
-    await provideImage(docker, images.starling)
+    await buildOrReuseImage(docker, images.starling)
     const root = join(this.#daemon.place.directory, 'holder')
-    await importPrograms(docker, images.holder, { root, programs: ['sleep'] })
+    await createImageFromPrograms(docker, images.holder, { root, programs: ['sleep'] })
   }
 }
 

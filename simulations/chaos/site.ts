@@ -3,9 +3,9 @@
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { inspectCluster } from '../lab/checkers.ts'
-import type { Docker } from '../lab/docker.ts'
+import type { DockerCli } from '../lab/docker.ts'
 import type { Dockerd } from '../lab/dockerd.ts'
-import { ip, namespacesNamed } from '../lab/iproute.ts'
+import { ip, namespacesWithPrefix } from '../lab/iproute.ts'
 import { removeMounts, removeNamespaces } from '../lab/leftovers.ts'
 import { monotonicNow, RouteObserver } from '../lab/observer.ts'
 import { poll } from '../lab/poll.ts'
@@ -14,10 +14,10 @@ import { addWireguardDevice } from '../lab/wireguard.ts'
 import { ChaosHost } from './chaos-host.ts'
 import {
   type AgentOverrides,
-  agentService,
+  agentServiceName,
+  buildComposeFile,
   type ChaosProject,
-  clockFile,
-  composeFile,
+  clockOffsetFile,
   namespaceHolderService,
   runDirectoryOf,
   stateDirectoryOf,
@@ -56,7 +56,7 @@ const ownProtocol = 83
 export class ChaosCluster {
   readonly hosts: readonly ChaosHost[]
   readonly daemon: Dockerd
-  readonly docker: Docker
+  readonly docker: DockerCli
   readonly project: ChaosProject
   /** The daemon's network namespace, which contains the bridge. */
   readonly daemonNamespace: string
@@ -118,7 +118,7 @@ export class ChaosCluster {
 
   /** Sets the offset of an agent's clock, in libfaketime's format such as `+1h`. */
   setClock(host: ChaosHost, ahead: string): Promise<void> {
-    return writeFile(join(host.directory, clockFile), `${ahead}\n`)
+    return writeFile(join(host.directory, clockOffsetFile), `${ahead}\n`)
   }
 
   /** Recreates the agent's container with this change. `{}` restores the original. */
@@ -131,7 +131,7 @@ export class ChaosCluster {
   /** Recreates the agent's container. */
   async recreate({ number }: ChaosHost): Promise<void> {
     const how = ['--detach', '--no-build', '--no-deps', '--force-recreate']
-    await this.compose('up', ...how, agentService(number))
+    await this.compose('up', ...how, agentServiceName(number))
   }
 
   /** Deletes the stored state of the host's agent. */
@@ -147,7 +147,7 @@ export class ChaosCluster {
   }
 
   async #describe(): Promise<void> {
-    await writeFile(this.#file, composeFile({ ...this.project, changes: this.#changes }))
+    await writeFile(this.#file, buildComposeFile({ ...this.project, changes: this.#changes }))
   }
 
   /**
@@ -257,7 +257,7 @@ export class ChaosCluster {
     await this.mesh.stop()
     for (const host of [...this.#observers.keys()]) await this.detach(host)
     await removeNamespaces(`${this.project.name}-w`)
-    for (const namespace of await namespacesNamed(`${this.project.name}-h`)) {
+    for (const namespace of await namespacesWithPrefix(`${this.project.name}-h`)) {
       await ip(`netns del ${namespace}`)
     }
     await this.compose('down', '--volumes', '--remove-orphans', '--timeout', '1')

@@ -8,14 +8,14 @@ import { overlaps } from '../../src/core/ip/prefix.ts'
 import { formatOperatorKey, formatToken, makeToken } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
-import { ip, type ShownRoute } from '../lab/iproute.ts'
+import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
 import { measureProcess, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
 import type { AttackCase, PostAttackChecks } from './cases.ts'
-import { type AttackerConfig, attackFinishedLine, hitLine } from './facts.ts'
+import { type AttackerConfig, attackFinishedLine, decoyConnectionLine } from './facts.ts'
 
 export interface AttackResult {
   /** Describes each failed check. */
@@ -278,7 +278,7 @@ class Arena implements PostAttackChecks {
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
       if (line === attackFinishedLine) ended()
-      if (line === hitLine) this.hits += 1
+      if (line === decoyConnectionLine) this.hits += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
@@ -376,7 +376,7 @@ async function subnetsOf(host: LabHost): Promise<string[]> {
   return claims.filter(({ own, state }) => own && state === 'confirmed').map(({ prefix }) => prefix)
 }
 
-async function routesBy(host: LabHost): Promise<ReadonlyMap<string, ShownRoute>> {
+async function routesBy(host: LabHost): Promise<ReadonlyMap<string, IpRouteEntry>> {
   return new Map((await host.routes()).map((route) => [route.dst, route]))
 }
 

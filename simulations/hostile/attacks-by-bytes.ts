@@ -5,11 +5,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Connection } from '@libp2p/interface'
 import { encodeMessage } from '../../src/wire/codec.ts'
 import { pack } from '../../src/wire/packing.ts'
-import { badlySignedRecord, farSubnet } from '../insider/forge.ts'
+import { badlySignedRecord, subnetFromPoolEnd } from '../insider/forge.ts'
 import { type Attack, createForger } from './attacks-by-record.ts'
 import type { AttackerConfig } from './facts.ts'
 import { callProtocolOf, HostileMember, newKeys, syncProtocolOf } from './member.ts'
-import { openSockets, sendSlowly, silentPort } from './sockets.ts'
+import { listenWithoutReplying, openSockets, sendSlowly } from './sockets.ts'
 
 export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   'forged-signatures': async (facts) => {
@@ -39,7 +39,9 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
   'truncated-messages': (facts) =>
     each(facts, async (member, connection) => {
       const forge = createForger(facts)
-      const { envelope } = forge.record(member.keys, { claims: [forge.claim(farSubnet(0))] })
+      const { envelope } = forge.record(member.keys, {
+        claims: [forge.claim(subnetFromPoolEnd(0))],
+      })
       const message = pack(['delta', [[envelope, null]], [], true])
       for (let length = 1; length < message.length; length += 1) {
         await member.send(connection, message.subarray(0, length))
@@ -81,7 +83,7 @@ export const byteLevelAttacks: Readonly<Record<string, Attack>> = {
     }
   },
   'silent-seed': async ({ port, addresses: [address = ''] }) => {
-    await silentPort(address, port)
+    await listenWithoutReplying(address, port)
   },
   'slow-reader': (facts) =>
     each(facts, async (member, connection) => {

@@ -4,11 +4,11 @@ import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { Entry } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
-import { EntryForger, farSubnet } from '../insider/forge.ts'
+import { EntryForger, subnetFromPoolEnd } from '../insider/forge.ts'
 import { type RecordAttack, recordAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
-import { type AttackerConfig, hitLine } from './facts.ts'
-import { HostileMember, membershipOf } from './member.ts'
+import { type AttackerConfig, decoyConnectionLine } from './facts.ts'
+import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
 export type Attack = (facts: AttackerConfig) => Promise<void>
 
@@ -33,7 +33,7 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
             `/ip4/${sink}/tcp/80`,
             `/dns4/victim.example/tcp/80`,
           ],
-          claims: [forge.claim(farSubnet(index))],
+          claims: [forge.claim(subnetFromPoolEnd(index))],
         }),
       )
   }),
@@ -43,7 +43,7 @@ export const forgedRecordAttacks: Readonly<Record<string, Attack>> = {
 export function createForger(facts: AttackerConfig, keys?: KeyPair): EntryForger {
   const { cluster, port } = facts
   const [address = '127.0.0.1'] = facts.addresses
-  const membership = keys && membershipOf(facts, keys)
+  const membership = keys && credentialsFromJoinToken(facts, keys)
   return new EntryForger({
     cluster,
     port,
@@ -125,5 +125,5 @@ async function replayed(facts: AttackerConfig): Promise<void> {
 
 /** Listens on the third party's address and reports every connection. */
 function sinkPort(host: string, port: number): void {
-  createServer(() => console.log(hitLine)).listen(port, host)
+  createServer(() => console.log(decoyConnectionLine)).listen(port, host)
 }

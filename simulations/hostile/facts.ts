@@ -23,4 +23,4 @@ export interface Victim {
 export const attackFinishedLine = 'done'
 
 /** Printed for each connection to the attacker's second address. */
-export const hitLine = 'hit'
+export const decoyConnectionLine = 'hit'

@@ -23,7 +23,7 @@ type Frames = ReturnType<typeof lpStream>
 const timeoutMs = 10_000
 
 /** Creates a certificate from the join token, if there is one. */
-export function membershipOf({ token }: AttackerConfig, { id }: KeyPair) {
+export function credentialsFromJoinToken({ token }: AttackerConfig, { id }: KeyPair) {
   const grant = token ? parseToken(token) : undefined
   if (!grant) return undefined
   const name = 'member'
@@ -51,7 +51,7 @@ export class HostileMember {
   }
 
   static async start(facts: AttackerConfig, keys: KeyPair = newKeys()): Promise<HostileMember> {
-    const membership = membershipOf(facts, keys)
+    const membership = credentialsFromJoinToken(facts, keys)
     const credentials =
       facts.token === undefined
         ? {}
@@ -69,7 +69,7 @@ export class HostileMember {
         facts.clusterKey === undefined ? [] : [Buffer.from(facts.clusterKey, 'hex')],
       listen: [],
       port: 0,
-      topic: topicOf(facts),
+      topic: gossipTopicOf(facts),
       gater: {},
       handshakes: {
         reached: () => undefined,
@@ -85,7 +85,7 @@ export class HostileMember {
       member.#listen(stream, connection),
     )
     await startNode(node, options)
-    node.services.gossip.subscribe(topicOf(facts))
+    node.services.gossip.subscribe(gossipTopicOf(facts))
     return member
   }
 
@@ -143,7 +143,7 @@ export class HostileMember {
   /** Publishes to all connected peers by gossip. */
   async publish(bytes: Uint8Array): Promise<void> {
     await this.#subscribed()
-    await this.node.services.gossip.publish(topicOf(this.facts), bytes)
+    await this.node.services.gossip.publish(gossipTopicOf(this.facts), bytes)
   }
 
   /** Returns the records of all nodes that the victim knows. */
@@ -164,7 +164,7 @@ export class HostileMember {
   async #subscribed(): Promise<void> {
     const { gossip } = this.node.services
     const isAwaited = () =>
-      gossip.getSubscribers(topicOf(this.facts)).length === 0 &&
+      gossip.getSubscribers(gossipTopicOf(this.facts)).length === 0 &&
       this.node.getConnections().length > 0
     await poll(() => !isAwaited(), timeoutMs, { pauseMs: 20 })
   }
@@ -191,4 +191,5 @@ export const syncProtocolOf = ({ cluster }: AttackerConfig): string =>
   `/starling/${cluster}/sync/1.0.0`
 export const callProtocolOf = ({ cluster }: AttackerConfig): string =>
   `/starling/${cluster}/call/1.0.0`
-export const topicOf = ({ cluster }: AttackerConfig): string => `/starling/${cluster}/records/1`
+export const gossipTopicOf = ({ cluster }: AttackerConfig): string =>
+  `/starling/${cluster}/records/1`

@@ -54,7 +54,7 @@ export function sendSlowly(socket: Socket, everyMs = 500): void {
 }
 
 /** Accepts connections but never sends anything. */
-export async function silentPort(host: string, port: number): Promise<Server> {
+export async function listenWithoutReplying(host: string, port: number): Promise<Server> {
   const server = createServer(() => undefined)
   await new Promise<void>((resolve) => server.listen(port, host, resolve))
   return server

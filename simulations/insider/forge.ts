@@ -100,7 +100,7 @@ export class EntryForger {
 }
 
 /** Returns the n-th subnet from the end of the default pool, where no honest host is. */
-export function farSubnet(n: number): string {
+export function subnetFromPoolEnd(n: number): string {
   const at = 1_023 - n
   return `172.${16 + (at >> 6)}.${(at & 63) << 2}.0/22`
 }

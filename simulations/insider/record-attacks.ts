@@ -16,7 +16,7 @@ import {
 } from '../../src/core/records/record.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { addressOf, prefixOf } from '../literal.ts'
-import { type EntryForger, farSubnet } from './forge.ts'
+import { type EntryForger, subnetFromPoolEnd } from './forge.ts'
 
 export interface AttackContext {
   readonly forge: EntryForger
@@ -35,14 +35,14 @@ export type RecordAttack = (scene: AttackContext) => Iterable<Entry>
 export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   'extra-inside-another': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(farSubnet(0))],
+      claims: [forge.claim(subnetFromPoolEnd(0))],
       extras: victims.flatMap(({ claims }) => claims.map(({ prefix }) => narrower(prefix, 24))),
     }),
   ],
   // The attacker claims addresses that others already use.
   'addresses-of-others': ({ forge, self, victims }) => [
     forge.record(self, {
-      claims: [forge.claim(farSubnet(0))],
+      claims: [forge.claim(subnetFromPoolEnd(0))],
       kept: victims.slice(0, recordLimits.kept).flatMap(({ claims }) => claims.map(firstOf)),
       awarded: victims.flatMap(({ claims }) =>
         claims.map((claim) => ({ node: self.id, ...firstOf(claim) })),
@@ -101,7 +101,7 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
       nextHops: victims
         .flatMap(({ claims }) => claims.map(({ prefix }) => inside(prefix, 5)))
         .slice(1, 2),
-      claims: [forge.claim(farSubnet(0))],
+      claims: [forge.claim(subnetFromPoolEnd(0))],
     }),
   ],
   'broad-pool'({ forge, self }) {
@@ -116,21 +116,21 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
   },
   *'many-tombstones'({ forge, self, many }) {
     for (let index = 0; index < 6 * many; index += 1) {
-      const claims = [forge.claim(farSubnet(index % 1_000))]
+      const claims = [forge.claim(subnetFromPoolEnd(index % 1_000))]
       yield forge.end(self, forge.record(forge.newKeys(), { claims }))
     }
   },
   'pool-excluded': ({ forge }) =>
     ['172.16.0.0/13', '172.24.0.0/13'].map((half, index) =>
       forge.record(forge.newKeys(), {
-        claims: [forge.claim(farSubnet(index))],
+        claims: [forge.claim(subnetFromPoolEnd(index))],
         exclusions: [prefixOf(half)],
       }),
     ),
   *'many-identities'({ forge, many }) {
     for (let index = 0; index < many; index += 1) {
       yield forge.record(forge.newKeys(), {
-        claims: [forge.claim(farSubnet(index % 1_000), { confirmedAtMs: 1 })],
+        claims: [forge.claim(subnetFromPoolEnd(index % 1_000), { confirmedAtMs: 1 })],
         extras: Array.from({ length: 8 }, (_, at) =>
           prefixOf(
             `10.${100 + (index >> 7)}.${((index & 127) << 1) + (at >> 2)}.${(at & 3) << 6}/26`,
@@ -143,7 +143,7 @@ export const recordAttacks: Readonly<Record<string, RecordAttack>> = {
     forge.record(self, {
       name: '\u001b]0;owned\u0007\u202egnp\u200b',
       software: '\u001b[2J\u0000',
-      claims: [forge.claim(farSubnet(0))],
+      claims: [forge.claim(subnetFromPoolEnd(0))],
     }),
   ],
 }

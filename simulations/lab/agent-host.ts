@@ -7,7 +7,7 @@ import { type ApiClient, connectApi } from '../../src/api/client.ts'
 import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
-import { addressIn, ip, routesIn, type ShownRoute } from './iproute.ts'
+import { eth0AddressIn, type IpRouteEntry, ip, routesIn } from './iproute.ts'
 import type { ObservedHost } from './observed.ts'
 import { execute, type LabProgramResult } from './programs.ts'
 import { recordSeenCode } from './seen-codes.ts'
@@ -77,14 +77,14 @@ export class AgentHost {
   }
 
   /** Returns starling's routes on this host, as `ip route` shows them. */
-  routes(family: 4 | 6 = 4): Promise<ShownRoute[]> {
+  routes(family: 4 | 6 = 4): Promise<IpRouteEntry[]> {
     return routesIn(this.namespace, 'proto 83', family)
   }
 
   /** Collects the state that the checkers need. Rejects if the agent does not respond. */
   async observe(): Promise<ObservedHost & { readonly status: StatusResponse }> {
     const [status, { routes }] = await Promise.all([this.ask('Status'), this.ask('Routes')])
-    const [kernel, address] = await Promise.all([this.routes(), addressIn(this)])
+    const [kernel, address] = await Promise.all([this.routes(), eth0AddressIn(this)])
     return { name: this.name, address, status, kernel, reported: routes }
   }
 

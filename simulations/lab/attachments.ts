@@ -21,7 +21,7 @@ export interface ContainerAttacher {
 const project = join(import.meta.dirname, '../..')
 
 /** Chooses the CNI plugins if they are installed. Otherwise uses the API, and prints which package is missing. */
-export async function chooseAttachments(screen: LabConsole): Promise<ContainerAttacher> {
+export async function chooseContainerAttacher(screen: LabConsole): Promise<ContainerAttacher> {
   const missing = lacking(['containernetworking-plugins'])
   if (!features.some(({ title }) => title === 'CNI')) return new ByApi(screen)
   const program = join(project, 'dist/native', `linux-${process.arch}`, 'starling-ipam')

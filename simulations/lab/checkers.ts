@@ -1,7 +1,7 @@
 /** Checks a settled cluster of real hosts, like the simulator's checkers. */
 
 import { overlaps, type Prefix, parsePrefix } from '../../src/core/ip/prefix.ts'
-import type { ShownRoute } from './iproute.ts'
+import type { IpRouteEntry } from './iproute.ts'
 import type { AbsentHosts, ObservedHost } from './observed.ts'
 
 interface Observable<Seen extends ObservedHost> {
@@ -97,7 +97,7 @@ export function expectedRoutes(
   ]
 }
 
-export const formatShownRoute = ({ dst, gateway, type, dev }: ShownRoute): string =>
+export const formatShownRoute = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
   gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
 function difference(expected: readonly string[], found: readonly string[], where: string) {

@@ -2,7 +2,7 @@
  * Tests TCP and UDP connectivity from a network namespace, many connections at a time, and echoes incoming connections.
  */
 
-import { LineProgram } from './line-program.ts'
+import { LineBasedProcess } from './line-program.ts'
 
 export interface TestConnection {
   readonly to: string
@@ -28,7 +28,7 @@ export class ConnectivityTester {
   /** The source address of each incoming call, whether or not the reply reached the caller. */
   readonly received: string[] = []
   readonly #waiting = new Map<number, (answers: boolean[]) => void>()
-  #program: LineProgram | undefined
+  #program: LineBasedProcess | undefined
   #lastRequestId = 0
 
   private constructor(namespace: string) {
@@ -38,7 +38,7 @@ export class ConnectivityTester {
   static async start(namespace: string, ports: readonly number[]): Promise<ConnectivityTester> {
     const caller = new ConnectivityTester(namespace)
     const command = [process.execPath, inside, ...ports.map(String)]
-    caller.#program = await LineProgram.startIn(
+    caller.#program = await LineBasedProcess.startIn(
       namespace,
       command,
       ([what, value = '', rest = '']) => {

@@ -2,7 +2,7 @@
 
 import { median } from '../statistics.ts'
 import { compileProgram } from './compiler.ts'
-import { LineProgram } from './line-program.ts'
+import { LineBasedProcess } from './line-program.ts'
 
 export interface PingResult {
   readonly sent: number
@@ -19,7 +19,7 @@ export class Container {
   readonly name: string
   readonly namespace: string
   readonly address: string
-  #server: LineProgram | undefined
+  #server: LineBasedProcess | undefined
 
   constructor(name: string, namespace: string, address: string) {
     this.name = name
@@ -28,7 +28,7 @@ export class Container {
   }
 
   async start(): Promise<void> {
-    this.#server = await LineProgram.startIn(this.namespace, [
+    this.#server = await LineBasedProcess.startIn(this.namespace, [
       echoProgram(),
       'serve',
       '0',
@@ -61,10 +61,14 @@ export class Container {
     const command = [echoProgram(), 'ping', address, `${intervalMs}`, `${count}`]
     const tripsMs = new Map<string | undefined, number>()
     let sent = 0
-    const program = await LineProgram.startIn(this.namespace, command, ([what, number, value]) => {
-      if (what === 'answer') tripsMs.set(number, Number(value))
-      if (what === 'total') sent = Number(value)
-    })
+    const program = await LineBasedProcess.startIn(
+      this.namespace,
+      command,
+      ([what, number, value]) => {
+        if (what === 'answer') tripsMs.set(number, Number(value))
+        if (what === 'total') sent = Number(value)
+      },
+    )
     const result = async (): Promise<PingResult> => {
       await program.closed
       if (sent === 0) throw new Error(`the echoes from ${this.name} to ${address} were cut short`)

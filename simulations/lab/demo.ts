@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { buildPage } from '../../packaging/page.ts'
-import { type ContainerAttacher, chooseAttachments } from './attachments.ts'
+import { type ContainerAttacher, chooseContainerAttacher } from './attachments.ts'
 import { expectEqual } from './checkers.ts'
 import { runCommand } from './command.ts'
 import type { Container } from './container.ts'
@@ -44,7 +44,7 @@ async function main(): Promise<number | 'stay'> {
   screen.title(
     "A container on each host gets an address of its host's subnet, and reaches the others.",
   )
-  const attachments = await chooseAttachments(screen)
+  const attachments = await chooseContainerAttacher(screen)
   const containers = await connect(hosts, attachments)
   await crash(hosts, containers)
   await leave(hosts, attachments)

@@ -2,7 +2,7 @@
 
 import { execute, type LabProgramResult, type RunOptions, run } from './programs.ts'
 
-export class Docker {
+export class DockerCli {
   readonly variables: NodeJS.ProcessEnv
   #compose: readonly [string, ...string[]] | undefined
 

@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { registerCleanup } from './command.ts'
 import type { Container } from './container.ts'
 import { startDaemon } from './daemon.ts'
-import { Docker } from './docker.ts'
+import { DockerCli } from './docker.ts'
 import type { LabHost } from './host.ts'
 import { addNamespace } from './iproute.ts'
 import { type DockerdLocation, removeLeftovers } from './leftovers.ts'
-import { LineProgram } from './line-program.ts'
+import { LineBasedProcess } from './line-program.ts'
 import { requirePackages, stopProcess } from './programs.ts'
 
 /** Rejects with an error that names what is missing. */
@@ -20,14 +20,14 @@ export async function requireDocker(): Promise<void> {
 }
 
 export class Dockerd {
-  readonly docker: Docker
+  readonly docker: DockerCli
   /** In the format of DOCKER_HOST. */
   readonly endpoint: string
   readonly place: DockerdLocation
   /**
    * A process that holds the mount namespace open, if there is one, so that containers survive a restart of dockerd.
    */
-  protected keeper: LineProgram | undefined
+  protected keeper: LineBasedProcess | undefined
   readonly #flags: readonly string[]
   #child: ChildProcess | undefined
 
@@ -42,7 +42,7 @@ export class Dockerd {
     this.place = place
     this.#flags = flags
     this.endpoint = `unix://${join(place.directory, 'docker.sock')}`
-    this.docker = new Docker(this.endpoint)
+    this.docker = new DockerCli(this.endpoint)
   }
 
   /** Starts a dockerd in a new namespace, with its firewall disabled, for containers that act as hosts. */
@@ -113,7 +113,7 @@ export class LabDockerd extends Dockerd {
       // `cat` exits when its stdin closes, even if this process is killed.
       'exec cat',
     ].join(' && ')
-    this.keeper = await LineProgram.start(['unshare', '--mount', 'sh', '-c', script])
+    this.keeper = await LineBasedProcess.start(['unshare', '--mount', 'sh', '-c', script])
   }
 
   /** Starts a container that only sleeps, and joins its network namespace. */

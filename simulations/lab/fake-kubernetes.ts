@@ -3,7 +3,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { executable, type LabHost } from './host.ts'
-import { LineProgram } from './line-program.ts'
+import { LineBasedProcess } from './line-program.ts'
 
 export type ResourcePlural = 'nodes' | 'pods' | 'namespaces' | 'networkpolicies'
 
@@ -15,10 +15,10 @@ const inside = new URL('./played-kubernetes-inside.ts', import.meta.url).pathnam
 
 export class FakeKubernetes implements AsyncDisposable {
   readonly #host: LabHost
-  readonly #program: LineProgram
+  readonly #program: LineBasedProcess
   readonly #waiting: (() => void)[]
 
-  private constructor(host: LabHost, program: LineProgram, waiting: (() => void)[]) {
+  private constructor(host: LabHost, program: LineBasedProcess, waiting: (() => void)[]) {
     this.#host = host
     this.#program = program
     this.#waiting = waiting
@@ -33,7 +33,9 @@ export class FakeKubernetes implements AsyncDisposable {
     await mkdir(account, { recursive: true })
     const waiting: (() => void)[] = []
     const command = [process.execPath, inside, account, JSON.stringify(settings)]
-    const program = await LineProgram.startIn(host.namespace, command, () => waiting.shift()?.())
+    const program = await LineBasedProcess.startIn(host.namespace, command, () =>
+      waiting.shift()?.(),
+    )
     const api = new FakeKubernetes(host, program, waiting)
     const status = { addresses: [{ type: 'InternalIP', address: host.address }] }
     await api.put('nodes', [{ metadata: { name: host.name }, status }])

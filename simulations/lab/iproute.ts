@@ -18,7 +18,7 @@ export const runIn = (namespace: string, ...command: readonly string[]): Promise
   run(['ip', 'netns', 'exec', namespace, ...command])
 
 /** Returns the present IPv4 address of the host's eth0. */
-export async function addressIn(host: { readonly ip: typeof ip }): Promise<string> {
+export async function eth0AddressIn(host: { readonly ip: typeof ip }): Promise<string> {
   return /inet ([\d.]+)/.exec(await host.ip('-4 address show dev eth0'))?.[1] ?? ''
 }
 
@@ -30,7 +30,7 @@ export async function addNamespace(name: string): Promise<void> {
   await ip(`-n ${name} link set lo up`)
 }
 
-export interface ShownRoute {
+export interface IpRouteEntry {
   readonly dst: string
   readonly gateway?: string
   readonly dev?: string
@@ -44,13 +44,13 @@ export async function routesIn(
   namespace: string,
   filter = '',
   family: 4 | 6 = 4,
-): Promise<ShownRoute[]> {
+): Promise<IpRouteEntry[]> {
   const text = await ip(`-${family} -j -n ${namespace} route show ${filter}`.trim())
-  return JSON.parse(text || '[]') as ShownRoute[]
+  return JSON.parse(text || '[]') as IpRouteEntry[]
 }
 
 /** Returns the names of namespaces that start with `prefix`. */
-export async function namespacesNamed(prefix: string): Promise<string[]> {
+export async function namespacesWithPrefix(prefix: string): Promise<string[]> {
   const text = await ip('netns list')
   return text
     .split('\n')

@@ -5,7 +5,7 @@
 
 import { readdir, readFile, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { ip, namespacesNamed, pidsIn } from './iproute.ts'
+import { ip, namespacesWithPrefix, pidsIn } from './iproute.ts'
 import { run } from './programs.ts'
 
 export interface DockerdLocation {
@@ -19,7 +19,7 @@ export interface DockerdLocation {
  * start meanwhile.
  */
 export async function removeLeftovers(place: DockerdLocation): Promise<void> {
-  const isThere = (await namespacesNamed(place.namespace)).includes(place.namespace)
+  const isThere = (await namespacesWithPrefix(place.namespace)).includes(place.namespace)
   for (let left = await processes(place, isThere); left.length > 0; ) {
     for (const pid of left) kill(pid)
     left = await processes(place, isThere)
@@ -43,7 +43,7 @@ async function processes(place: DockerdLocation, isThere: boolean): Promise<numb
 
 /** Removes all namespaces with this prefix and their processes, including those of killed runs. */
 export async function removeNamespaces(prefix: string): Promise<void> {
-  const found = await namespacesNamed(prefix)
+  const found = await namespacesWithPrefix(prefix)
   for (const namespace of found) {
     for (const pid of await pidsIn(namespace)) kill(pid)
     await ip(`netns del ${namespace}`)

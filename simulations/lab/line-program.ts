@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline'
 /** Called with the words of each line after "ready". */
 type Read = (words: readonly string[]) => void
 
-export class LineProgram {
+export class LineBasedProcess {
   readonly child: ChildProcess
   /** Resolves once the program has ended and all its output was read. */
   readonly closed: Promise<unknown>
@@ -17,11 +17,11 @@ export class LineProgram {
     this.closed = once(child, 'close')
   }
 
-  static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineProgram> {
+  static start([name = '', ...words]: readonly string[], read?: Read): Promise<LineBasedProcess> {
     const child = spawn(name, words, { stdio: ['pipe', 'pipe', 'inherit'] })
     // The program may have been killed with its namespace.
     child.stdin.on('error', () => undefined)
-    const program = new LineProgram(child)
+    const program = new LineBasedProcess(child)
     return new Promise((resolve, reject) => {
       program.closed.then(() => reject(new Error(`${child.spawnargs.join(' ')} ended`)), reject)
       createInterface({ input: child.stdout }).on('line', (line) => {
@@ -31,8 +31,12 @@ export class LineProgram {
     })
   }
 
-  static startIn(namespace: string, command: readonly string[], read?: Read): Promise<LineProgram> {
-    return LineProgram.start(['ip', 'netns', 'exec', namespace, ...command], read)
+  static startIn(
+    namespace: string,
+    command: readonly string[],
+    read?: Read,
+  ): Promise<LineBasedProcess> {
+    return LineBasedProcess.start(['ip', 'netns', 'exec', namespace, ...command], read)
   }
 
   send(line: string): void {

@@ -1,6 +1,6 @@
 /** The observed state of a real host: what its commands print, and its kernel's routes. */
 
-import type { ShownRoute } from './iproute.ts'
+import type { IpRouteEntry } from './iproute.ts'
 
 /** The fields of `starling status --json` that are used here. */
 export interface ObservedStatus {
@@ -23,7 +23,7 @@ export interface ObservedHost {
   readonly address: string
   readonly status: ObservedStatus
   /** starling's routes according to `ip -j route`. */
-  readonly kernel: readonly ShownRoute[]
+  readonly kernel: readonly IpRouteEntry[]
   /** The routes according to `starling routes --json`. */
   readonly reported: readonly ReportedRoute[]
 }

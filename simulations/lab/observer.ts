@@ -1,7 +1,7 @@
 /** Observes the route tables of namespaces with a separate program. */
 
 import { compileProgram } from './compiler.ts'
-import { LineProgram } from './line-program.ts'
+import { LineBasedProcess } from './line-program.ts'
 
 export interface ObservedRouteChange {
   /** Index of the namespace in the observed list. */
@@ -20,14 +20,14 @@ export interface ObservedRouteChange {
 export const monotonicNow = (): number => Number(process.hrtime.bigint()) / 1e6
 
 export class RouteObserver {
-  #program: LineProgram | undefined
+  #program: LineBasedProcess | undefined
   readonly #listeners = new Set<(change: ObservedRouteChange) => void>()
 
   /** Starts the observer, and resolves once it is listening. */
   static async start(namespaces: readonly string[]): Promise<RouteObserver> {
     const observer = new RouteObserver()
     const command = [compileProgram(new URL('./observer.c', import.meta.url)), ...namespaces]
-    observer.#program = await LineProgram.start(command, (words) => observer.#read(words))
+    observer.#program = await LineBasedProcess.start(command, (words) => observer.#read(words))
     return observer
   }
 

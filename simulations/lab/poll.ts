@@ -44,7 +44,7 @@ export async function until<T>(
 }
 
 /** Repeats `step` in the background. The returned function stops the loop, and rejects if a step failed. */
-export function repeat(
+export function repeatInBackground(
   step: (turn: number) => Promise<unknown>,
   pauseMs: number,
 ): () => Promise<void> {

@@ -14,10 +14,10 @@ export interface Chart {
   /** Ticks above the x axis, with descriptions as tooltips. */
   readonly marks?: readonly { readonly at: number; readonly what: string }[]
   /** Areas behind the lines, with descriptions as tooltips. */
-  readonly bands?: readonly Band[]
+  readonly bands?: readonly ChartBand[]
 }
 
-export interface Band {
+export interface ChartBand {
   readonly from: number
   readonly to: number
   /** Index of one of the page's colours. */
@@ -73,12 +73,12 @@ export function chartSvg(chart: Chart): string {
     const left = round(toX(at))
     return `<g class="mark"><line x1="${left}" x2="${left}" y1="${edge.top}" y2="${bottom}"/><path d="M${left - 4} ${bottom} h8 l-4 -7 z"/><title>${escapeHtml(`${round(at)}: ${what}`)}</title></g>`
   })
-  return `<figure><figcaption><b>${escapeHtml(title)}</b> ${legend(Object.keys(lines))}</figcaption>
+  return `<figure><figcaption><b>${escapeHtml(title)}</b> ${renderLegend(Object.keys(lines))}</figcaption>
 <svg viewBox="0 0 ${width} ${height}" role="img" aria-label="${escapeHtml(title)}">${[...vertical, ...horizontal, ...banded, ...ticked, ...drawn].join('')}<text class="tick" x="${width - edge.right}" y="${height - 6}" text-anchor="end">${escapeHtml(x.label ?? '')}</text></svg></figure>`
 }
 
 /** Shows the names in the page's colours, in order. */
-export const legend = (names: readonly string[]): string =>
+export const renderLegend = (names: readonly string[]): string =>
   names.map((name, colour) => `<span class="key c${colour}">${escapeHtml(name)}</span>`).join(' ')
 
 /** Returns the largest y value, but at least 1. */
@@ -86,7 +86,7 @@ export const maxY = (points: readonly Point[]): number =>
   points.reduce((most, [, y]) => Math.max(most, y), 1)
 
 /** Turns a counter into its growth per unit of x. */
-export const rates = (points: readonly Point[]): Point[] =>
+export const counterToRates = (points: readonly Point[]): Point[] =>
   points.map(([x, y], at) => {
     const [xBefore, yBefore] = points[at - 1] ?? [x, y]
     return [x, x > xBefore ? (y - yBefore) / (x - xBefore) : 0]

@@ -15,7 +15,7 @@ ${parts.join('\n')}
 `
 
 /** Renders the violations. `describe` returns a summary line, followed by lines of evidence. */
-export function violationList<T>(
+export function renderViolations<T>(
   all: readonly T[],
   describe: (one: T) => readonly string[],
 ): string {

@@ -1,7 +1,7 @@
 /** Requests addresses for simulated containers, and records and checks the results. */
 
 import type { LeaseRequest } from '../../src/core/addresses/lease.ts'
-import { toDnsNaming } from '../../src/core/addresses/naming.ts'
+import { toDnsNames } from '../../src/core/addresses/naming.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { SimulatedHost } from './host.ts'
@@ -36,7 +36,7 @@ export const leaseRequest = (id: string, addresses: readonly Address[] = []): Le
   attachment: { door: 'grpc', network: '', id, ifname: '' },
   name: '',
   // Many containers share the second name.
-  naming: toDnsNaming([id, `service${id.at(-1)}`]),
+  naming: toDnsNames([id, `service${id.at(-1)}`]),
   addresses,
   families: 'served',
   witness: { bootId: '', path: '', inode: '' },

@@ -14,10 +14,10 @@ import type { KernelRoute, RouteChange, RouteTarget } from '../../src/core/kerne
 import type { Claim, Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { encodeBody } from '../../src/wire/body.ts'
-import { keptRoutes } from './lease-checkers.ts'
+import { expectedRoutesForKeptAddresses } from './lease-checkers.ts'
 import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
 import { formatRouteKey } from './route-table.ts'
-import { bestRouteTarget, leadsTo } from './underlay.ts'
+import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same digest and agree on the winning claims. */
 export function checkAgreement({ hosts }: ConnectedGroup): Violation[] {
@@ -128,7 +128,7 @@ const isStranded = ({ records, hosts }: ConnectedGroup, { prefix, target }: Kern
   )
 
 const isSameHost = ({ records }: ConnectedGroup, ...targets: readonly RouteTarget[]): boolean =>
-  records.some(({ nextHops }) => targets.every((target) => leadsTo(target, nextHops)))
+  records.some(({ nextHops }) => targets.every((target) => routeLeadsToHost(target, nextHops)))
 
 /**
  * True if an attacker's fake node claims the prefix and no real node has won it. A route to such a prefix is allowed.
@@ -248,7 +248,7 @@ export function checkSubnetsUnchanged(
       const inside = host.routes.filter(({ owned, prefix }) => owned && contains(theirs, prefix))
       const isRight = ({ prefix, target }: KernelRoute) =>
         left.get(other.id)?.has(prefix.text) === true ||
-        (prefix.text === theirs.text && leadsTo(target, hops))
+        (prefix.text === theirs.text && routeLeadsToHost(target, hops))
       if (!inside.some(isRight)) wrong.push(`no route to ${theirs.text} of ${other.name}`)
       if (!inside.every(isRight)) wrong.push(`another route inside ${theirs.text} of ${other.name}`)
     }
@@ -355,7 +355,7 @@ function expectedRoutes(island: ConnectedGroup, host: HostSnapshot): Map<string,
     const key = { prefix, metric: host.config.metric[prefix.family] }
     expected.set(formatRouteKey(key), island.isGone(origin) ? { type: 'unreachable' } : target)
   }
-  for (const { prefix, target } of keptRoutes(island, host)) {
+  for (const { prefix, target } of expectedRoutesForKeptAddresses(island, host)) {
     expected.set(formatRouteKey({ prefix, metric: host.config.metric[prefix.family] }), target)
   }
   return expected

@@ -4,7 +4,7 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import type { CoreTiming } from '../../src/core/config.ts'
 import type { StoredState } from '../../src/core/effect.ts'
 import type { Command } from '../../src/core/event.ts'
-import type { CreatePart } from '../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -14,14 +14,14 @@ import type { Entry, NodeId, NodeRecord } from '../../src/core/records/record.ts
 import { invariant } from '../../src/core/step/invariant.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { SimulatedHost } from './host.ts'
-import { Insider } from './insider.ts'
+import { CompromisedMember } from './insider.ts'
 import type { NetworkLocation } from './location.ts'
 import { clusterName, type HostOverrides, makeHost, uplinkAddressesOf } from './make-host.ts'
 import { type NetworkFaults, SimulatedNetwork } from './network.ts'
 import type { Violation } from './observed.ts'
 import { SimulatedOperator } from './operator.ts'
 import { sum } from './phase.ts'
-import { Referee } from './referee.ts'
+import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
 import { leasesOf, ownEntry, ownRecord, storedEntriesOf } from './stored.ts'
@@ -36,7 +36,7 @@ export interface SimulatedClusterOptions {
   readonly seeds: readonly number[]
   readonly timing?: Partial<CoreTiming>
   /** The feature modules to run in each agent, instead of the defaults. */
-  readonly parts?: readonly CreatePart[]
+  readonly parts?: readonly FeaturePartFactory[]
   /** True if nodes need certificates to join. */
   readonly isSigned?: boolean
   /** Interval between samples for a report. Undefined for none. */
@@ -58,7 +58,7 @@ export class SimulatedCluster {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
   hosts: SimulatedHost[] = []
-  readonly referee: Referee
+  readonly referee: InvariantMonitor
   readonly remarks: string[] = []
   /** One sample per `sampleMs`, if set. */
   readonly samples: ClusterSample[] = []
@@ -93,7 +93,7 @@ export class SimulatedCluster {
     if (options.isSigned)
       this.#operator = new SimulatedOperator(clusterName, options.world.random.bytes(32))
     const operator = this.#operator
-    this.referee = new Referee(this, operator)
+    this.referee = new InvariantMonitor(this, operator)
     const around = {
       timing: {},
       ...options,
@@ -135,7 +135,7 @@ export class SimulatedCluster {
     return this.referee.violations
   }
 
-  settle: Referee['settle'] = (name, withinMs) => this.referee.settle(name, withinMs)
+  settle: InvariantMonitor['settle'] = (name, withinMs) => this.referee.settle(name, withinMs)
 
   host(index: number): SimulatedHost {
     const host = this.hosts[index]
@@ -451,9 +451,12 @@ export class SimulatedCluster {
   }
 
   /** Adds a malicious member, which can publish forged entries. */
-  insider(): Insider {
+  insider(): CompromisedMember {
     const addresses = this.hosts.flatMap((host) => host.addresses.slice(0, 1))
-    const insider = new Insider(this.world, this.network, { pool: this.#options.pool, addresses })
+    const insider = new CompromisedMember(this.world, this.network, {
+      pool: this.#options.pool,
+      addresses,
+    })
     this.referee.insiders.push(insider)
     return insider
   }

@@ -8,7 +8,7 @@ import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
-import { keepAlive } from './sites.ts'
+import { startWireguardKeepalives } from './sites.ts'
 
 /**
  * How long to wait for stale state to expire. The longest-lived state is the problem that reports a rejected
@@ -21,7 +21,7 @@ export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
   followAdvice(swarm)
   const fresh = swarm.twin()
   for (const [index, host] of swarm.hosts.entries()) placeLike(fresh, fresh.host(index), host)
-  keepAlive(fresh)
+  startWireguardKeepalives(fresh)
   fresh.start(fresh.hosts, 500)
   fresh.world.runFor(startMs)
   const differences = (): Violation[] =>

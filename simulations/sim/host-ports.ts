@@ -29,11 +29,11 @@ export type PortName = (typeof portNames)[number]
 /**
  * Wraps a port call, and decides when and whether `act` runs. `items` is the number of routes or lookups in the call.
  */
-export type PortCall = <T>(port: PortName, act: () => T, items?: number) => AsyncResult<T>
+export type PortCallWrapper = <T>(port: PortName, act: () => T, items?: number) => AsyncResult<T>
 
-export function hostPorts(
+export function createFakeKernelPorts(
   kernel: FakeKernel,
-  call: PortCall,
+  call: PortCallWrapper,
   configureWireguard = new FakeWireguard(kernel).adapter(''),
 ): Pick<EffectRunnerDeps, 'kernel' | 'firewall' | 'containers'> {
   return {

@@ -20,8 +20,8 @@ import type { KeyHistory } from '../../src/wire/key-history.ts'
 import type { KeyPair } from '../../src/wire/signature.ts'
 import { legacyEntrySigner, stepAsLegacyAgent, toLegacyState } from './earlier-version.ts'
 import { HostClock } from './host-clock.ts'
-import type { PortCall, PortName } from './host-ports.ts'
-import { hostPorts } from './host-ports.ts'
+import type { PortCallWrapper, PortName } from './host-ports.ts'
+import { createFakeKernelPorts } from './host-ports.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { NetworkLocation } from './location.ts'
 import type { SimulatedNetwork } from './network.ts'
@@ -353,7 +353,7 @@ export class SimulatedHost {
     const clock = this.#clockFor(hostClock)
     const runner = new EffectRunner({
       clock,
-      ...hostPorts(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
+      ...createFakeKernelPorts(this.kernel, this.#call, this.wireguard.adapter(this.#deviceKey)),
       probes: {
         send: (sent) => {
           this.probesSent += sent.sizes.length
@@ -509,7 +509,7 @@ export class SimulatedHost {
    * Runs a port call after a simulated delay and applies any injected fault. The call takes effect and returns at the
    * same instant, so later notifications arrive after its result.
    */
-  readonly #call: PortCall = (port, act, items = 0) => {
+  readonly #call: PortCallWrapper = (port, act, items = 0) => {
     const fault = this.portFaults.get(port)
     const delayMs =
       this.#random.between(...callMs) + items * routeMs + (fault === 'slow' ? slowMs : 0)
@@ -556,4 +556,4 @@ export const toMultiaddr = (address: Address, port: number): string =>
   `/ip${address.family}/${address.text}/tcp/${port}`
 
 /** Returns the duration of a write to the simulated disk. */
-export const syncDelay = (random: Random): Millis => random.between(...syncMs)
+export const diskWriteDelayMs = (random: Random): Millis => random.between(...syncMs)

@@ -15,7 +15,7 @@ import type { SimulatedWorld } from './world.ts'
 const address = '192.168.250.250'
 const port = 7946
 
-export class Insider {
+export class CompromisedMember {
   /** Every prefix that the insider has ever claimed or announced. */
   readonly wanted = new Set<string>()
   readonly keys: KeyPair

@@ -14,7 +14,7 @@ import type {
 } from '../../src/core/kernel/resources.ts'
 import type {
   BridgeScan,
-  ForwardingAnswer,
+  ForwardingCheckResult,
   HostAddress,
   KernelChange,
   KernelDump,
@@ -35,7 +35,7 @@ import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
 import type { PrefixActivity } from '../../src/core/kernel/tables/activity.ts'
 import type { OwnTables } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
-import { tunnelDevice } from '../../src/core/text/device-names.ts'
+import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
 import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
 import { formatRouteKey, formatTableRouteKey, RouteTable } from './route-table.ts'
 import type { UnderlayConditions } from './underlay.ts'
@@ -157,7 +157,7 @@ export class FakeKernel {
     return questions.map((question) => ({ question, use: this.#useOf(question) }))
   }
 
-  checkForwarding(): ForwardingAnswer {
+  checkForwarding(): ForwardingCheckResult {
     if (this.forwardingError !== undefined) return { restored: [], error: this.forwardingError }
     const restored = this.#forwards ? [] : ['net.ipv4.ip_forward']
     this.#forwards = true
@@ -215,7 +215,7 @@ export class FakeKernel {
 
   configureTunnel(
     tunnel: TunnelState | undefined,
-    name = tunnelDevice(this.#scope.protocol),
+    name = tunnelDeviceName(this.#scope.protocol),
   ): string | undefined {
     if (!tunnel) {
       this.removeLink(name)

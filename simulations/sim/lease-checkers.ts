@@ -7,7 +7,7 @@ import { containsAddress, hostPrefix, type Prefix } from '../../src/core/ip/pref
 import type { KernelRoute, RouteTarget } from '../../src/core/kernel/route.ts'
 import type { NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
-import { bestRouteTarget, leadsTo } from './underlay.ts'
+import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
 /**
  * Checks that every container is reachable from every host. If several containers have the same address, exactly one
@@ -154,7 +154,7 @@ function findRoutingFault(
   const arrives =
     target?.type === 'encrypted'
       ? from.behindWireguard?.(address) === to.id
-      : leadsTo(target, to.own?.nextHops ?? [])
+      : routeLeadsToHost(target, to.own?.nextHops ?? [])
   return arrives
     ? undefined
     : `${address.text} of ${to.name} is not reached: ${target?.type ?? 'no route'}`
@@ -190,7 +190,7 @@ class Routes {
  * Yields the host routes expected for kept addresses, which containers still use after their node lost the subnet. They
  * are derived from the nodes' records.
  */
-export function* keptRoutes(
+export function* expectedRoutesForKeptAddresses(
   { records, keepers, standings, isGone }: ConnectedGroup,
   host: HostSnapshot,
 ): Generator<{ readonly prefix: Prefix; readonly target: RouteTarget }> {

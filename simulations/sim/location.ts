@@ -11,10 +11,10 @@ export interface NetworkLocation {
   readonly publicAddress?: Address
 }
 
-export const internet: NetworkLocation = { site: '' }
+export const publicInternetLocation: NetworkLocation = { site: '' }
 
 /** Returns a location behind NAT. Several separate networks may share one external address. */
-export const behindNat = (outside: Address, network = 'main'): NetworkLocation => ({
+export const locationBehindNat = (outside: Address, network = 'main'): NetworkLocation => ({
   site: `${outside.text} ${network}`,
   outside,
 })

@@ -2,7 +2,7 @@
 
 import { warn } from '../../src/core/codes/code.ts'
 import { type CoreTiming, defaultLimits, defaultTiming } from '../../src/core/config.ts'
-import type { CreatePart } from '../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../src/core/feature-part.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Pool } from '../../src/core/ip/pool.ts'
 import { features } from '../../src/features/features.ts'
@@ -12,11 +12,11 @@ import { createEntrySigner, type KeyPair, keyPairFromSeed } from '../../src/wire
 import { deriveWireguardKey, verifyKeyProof } from '../../src/wire/wireguard-key.ts'
 import { addressOf, prefixOf } from '../literal.ts'
 import {
+  diskWriteDelayMs,
   type HostObserver,
   lanPrefixLength,
   SimulatedHost,
   type SimulatedHostOptions,
-  syncDelay,
   toMultiaddr,
 } from './host.ts'
 import { FakeKernel } from './kernel.ts'
@@ -34,7 +34,7 @@ export interface MakeHostDeps {
   readonly pool: Pool
   /** The indexes of the hosts that all hosts use as seeds. */
   readonly seeds: readonly number[]
-  readonly parts?: readonly CreatePart[]
+  readonly parts?: readonly FeaturePartFactory[]
   readonly timing: Partial<CoreTiming>
   readonly operator: SimulatedOperator | undefined
   readonly hostAt: SimulatedHostOptions['hostAt']
@@ -98,7 +98,7 @@ export function makeHost(
     later: (deliver) => world.after(random.between(0.1, 2), deliver),
   })
   const store = new FakeStore({
-    later: (synced, extraMs) => world.after(syncDelay(random) + extraMs, synced),
+    later: (synced, extraMs) => world.after(diskWriteDelayMs(random) + extraMs, synced),
   })
   const host = new SimulatedHost({
     world,

@@ -3,7 +3,7 @@
 import type { Address } from '../../src/core/ip/address.ts'
 import type { ProbeBatch } from '../../src/core/paths/probe.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
-import type { ProbeEvent, ProbePort } from '../../src/ports/probes.ts'
+import type { ProbeEvent, ProbeSender } from '../../src/ports/probes.ts'
 import type { FakeKernel } from './kernel.ts'
 import type { Random } from './random.ts'
 import { canDeliverPacket } from './traffic.ts'
@@ -25,7 +25,7 @@ export interface FakeProbesDeps {
 /** How long conntrack remembers a UDP flow. */
 const flowMs = 30_000
 
-export class FakeProbes implements ProbePort {
+export class FakeProbes implements ProbeSender {
   readonly #around: FakeProbesDeps
   readonly #bound = new Set<string>()
   readonly #sentAt = new Map<string, Millis>()

@@ -3,7 +3,7 @@
  */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import { containerNaming } from '../../src/core/addresses/naming.ts'
+import { containerDnsNames } from '../../src/core/addresses/naming.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { prefixOf } from '../literal.ts'
@@ -49,7 +49,7 @@ export function measurePropagation({ samples, knows, ...options }: PropagationOp
     containers += 1
     const name = `shop-web-${containers}`
     const workload = { name, aliases: ['web'], project: 'shop', service: 'web' }
-    const request = { ...leaseRequest(name), naming: containerNaming(workload), workload }
+    const request = { ...leaseRequest(name), naming: containerDnsNames(workload), workload }
     host.command({ type: 'allocate', request })
     return () => {
       const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []

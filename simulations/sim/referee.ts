@@ -32,7 +32,7 @@ import { ExpectedRoutes } from './expectation.ts'
 import { FloodDetector } from './floods.ts'
 import type { HostObserver, SimulatedHost } from './host.ts'
 import type { PortName } from './host-ports.ts'
-import type { Insider } from './insider.ts'
+import type { CompromisedMember } from './insider.ts'
 import { isTestRoute, uplinkIndex } from './kernel.ts'
 import { checkContainerNames, checkLeasesReachable } from './lease-checkers.ts'
 import type { PublicationLedger } from './ledger.ts'
@@ -59,7 +59,7 @@ const agreementMs = 3_000
 /** The interval between invariant checks in `endure`. */
 const checkMs = 500
 
-export interface RefereeDeps {
+export interface InvariantMonitorDeps {
   readonly world: SimulatedWorld
   readonly network: SimulatedNetwork
   readonly hosts: readonly SimulatedHost[]
@@ -72,7 +72,7 @@ export interface RefereeDeps {
   mark(what: string): void
 }
 
-export class Referee implements HostObserver {
+export class InvariantMonitor implements HostObserver {
   readonly violations: Violation[] = []
   readonly planted = new Map<SimulatedHost, Map<string, KernelRoute>>()
   readonly #inSync = new Set<SimulatedHost>()
@@ -89,18 +89,18 @@ export class Referee implements HostObserver {
   readonly #authenticity = new AuthenticityChecker()
   readonly #floods = new FloodDetector()
   readonly allocations = new SimulatedAllocations()
-  readonly insiders: Insider[] = []
+  readonly insiders: CompromisedMember[] = []
   /** The stored entry with which each agent started, kept until the agent first publishes. */
   readonly #bootedWith = new Map<SimulatedHost, Entry>()
   /** The hosts whose traffic must not be interrupted. */
   readonly #flowing = new Map<SimulatedHost, TrafficEndpoint>()
   #published = 0
   readonly phases: PhaseMeasurements[] = []
-  readonly #swarm: RefereeDeps
+  readonly #swarm: InvariantMonitorDeps
   readonly #operator: SimulatedOperator | undefined
   #phase: PhaseInProgress
 
-  constructor(swarm: RefereeDeps, operator: SimulatedOperator | undefined) {
+  constructor(swarm: InvariantMonitorDeps, operator: SimulatedOperator | undefined) {
     this.#swarm = swarm
     this.#operator = operator
     this.#phase = this.#newPhase()

@@ -1,7 +1,7 @@
 /** Renders simulation results as an HTML page: one run over time, or several runs by cluster size. */
 
-import { type Axis, type Chart, chartSvg, type Point, rates } from '../report/chart.ts'
-import { renderDetails, renderPage, violationList } from '../report/page.ts'
+import { type Axis, type Chart, chartSvg, counterToRates, type Point } from '../report/chart.ts'
+import { renderDetails, renderPage, renderViolations } from '../report/page.ts'
 import type { PhaseMeasurements } from './phase.ts'
 import { formatHeading, formatPhase } from './report.ts'
 import type { ClusterSample } from './sampling.ts'
@@ -22,7 +22,7 @@ function section(outcome: SimulationResult, fold: 'open' | ''): string[] {
   const { nodes, violations, phases, remarks } = outcome
   return [
     `<h2>${nodes} nodes</h2>`,
-    violationList(violations, ({ checker, host, what }) => [`${checker}: ${host}: ${what}`]),
+    renderViolations(violations, ({ checker, host, what }) => [`${checker}: ${host}: ${what}`]),
     ...overTime(outcome).map(chartSvg),
     renderDetails(
       'phases',
@@ -49,8 +49,8 @@ function overTime(outcome: SimulationResult): Chart[] {
     'nodes with the digest that most have, %': perNode(curve(({ agreed }) => 100 * agreed)),
     'kernels that are as they should be, %': perNode(curve(({ complete }) => 100 * complete)),
   }
-  const messages = perNode(rates(curve((sample) => sample.messages)))
-  const kibibytes = perNode(rates(curve(({ bytes }) => bytes / 1_024)))
+  const messages = perNode(counterToRates(curve((sample) => sample.messages)))
+  const kibibytes = perNode(counterToRates(curve(({ bytes }) => bytes / 1_024)))
   const conflicts = curve((sample) => sample.conflicts)
   return [
     { title: 'agreed, and kernels complete', lines: shares, x, y: { to: 100 }, marks },

@@ -12,7 +12,7 @@ import { distributeClusterKey, rotateKey, switchKey } from './keys.ts'
 import { enableEncryption } from './make-host.ts'
 import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
-import { keepAlive } from './sites.ts'
+import { startWireguardKeepalives } from './sites.ts'
 import { reportExpiryMs, type StormHooks, stormScenario } from './storm.ts'
 
 /** The operator updates all hosts within this time, in random order. */
@@ -21,7 +21,7 @@ const checkMs = 250
 /** How often the stolen host retries with a new identity. */
 const thiefMs = 12_000
 
-export const rolloutStorm = (seed: number, only?: ReadonlySet<number>): Scenario => ({
+export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<number>): Scenario => ({
   ...stormScenario(seed, only, (swarm) => new Rollout(swarm)),
   name: 'rollout',
   promise:
@@ -68,7 +68,7 @@ class Rollout implements StormHooks {
     this.#steal()
     this.#stagesEncryption = !swarm.host(0).encryption
     if (this.#stagesEncryption) {
-      keepAlive(swarm)
+      startWireguardKeepalives(swarm)
       this.#visitAll((host) => this.#stageEncryption(host))
     }
     this.#check()

@@ -6,11 +6,16 @@ import type { ChaosSchedule } from '../chaos/plan/schedule.ts'
 import type { NetworkFaults } from './network.ts'
 import { formatReport } from './report.ts'
 import { renderReportPage } from './report-page.ts'
-import { rolloutStorm } from './rollout.ts'
+import { rolloutUnderFaultsScenario } from './rollout.ts'
 import type { Scenario } from './scenario.ts'
 import { scenarios } from './scenarios.ts'
 import { scenarioFromSchedule } from './scheduled.ts'
-import { playStorm, type StormCase, shrinkStorm, unshrunkStormCase } from './shrink.ts'
+import {
+  type FaultStormCase,
+  runFaultStorm,
+  shrinkFaultStorm,
+  unshrunkStormCase,
+} from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
 import { formatRandomFault, pickRandomFaults, stormScenario } from './storm.ts'
 
@@ -32,7 +37,7 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, stormScenario(1), rolloutStorm(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
+${[...scenarios, stormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
 `
 
 const nodesMax = 4_096
@@ -88,21 +93,21 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
     const whole = unshrunkStormCase(seed, nodes)
-    const outcome = playStorm(whole)
+    const outcome = runFaultStorm(whole)
     if (outcome.violations.length === 0) continue
     failed += 1
     console.log(formatReport(outcome))
-    console.log(smallestText(await shrinkStorm(whole)))
+    console.log(smallestText(await shrinkFaultStorm(whole)))
   }
   console.log(`${count - failed} of ${count} storms passed`)
   return failed > 0 ? 1 : 0
 }
 
 /** Describes the failure, how to repeat it, and its last steps. */
-function smallestText(smallest: StormCase): string {
+function smallestText(smallest: FaultStormCase): string {
   const { seed, nodes, only } = smallest
   const lines: string[] = []
-  const { violations, again } = playStorm(smallest, (line) => lines.push(line))
+  const { violations, again } = runFaultStorm(smallest, (line) => lines.push(line))
   const drawn = pickRandomFaults(seed)
   return [
     '',
@@ -172,7 +177,7 @@ function scenarioNamed(
   { scenario, seed }: { readonly scenario: string; readonly seed: string },
   only: ReadonlySet<number> | undefined,
 ): Scenario | undefined {
-  if (scenario === 'rollout') return rolloutStorm(Number(seed), only)
+  if (scenario === 'rollout') return rolloutUnderFaultsScenario(Number(seed), only)
   return scenario === 'storm'
     ? stormScenario(Number(seed), only)
     : scenarios.find(({ name }) => name === scenario)

@@ -3,7 +3,7 @@
  */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import { type FaultName, kindOf } from '../chaos/plan/catalogue.ts'
+import { type FaultName, faultKindOf } from '../chaos/plan/catalogue.ts'
 import { areSeparatedInRing } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
@@ -179,7 +179,10 @@ function play(swarm: SimulatedCluster, { rounds }: ChaosSchedule): void {
   const absentees = new Set<FaultName>()
   for (const round of rounds) {
     playRound(swarm, round, absentees)
-    const boundMs = Math.max(rightMs, ...round.faults.map(({ name }) => kindOf(name).rightWithinMs))
+    const boundMs = Math.max(
+      rightMs,
+      ...round.faults.map(({ name }) => faultKindOf(name).rightWithinMs),
+    )
     swarm.settle(`round ${round.number}`, boundMs)
     swarm.referee.rest(5_000)
   }

@@ -4,7 +4,7 @@ import { shrink } from '../shrink.ts'
 import { type SimulationResult, simulate } from './simulate.ts'
 import { pickRandomFaults, stormScenario } from './storm.ts'
 
-export interface StormCase {
+export interface FaultStormCase {
   readonly seed: number
   readonly nodes: number
   /** Indexes of the faults to play. */
@@ -14,14 +14,14 @@ export interface StormCase {
 /** Limit on the number of simulations. */
 const triesMax = 60
 
-export const unshrunkStormCase = (seed: number, nodes: number): StormCase => ({
+export const unshrunkStormCase = (seed: number, nodes: number): FaultStormCase => ({
   seed,
   nodes,
   only: pickRandomFaults(seed).map((_, place) => place),
 })
 
-export const playStorm = (
-  { seed, nodes, only }: StormCase,
+export const runFaultStorm = (
+  { seed, nodes, only }: FaultStormCase,
   onTrace?: (line: string) => void,
 ): SimulationResult =>
   simulate({
@@ -32,16 +32,16 @@ export const playStorm = (
   })
 
 /** Returns the smallest failing storm found, which is `failing` itself if no smaller storm fails. */
-export function shrinkStorm(failing: StormCase): Promise<StormCase> {
+export function shrinkFaultStorm(failing: FaultStormCase): Promise<FaultStormCase> {
   const fewerHosts = [3, 4, 6, 8, 12, 16].map(
-    (nodes) => (each: StormCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
+    (nodes) => (each: FaultStormCase) => (nodes < each.nodes ? { ...each, nodes } : undefined),
   )
-  const fewerFaults = failing.only.map((place) => (each: StormCase) => ({
+  const fewerFaults = failing.only.map((place) => (each: FaultStormCase) => ({
     ...each,
     only: each.only.filter((other) => other !== place),
   }))
   return shrink(failing, [...fewerHosts, ...fewerFaults], {
-    fails: (each) => playStorm(each).violations.length > 0,
+    fails: (each) => runFaultStorm(each).violations.length > 0,
     hasTime: (tries) => tries < triesMax,
   })
 }

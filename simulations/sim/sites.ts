@@ -6,7 +6,7 @@ import type { SimulatedCluster } from './cluster.ts'
 import { type Fault, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
-import { behindNat } from './location.ts'
+import { locationBehindNat } from './location.ts'
 import { enableEncryption, uplinkAddressesOf } from './make-host.ts'
 import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
 import { checkNoPlaintext } from './traffic.ts'
@@ -25,7 +25,7 @@ export function spreadOverSites(swarm: SimulatedCluster, open: number): void {
     swarm.place(host, [...uplinkAddressesOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
   for (const [index, host] of swarm.hosts.slice(open).entries()) {
     host.readdress(uplinkAddressesOf(Math.floor(index / siteCount), 9))
-    host.location = behindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
+    host.location = locationBehindNat(addressOf(`203.0.113.${1 + (index % siteCount)}`))
   }
 }
 
@@ -35,7 +35,7 @@ export function spreadOverSites(swarm: SimulatedCluster, open: number): void {
  */
 export function placeBehindOneRouter(swarm: SimulatedCluster): void {
   const router = addressOf('198.51.100.1')
-  const office = behindNat(router)
+  const office = locationBehindNat(router)
   encryptAll(swarm)
   for (const host of swarm.hosts) host.location = office
   swarm.host(0).location = { site: office.site, publicAddress: router }
@@ -44,11 +44,11 @@ export function placeBehindOneRouter(swarm: SimulatedCluster): void {
 function encryptAll(swarm: SimulatedCluster): void {
   for (const host of swarm.hosts)
     enableEncryption(host, { isRequired: true, isRelay: true }, swarm.world.random.bytes(32))
-  keepAlive(swarm)
+  startWireguardKeepalives(swarm)
 }
 
 /** Starts the WireGuard devices' periodic keepalives, and gives each device its own external NAT port. */
-export function keepAlive({ hosts, world }: SimulatedCluster): void {
+export function startWireguardKeepalives({ hosts, world }: SimulatedCluster): void {
   for (const [index, { wireguard }] of hosts.entries()) wireguard.outsidePort = 1 + index
   const send = () => {
     for (const { wireguard } of hosts) wireguard.keepAlive()

@@ -6,7 +6,7 @@ import { backoffMs, dialBackoff } from '../../src/core/step/backoff.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { TransportEvent } from '../../src/ports/transport.ts'
 import { SimulatedConnection } from './connection.ts'
-import { internet, type NetworkLocation } from './location.ts'
+import { type NetworkLocation, publicInternetLocation } from './location.ts'
 
 export interface SimulatedTransportDeps {
   readonly id: NodeId
@@ -89,7 +89,7 @@ export class SimulatedTransport {
 
   constructor(attachment: SimulatedTransportDeps, dialler: SimulatedDialler) {
     this.id = attachment.id
-    this.location = attachment.location ?? internet
+    this.location = attachment.location ?? publicInternetLocation
     this.#source = attachment.source ?? (() => this.addresses[0] ?? '')
     this.addresses = attachment.addresses
     this.#seeds = attachment.seeds

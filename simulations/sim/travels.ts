@@ -9,9 +9,9 @@ import type { SimulatedCluster } from './cluster.ts'
 import { type Fault, faults, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
 import { uplinkIndex } from './kernel.ts'
-import { behindNat, type NetworkLocation } from './location.ts'
+import { locationBehindNat, type NetworkLocation } from './location.ts'
 
-const home = behindNat(addressOf('203.0.113.77'))
+const home = locationBehindNat(addressOf('203.0.113.77'))
 /** The shortest stay at another site. It is long enough for the agent to detect its new NAT situation. */
 const visitMsMin = 10_000
 
@@ -87,7 +87,7 @@ export const hostMoveFaults = {
   'guest-network': (swarm, hosts) => {
     // A host that stays on the guest network keeps retesting the direct path.
     swarm.isRough = true
-    return visit(swarm, hosts, ({ outside }) => outside && behindNat(outside, 'guests'))
+    return visit(swarm, hosts, ({ outside }) => outside && locationBehindNat(outside, 'guests'))
   },
   // Makes dial-backs to the hosts fail. The agents are restarted to trigger dial-backs during the fault.
   'lost-dial-backs': (swarm, hosts) => {

@@ -76,5 +76,7 @@ export const targetHostAddress = (target: RouteTarget | undefined): Address | un
   target?.type === 'via' ? target.nextHop : target?.type === 'tunnel' ? target.far : undefined
 
 /** True if the target leads to the host with these next hops. */
-export const leadsTo = (target: RouteTarget | undefined, theirs: readonly Address[]): boolean =>
-  theirs.some(({ text }) => text === targetHostAddress(target)?.text)
+export const routeLeadsToHost = (
+  target: RouteTarget | undefined,
+  theirs: readonly Address[],
+): boolean => theirs.some(({ text }) => text === targetHostAddress(target)?.text)

@@ -6,8 +6,8 @@ import { hostPrefix } from '../../src/core/ip/prefix.ts'
 import { PrefixTrie } from '../../src/core/ip/prefix-trie.ts'
 import type { ResourceOutcome, WireguardState } from '../../src/core/kernel/resources.ts'
 import type {
-  DevicePeer,
   PeerEndpoint,
+  WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import {
@@ -17,11 +17,11 @@ import {
 import { isEqual } from '../../src/core/step/equal.ts'
 import type { Millis } from '../../src/core/step/rng.ts'
 import type { FakeKernel } from './kernel.ts'
-import { internet } from './location.ts'
+import { publicInternetLocation } from './location.ts'
 
 export const wireguardDeviceName = 'starling-w'
 
-interface Peer extends Omit<DevicePeer, 'allowed'> {
+interface Peer extends Omit<WireguardDevicePeer, 'allowed'> {
   endpoint: PeerEndpoint | undefined
   receivedBytes: number
 }
@@ -35,7 +35,7 @@ interface Packet {
 const flowMs = 30_000
 
 export class FakeWireguard {
-  location = internet
+  location = publicInternetLocation
   /** The external port that the NAT maps this device to. */
   outsidePort = 1
   isBlocked = false

@@ -7,7 +7,7 @@ import type { Calls, EventMessage, WatchRequest } from '../wire/proto/starling.t
 import {
   buildOperatorService,
   errorCodeMetadataKey,
-  type ProtoPart,
+  type FeatureProtoDefinition,
   serviceMethod,
 } from './service.ts'
 import { provesNoListener, tryConnect } from './socket.ts'
@@ -45,7 +45,7 @@ export class ApiError extends CodedError<FailureCode> {
  */
 export async function connectApi(
   socket: string,
-  protos: readonly ProtoPart[] = [],
+  protos: readonly FeatureProtoDefinition[] = [],
 ): Promise<ApiClient> {
   // Try a plain connection first: it fails faster than grpc does, and with a more precise error.
   const error = await tryConnect(socket)
@@ -99,7 +99,7 @@ export async function connectApi(
 export async function withApiClient<T>(
   socket: string,
   talk: (agent: ApiClient) => Promise<T>,
-  protos: readonly ProtoPart[] = [],
+  protos: readonly FeatureProtoDefinition[] = [],
 ): Promise<T | ApiError> {
   try {
     const agent = await connectApi(socket, protos)

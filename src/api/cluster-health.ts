@@ -1,7 +1,7 @@
 /** Asks all nodes for their health, and lists them, worst first. */
 
 import type { MissingReportReason, NodeHealth } from '../core/health.ts'
-import type { Convergence } from '../core/view.ts'
+import type { ConvergenceStatus } from '../core/view.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
 import { unwrapCommandResult } from './grpc-handlers.ts'
@@ -51,7 +51,7 @@ const reasons: Readonly<Record<MissingReportReason, string>> = {
   'no-answer': 'it did not answer in time',
 }
 
-function whyNotConverged({ claimed, digestsEqual, kernelEqual }: Convergence): string {
+function whyNotConverged({ claimed, digestsEqual, kernelEqual }: ConvergenceStatus): string {
   if (!claimed) return 'it has no confirmed subnet, or waits for a first peer'
   if (!kernelEqual) return 'some of its routes or rules are missing or do not work'
   return digestsEqual ? 'it is testing its paths' : 'its records differ from those of a peer'

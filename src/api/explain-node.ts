@@ -1,6 +1,6 @@
 /** Answers `starling explain` for a node or a prefix. */
 
-import { respectedExclusionsInPools } from '../core/claims/subnets.ts'
+import { effectiveExclusionsInPools } from '../core/claims/subnets.ts'
 import { overlaps, type Prefix } from '../core/ip/prefix.ts'
 import { recordsIn } from '../core/paths/explain/owner.ts'
 import { shortenNodeName } from '../core/records/node-name.ts'
@@ -31,7 +31,7 @@ export function explainPrefix(
         .map(({ text }) => ({ prefix: text, name: record.name, node: record.origin })),
     )
   const announcers = of(({ extras }) => extras)
-  const excludedBy = of(({ exclusions }) => respectedExclusionsInPools(view.own.pools, exclusions))
+  const excludedBy = of(({ exclusions }) => effectiveExclusionsInPools(view.own.pools, exclusions))
   const routes = view.routes.filter((route) => overlaps(route.prefix, prefix))
   return {
     prefix: prefix.text,

@@ -5,16 +5,16 @@ import type { AgentControl } from '../ports/agent-control.ts'
 import type { FeatureOffers } from '../ports/offers.ts'
 import type { Calls, StatusResponse } from '../wire/proto/starling.ts'
 import type { CallHandlers } from './grpc-handlers.ts'
-import type { ProtoPart } from './service.ts'
+import type { FeatureProtoDefinition } from './service.ts'
 
 export interface FeatureApi {
   /** The feature's part of starling.proto: its calls, messages and status fields. */
-  readonly proto: ProtoPart
+  readonly proto: FeatureProtoDefinition
   calls(agent: {
     readonly operator: AgentControl
     readonly offers: FeatureOffers
   }): Partial<CallHandlers<Calls>>
   /** The calls that change state. The read-only socket refuses them. */
-  readonly changing?: readonly (keyof Calls)[]
+  readonly mutatingCalls?: readonly (keyof Calls)[]
   status(view: AgentView): Partial<StatusResponse>
 }

@@ -134,10 +134,10 @@ export function operatorHandlers(
     name,
     access === 'all' || readOnlyCalls.has(name) ? handle : refuse,
   ])
-  const added = features.flatMap(({ calls, changing = [] }) =>
+  const added = features.flatMap(({ calls, mutatingCalls = [] }) =>
     Object.entries(calls(deps)).map(([name, handle]) => [
       name,
-      access === 'all' || !changing.some((each) => each === name) ? handle : refuse,
+      access === 'all' || !mutatingCalls.some((each) => each === name) ? handle : refuse,
     ]),
   )
   return { ...toGrpcHandlers(Object.fromEntries([...permitted, ...added])), Watch: watch }

@@ -1,7 +1,7 @@
 /** Handles calls about containers' addresses: listing, granting and releasing them. */
 
-import type { Attachment, HeldAddress, LeaseSource } from '../core/addresses/lease.ts'
-import { toDnsNaming } from '../core/addresses/naming.ts'
+import type { AddressInUse, Attachment, LeaseSource } from '../core/addresses/lease.ts'
+import { toDnsNames } from '../core/addresses/naming.ts'
 import type { CommandResult } from '../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../core/ip/address.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
@@ -32,7 +32,7 @@ export function leaseHandlers(operator: AgentControl) {
           request: {
             attachment: manual(id),
             name,
-            naming: toDnsNaming([name]),
+            naming: toDnsNames([name]),
             addresses: addresses.map(parseRequestAddress),
             families: families.length === 0 ? 'served' : families.map(familyOf),
             ...unwitnessed,
@@ -70,7 +70,7 @@ function released(
   return { attachment: lease?.attachment ?? manual('nobody'), address: requested }
 }
 
-function heldOf(lease: LeaseMessage): HeldAddress {
+function heldOf(lease: LeaseMessage): AddressInUse {
   const door = grantors.find((each) => each === lease.door)
   if (!door)
     throw new CallRefusedError(

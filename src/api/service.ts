@@ -39,7 +39,7 @@ export interface ProtoFile {
 }
 
 /** A feature's part of starling.proto. */
-export interface ProtoPart {
+export interface FeatureProtoDefinition {
   /** A protobufjs JSON descriptor. */
   readonly descriptor: object
   readonly files: readonly ProtoFile[]
@@ -114,10 +114,10 @@ export const serviceNames = {
   reflectionAlpha: 'grpc.reflection.v1alpha.ServerReflection',
 } as const
 
-export const buildOperatorService = (parts: readonly ProtoPart[]): ServiceDefinition =>
+export const buildOperatorService = (parts: readonly FeatureProtoDefinition[]): ServiceDefinition =>
   loadService(mergeDescriptors(parts), serviceNames.operator)
 
-export const mergeDescriptors = (parts: readonly ProtoPart[]): unknown =>
+export const mergeDescriptors = (parts: readonly FeatureProtoDefinition[]): unknown =>
   parts.map((part) => part.descriptor).reduce<unknown>(merged, descriptor)
 
 function merged(base: unknown, added: unknown): unknown {

@@ -24,17 +24,17 @@ export function addAdminCommands({ program, run }: CommandRunner): void {
   offline('init', 'Create an operator key.')
     .addOption(directory())
     .option('--cluster <name>', 'cluster whose nodes it admits', 'starling')
-    .action(run(operator, 'init'))
+    .action(run(operator, 'initOperatorKey'))
   signing('admit', 'Sign the certificate of a node.')
     .argument('<node-id>', 'id of the node, which starling status shows there')
     .requiredOption('--name <name>', 'name of the node')
     .option('--prefix <prefix...>', 'subnet that the node must claim, one per family')
     .option('--announce <prefixes...>', 'further prefixes that it may announce', commas)
     .option('--until <time>', 'a date, or a time from now such as 90d')
-    .action(run(operator, 'admit'))
+    .action(run(operator, 'admitNode'))
   signing('revoke', 'Revoke a node or a join token.')
     .argument('<id>', 'id of a node or of a join token')
-    .action(run(operator, 'revoke'))
+    .action(run(operator, 'revokeCredential'))
   signing('token', 'Create join tokens. Each admits one node.')
     .option('--count <number>', 'how many', countParser(1), 1)
     .option(
@@ -42,16 +42,16 @@ export function addAdminCommands({ program, run }: CommandRunner): void {
       'how long their nodes are admitted: until a date, or for a time such as 90d',
     )
     .option('--name-pattern <pattern>', 'names that their nodes may have; * matches any text', '*')
-    .action(run(operator, 'token'))
+    .action(run(operator, 'createJoinTokens'))
   offline('show', 'Print the certificates, revocations and tokens in a file.')
     .argument('<file>', '- means standard input')
-    .action(run(operator, 'show'))
+    .action(run(operator, 'showCredentials'))
   withAgentOptions(
     admin.command('install'),
     'Install a certificate on the running agent, or pass a revocation to the cluster.',
   )
     .argument('<file>', '- means standard input')
-    .action(run(operator, 'install'))
+    .action(run(operator, 'installCredentials'))
 }
 
 const commas = (text: string, before: readonly string[] = []): readonly string[] => [

@@ -65,7 +65,7 @@ export interface TokenOptions extends Signing {
 
 const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/
 
-export async function init(options: InitOptions): Promise<number> {
+export async function initOperatorKey(options: InitOptions): Promise<number> {
   const { dir, cluster } = options
   if (!namePattern.test(cluster)) throw usage(`${cluster} is not a cluster name`)
   const seed = randomBytes(32)
@@ -108,7 +108,7 @@ const printKey = (of: { cluster: string; key: string; seed: Uint8Array }): strin
     '',
   ].join('\n')
 
-export async function admit(node: string, options: AdmitOptions): Promise<number> {
+export async function admitNode(node: string, options: AdmitOptions): Promise<number> {
   if (!isNodeId(node)) throw usage(`${node} is not a node id`)
   const { name } = options
   if (!namePattern.test(name)) throw usage(`${name} is not a node name`)
@@ -145,7 +145,7 @@ export async function admit(node: string, options: AdmitOptions): Promise<number
   })
 }
 
-export async function revoke(id: string, options: Signing): Promise<number> {
+export async function revokeCredential(id: string, options: Signing): Promise<number> {
   if (!isNodeId(id)) throw usage(`${id} is not the id of a node or a token`)
   return signing(options, ({ cluster, keys }, serial) => {
     const bytes = signRevocation({ cluster, serial, subject: id }, keys)
@@ -166,7 +166,7 @@ export async function revoke(id: string, options: Signing): Promise<number> {
   })
 }
 
-export async function token(options: TokenOptions): Promise<number> {
+export async function createJoinTokens(options: TokenOptions): Promise<number> {
   const { count, namePattern: names } = options
   if (!/^[A-Za-z0-9._*-]{1,64}$/.test(names))
     throw usage(`${names} is not a name pattern: use letters, digits, . _ - and *`)
@@ -193,7 +193,7 @@ export async function token(options: TokenOptions): Promise<number> {
   })
 }
 
-export async function show(file: string, options: Offline): Promise<number> {
+export async function showCredentials(file: string, options: Offline): Promise<number> {
   const lines = await linesIn(file)
   if (lines.length === 0) return reportFailure(options, 'malformed', `${file} is empty`)
   const shown: Shown[] = []
@@ -220,7 +220,7 @@ export async function show(file: string, options: Offline): Promise<number> {
   return exitCode.fine
 }
 
-export async function install(file: string, shared: CommonOptions): Promise<number> {
+export async function installCredentials(file: string, shared: CommonOptions): Promise<number> {
   const lines = await linesIn(file)
   const credentials = parseCredentials(lines.join('\n'))
   if (!credentials || credentials.length === 0)

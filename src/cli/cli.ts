@@ -4,7 +4,7 @@ import { Command, CommanderError } from 'commander'
 import { version } from '../config/version.ts'
 import { CodedError } from '../ports/errors.ts'
 import { addAdminCommands } from './admin-commands.ts'
-import { type CommandRunner, settingsCommands } from './command-runner.ts'
+import { type CommandRunner, commandsWithOwnFlagParsing } from './command-runner.ts'
 import {
   addChangeCommands,
   addHelpCommands,
@@ -34,18 +34,18 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
   if (command === 'down' && !asksForHelp)
     return (await import('./down/down.ts')).down(rest, features)
   if (command === 'config' && !asksForHelp)
-    return (await import('./config.ts')).config(rest, features)
+    return (await import('./config.ts')).showConfig(rest, features)
   if (command === 'doctor' && !asksForHelp)
     return (await import('./doctor/doctor.ts')).doctor(rest, features)
   const outcome = { code: exitCode.fine as number }
   const program = await createProgram(features, outcome)
   const [subject = ''] = command === 'help' ? rest : args
-  if (settingsCommands.includes(subject)) {
-    const [{ addSettingsHelp: describeSettings }, { schemaOf }] = await Promise.all([
+  if (commandsWithOwnFlagParsing.includes(subject)) {
+    const [{ addSettingsHelp }, { schemaOf }] = await Promise.all([
       import('./settings-help.ts'),
       import('../config/schema.ts'),
     ])
-    describeSettings(program, schemaOf(features))
+    addSettingsHelp(program, schemaOf(features))
   }
   try {
     await program.parseAsync([...args], { from: 'user' })
@@ -60,7 +60,7 @@ async function runCommand(args: readonly string[], features: CliFeatures): Promi
 const exitCodesText =
   'Exit codes: 0 success, 1 refused or something is wrong, 2 wrong usage or configuration, 3 no agent answers.'
 
-/** Builds the command tree. The many flags for settings are left out; `describeSettings` adds them when needed. */
+/** Builds the command tree. The many flags for settings are left out; `addSettingsHelp` adds them when needed. */
 export async function createProgram(
   features: CliFeatures,
   outcome = { code: 0 },

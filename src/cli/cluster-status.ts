@@ -3,7 +3,13 @@
 import { toPrintable } from '../core/text/printable.ts'
 import { clusterVerdictOf, hostStateOf } from '../messages/status/cluster.ts'
 import type { ClusterHealthResponse, HostHealthMessage } from '../wire/proto/starling.ts'
-import { formatTable, type TableColumn, toneColours, verdictLines, wrapText } from './layout.ts'
+import {
+  formatStatusSummary,
+  formatTable,
+  type TableColumn,
+  toneColours,
+  wrapText,
+} from './layout.ts'
 import { actionTimeoutMs, type CommonOptions, exitCode, printResult, withAgent } from './session.ts'
 
 export const clusterStatus = (options: CommonOptions): Promise<number> =>
@@ -15,7 +21,13 @@ export const clusterStatus = (options: CommonOptions): Promise<number> =>
 
 function clusterText(health: ClusterHealthResponse): string[] {
   const [titles = '', ...rows] = formatTable(health.hosts, columns)
-  return [...verdictLines(clusterVerdictOf(health)), '', titles, ...rows, ...adviceLines(health)]
+  return [
+    ...formatStatusSummary(clusterVerdictOf(health)),
+    '',
+    titles,
+    ...rows,
+    ...adviceLines(health),
+  ]
 }
 
 const columns: readonly TableColumn<HostHealthMessage>[] = [

@@ -9,7 +9,13 @@ export type { CommandRunner } from './feature.ts'
  * These commands parse their flags themselves, so that they can report all errors at once. Commander only prints their
  * help.
  */
-export const settingsCommands: readonly string[] = ['up', 'down', 'agent', 'config', 'doctor']
+export const commandsWithOwnFlagParsing: readonly string[] = [
+  'up',
+  'down',
+  'agent',
+  'config',
+  'doctor',
+]
 
 /** Adds the description, `--socket` and `--json` to a command that calls the agent. */
 export const withAgentOptions = (command: Command, about: string): Command =>

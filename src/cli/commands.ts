@@ -31,9 +31,11 @@ export function addInspectCommands({ program, run }: CommandRunner): void {
     .helpGroup('See:')
     .option('--once', 'print one frame and exit, as on a pipe')
     .action(run(() => import('./top.ts'), 'top'))
-  see('claims', 'List the subnets and the nodes that claim them.').action(run(lists, 'claims'))
-  see('routes', 'Compare the wanted routes with those in the kernel.').action(run(lists, 'routes'))
-  see('peers', 'List the nodes of the cluster.').action(run(lists, 'peers'))
+  see('claims', 'List the subnets and the nodes that claim them.').action(run(lists, 'listClaims'))
+  see('routes', 'Compare the wanted routes with those in the kernel.').action(
+    run(lists, 'listRoutes'),
+  )
+  see('peers', 'List the nodes of the cluster.').action(run(lists, 'listPeers'))
   see('explain', 'Show everything about an address, a prefix, a node or a container.')
     .argument('<subject>', 'address, prefix, name or id of a node, or name of a container')
     .argument('[destination]', 'follow a packet from the subject to this address or name, and back')
@@ -77,7 +79,7 @@ export function addChangeCommands({ program, run }: CommandRunner): void {
     )
     .option('--timeout <seconds>', 'how long to wait for a tested path', seconds, 60)
     .option('--dry-run', dryRunText)
-    .action(run(() => import('./set/set.ts'), 'set'))
+    .action(run(() => import('./set/set.ts'), 'changeSettings'))
   addKey({ program, run })
   change('announce', 'Tell the cluster to route another prefix to this host.')
     .argument('<prefix>')
@@ -118,13 +120,13 @@ function addKey({ program, run }: Pick<CommandRunner, 'program' | 'run'>): void 
   withAgentOptions(key.command('rotate'), 'Make a new key, and print the line for the other hosts.')
     .option('--without <node...>', 'lock these nodes out: names, addresses or ids')
     .option('--dry-run', dryRunText)
-    .action(run(keys, 'rotate'))
+    .action(run(keys, 'rotateKey'))
   withAgentOptions(key.command('switch'), 'Switch this host to the key that another host has made.')
     .argument('<key>', 'what starling key rotate printed, or - for standard input')
     .option('--dry-run', dryRunText)
     .action(run(keys, 'switchKey'))
   withAgentOptions(key.command('show'), 'Print the line of the last rotation again.').action(
-    run(keys, 'show'),
+    run(keys, 'showKeySwitchCommand'),
   )
 }
 
@@ -136,7 +138,7 @@ export function addIpCommands({ program, run }: CommandRunner): void {
     .description("Manage the addresses of this host's containers.")
     .helpGroup('Containers:')
   withAgentOptions(ip.command('list'), 'List who has which address, and how many are free.').action(
-    run(leases, 'list'),
+    run(leases, 'listLeases'),
   )
   withAgentOptions(ip.command('allocate'), 'Grant addresses to something that no runtime manages.')
     .argument('<id>', 'any name; the same id gets the same addresses')
@@ -151,7 +153,7 @@ export function addIpCommands({ program, run }: CommandRunner): void {
     .action(run(leases, 'release'))
   withAgentOptions(ip.command('adopt'), 'Rebuild lost leases from what CNI runtimes remember.')
     .option('--from <directory>', 'cache of the CNI runtime', '/var/lib/cni/results')
-    .action(run(leases, 'adopt'))
+    .action(run(leases, 'adoptCniLeases'))
 }
 
 /** Adds help and shell completion. */
@@ -172,8 +174,8 @@ export function addHelpCommands(runner: CommandRunner): void {
     .helpGroup('Help:')
     .action(
       run(async () => {
-        const { completion } = await import('./completion/completion.ts')
-        return { completion: completion.bind(null, runner) }
+        const { printCompletionScript } = await import('./completion/completion.ts')
+        return { completion: printCompletionScript.bind(null, runner) }
       }, 'completion'),
     )
   // Used by the completion scripts.
@@ -181,5 +183,5 @@ export function addHelpCommands(runner: CommandRunner): void {
     .command('complete', { hidden: true })
     .addArgument(new Argument('<what>').choices(['nodes', 'announced', 'places']))
     .argument('[words...]')
-    .action(run(() => import('./completion/complete.ts'), 'complete'))
+    .action(run(() => import('./completion/complete.ts'), 'printCompletions'))
 }

@@ -4,14 +4,14 @@
  */
 
 import { readStoredPools } from '../adapters/store/store.ts'
-import { loadConfig, printProblems } from '../config/config.ts'
+import { formatConfigProblems, loadConfig } from '../config/config.ts'
 import { schemaOf } from '../config/schema.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import type { CliFeatures } from './feature.ts'
 import { formatTable, type TableColumn } from './layout.ts'
 import { exitCode, printJson, queryTimeoutMs } from './session.ts'
 
-export async function config(args: readonly string[], features: CliFeatures): Promise<number> {
+export async function showConfig(args: readonly string[], features: CliFeatures): Promise<number> {
   const result = loadConfigOrReport(args, ['--json'], features)
   if (!result) return exitCode.usage
   const isBare = result.settings.every(({ key, from }) => from === 'default' || key === 'socket')
@@ -57,7 +57,7 @@ export function loadConfigOrReport(
   })
   if (!result.ok) {
     if (args.includes('--json')) printJson({ problems: result.problems })
-    console.error(printProblems(result.problems))
+    console.error(formatConfigProblems(result.problems))
     return undefined
   }
   for (const warning of result.warnings) console.error(`starling: ${warning}`)
@@ -72,8 +72,8 @@ async function fetchRunningSettings(
   socket: string,
   defaults: readonly EffectiveSetting[],
 ): Promise<readonly EffectiveSetting[] | undefined> {
-  const { ApiError, withApiClient: talkTo } = await import('../api/client.ts')
-  const answer = await talkTo(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
+  const { ApiError, withApiClient } = await import('../api/client.ts')
+  const answer = await withApiClient(socket, (agent) => agent.call('Settings', {}, queryTimeoutMs))
   if (answer instanceof ApiError) return undefined
   const running = new Map(answer.settings.map((setting) => [setting.key, setting]))
   return defaults.flatMap(({ key, value }) => {

@@ -3,20 +3,20 @@
 import type { Command } from 'commander'
 import type { FeatureTables } from '../adapters/firewall/own-tables.ts'
 import type { ApiClient } from '../api/client.ts'
-import type { ProtoPart } from '../api/service.ts'
+import type { FeatureProtoDefinition } from '../api/service.ts'
 import type { SettingFields } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
 import type { FailureCode } from '../core/note.ts'
-import type { FeatureTopic } from '../messages/catalogue.ts'
+import type { FeatureCodeGroup } from '../messages/catalogue.ts'
 import type { ExplainNodeResponse, StatusResponse } from '../wire/proto/starling.ts'
 import type { FeatureChecks } from './doctor/check.ts'
 import type { ContainerRuntime } from './runtime.ts'
 
 export interface CliFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureTopic,
+    FeatureCodeGroup,
     FeatureTables {
-  api?(): Promise<{ readonly proto: ProtoPart }>
+  api?(): Promise<{ readonly proto: FeatureProtoDefinition }>
   commands?(): Promise<FeatureCommands>
   /** A container runtime that `starling up` connects and `starling down` disconnects. */
   runtime?(): Promise<{ readonly runtime: ContainerRuntime<FeatureFields> }>
@@ -70,7 +70,7 @@ export type CliFeatures = readonly CliFeature[]
 export const loadFeatureCommands = (features: CliFeatures): Promise<FeatureCommands[]> =>
   Promise.all(features.flatMap((feature) => feature.commands?.() ?? []))
 
-export const loadFeatureProtos = (features: CliFeatures): Promise<ProtoPart[]> =>
+export const loadFeatureProtos = (features: CliFeatures): Promise<FeatureProtoDefinition[]> =>
   Promise.all(features.flatMap((feature) => feature.api?.().then(({ proto }) => proto) ?? []))
 
 export const loadRuntimes = (features: CliFeatures): Promise<ContainerRuntime[]> =>

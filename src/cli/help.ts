@@ -8,7 +8,7 @@ import {
   catalogueOf,
   fieldNamesOf,
   isProblem,
-  levelsOf,
+  logLevelsOf,
   type MessageCatalogue,
 } from '../messages/catalogue.ts'
 import type { CommandRunner } from './command-runner.ts'
@@ -66,7 +66,7 @@ function unknown(program: Command, topic: readonly string[], catalogue: MessageC
 }
 
 function eventText(name: string, message: EventDefinition): string[] {
-  const levels = levelsOf(message).map((level) => words[level])
+  const levels = logLevelsOf(message).map((level) => words[level])
   const standing = isProblem(message) ? '; stays in starling status until it ends' : ''
   const facts = fieldNamesOf(message)
   return [

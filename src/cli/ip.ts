@@ -17,7 +17,7 @@ export interface AdoptOptions extends CommonOptions {
   readonly from: string
 }
 
-export const list = (shared: CommonOptions): Promise<number> =>
+export const listLeases = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Leases', {}, ({ leases, subnets }) => {
     const isPlain = leases.every(({ standing }) => standing === 'current')
     const shown = isPlain ? columns : [...columns, standingColumn]
@@ -42,7 +42,7 @@ export function release(what: string, shared: CommonOptions): Promise<number> {
 }
 
 /** Reads the cache of CNI runtimes and reports to the agent which addresses are in use. */
-export async function adopt(options: AdoptOptions): Promise<number> {
+export async function adoptCniLeases(options: AdoptOptions): Promise<number> {
   const found = await readCniResults(options.from)
   if (typeof found === 'string') return reportFailure(options, 'unreadable', found)
   const leases = found.map((each) => ({ ...unremembered, ...each }))

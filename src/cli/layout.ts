@@ -72,7 +72,7 @@ export function wrapText(first: string, text: string): string[] {
 
 export const toneColours = { good: 'green', warn: 'yellow', bad: 'red' } as const
 
-export const verdictLines = ({ tone, word, text }: StatusSummary): string[] =>
+export const formatStatusSummary = ({ tone, word, text }: StatusSummary): string[] =>
   wrapText(`${colourize(['bold', toneColours[tone]], word.toUpperCase())}  `, text)
 
 /** Formats rows as a label followed by a value. Rows with an empty value are omitted. */

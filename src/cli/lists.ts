@@ -14,12 +14,12 @@ import type {
 import { formatTable, type TableColumn, wrapText } from './layout.ts'
 import { type CommonOptions, callAndPrint } from './session.ts'
 
-export const claims = (shared: CommonOptions): Promise<number> =>
+export const listClaims = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Claims', {}, ({ claims: all }) =>
     formatTableOrEmpty(formatTable(all, claimColumns), 'nobody claims a subnet'),
   )
 
-export const routes = (shared: CommonOptions): Promise<number> =>
+export const listRoutes = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Routes', {}, ({ routes: all }) =>
     formatTableOrEmpty(
       [
@@ -33,7 +33,7 @@ export const routes = (shared: CommonOptions): Promise<number> =>
     ),
   )
 
-export const peers = (shared: CommonOptions): Promise<number> =>
+export const listPeers = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Peers', {}, ({ peers: all }) =>
     formatTableOrEmpty([...formatTable(all, peerColumns), ...pathLines(all)], 'no nodes are known'),
   )

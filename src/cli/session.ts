@@ -42,11 +42,11 @@ export async function withAgent(
   waitMs = 0,
 ): Promise<number> {
   // Loaded here, because only some commands need grpc.
-  const { ApiError, withApiClient: talkTo } = await import('../api/client.ts')
+  const { ApiError, withApiClient } = await import('../api/client.ts')
   const protos = await loadFeatureProtos(shared.features)
   const until = performance.now() + waitMs
   for (;;) {
-    const outcome = await talkTo(
+    const outcome = await withApiClient(
       shared.socket,
       (agent) => talk(agent, until - performance.now()),
       protos,

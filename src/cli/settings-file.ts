@@ -10,7 +10,7 @@ import { ApiError, withApiClient } from '../api/client.ts'
 import { listenOnSocket, SocketError } from '../api/socket.ts'
 import { kubernetesSettingsFile, loadConfig } from '../config/config.ts'
 import { type Environment, readEnvironment } from '../config/environment.ts'
-import { configFileVariable, flagOf, variableOf } from '../config/names.ts'
+import { configFileVariable, environmentVariableOf, flagNameOf } from '../config/names.ts'
 import { type SettingsSchema, schemaOf } from '../config/schema.ts'
 import { formatConfigProblem, type LoadedConfig } from '../config/source.ts'
 import { errorCodeOf } from '../ports/errors.ts'
@@ -64,7 +64,7 @@ export async function findSettingsFile(
     for (const key of keys) {
       if (variables.has(key))
         throw refusal(
-          `${variableOf(key)} overrides the settings file`,
+          `${environmentVariableOf(key)} overrides the settings file`,
           `change that variable${isServed ? ` in ${serviceEnvironmentFile}` : ''}, and restart the agent`,
         )
       const { where } = given.find((each) => each.key === key) ?? {}
@@ -79,20 +79,23 @@ export async function findSettingsFile(
   if (running?.some(({ key, values }) => key === 'kubernetes' && values.join() === 'true'))
     throw refusal(
       'this agent runs on Kubernetes',
-      `set ${variableOf(subject)} for the DaemonSet, as docs/guides/kubernetes.md shows`,
+      `set ${environmentVariableOf(subject)} for the DaemonSet, as docs/guides/kubernetes.md shows`,
     )
   if (path === undefined || !existsSync(path)) {
     refuseOverridden([subject])
     if (!running && !service) throw refusal(`there is no ${path}`, 'run starling up first')
     const place = service
       ? `in ${serviceEnvironmentFile}`
-      : `or ${flagOf(subject)} where it is started`
-    throw refusal('the agent reads no settings file', `set ${variableOf(subject)} ${place}`)
+      : `or ${flagNameOf(subject)} where it is started`
+    throw refusal(
+      'the agent reads no settings file',
+      `set ${environmentVariableOf(subject)} ${place}`,
+    )
   }
   // Skip secrets, because the agent only reports them masked.
   const args = given
     .filter(({ key }) => schema.keys.includes(key) && !schema.fieldOf(key).secret)
-    .map(({ key, values }) => `${flagOf(key)}=${values.join()}`)
+    .map(({ key, values }) => `${flagNameOf(key)}=${values.join()}`)
   const load = (fileText?: string): LoadedConfig => {
     const input = {
       schema,

@@ -2,9 +2,9 @@
 
 import { type Command, Option } from 'commander'
 import { defaultValuesOf } from '../config/field.ts'
-import { configFileFlag, configFileVariable, flagOf } from '../config/names.ts'
+import { configFileFlag, configFileVariable, flagNameOf } from '../config/names.ts'
 import type { SettingsSchema } from '../config/schema.ts'
-import { settingsCommands } from './command-runner.ts'
+import { commandsWithOwnFlagParsing } from './command-runner.ts'
 import { helpParagraph } from './help-layout.ts'
 
 /** The settings that each command's help shows. The other settings are hidden, but still accepted. */
@@ -17,7 +17,7 @@ const usualSettings: ReadonlyMap<string, readonly string[]> = new Map([
 
 export function addSettingsHelp(program: Command, schema: SettingsSchema): void {
   for (const command of program.commands) {
-    if (settingsCommands.includes(command.name())) describe(command, schema)
+    if (commandsWithOwnFlagParsing.includes(command.name())) describe(command, schema)
   }
 }
 
@@ -40,7 +40,9 @@ function describe(command: Command, { keys, fieldOf }: SettingsSchema): void {
     if (mayStandAlone) parts.push(`Without a value: ${bare}.`)
     command.addOption(
       new Option(
-        isSwitch || mayStandAlone ? switchText(flagOf(key), value) : `${flagOf(key)} <${value}>`,
+        isSwitch || mayStandAlone
+          ? switchText(flagNameOf(key), value)
+          : `${flagNameOf(key)} <${value}>`,
         parts.filter((part) => part !== '').join(' '),
       )
         .helpGroup(shown ? 'Settings:' : `${group}:`)

@@ -15,7 +15,7 @@ import {
   loadFeatureCommands,
   loadRuntimes,
 } from './feature.ts'
-import { colourize, formatLabelledRows, verdictLines, wrapText } from './layout.ts'
+import { colourize, formatLabelledRows, formatStatusSummary, wrapText } from './layout.ts'
 import { formatLostSubnetUsage, formatSubnetUsage } from './lease-text.ts'
 import { type CommonOptions, exitCode, printResult, queryTimeoutMs, withAgent } from './session.ts'
 
@@ -25,7 +25,7 @@ export function formatStatus(
 ): string[] {
   const reports = [...problemLines(state.problems), ...openRoutes(state)]
   return [
-    ...verdictLines(summarizeStatus(state)),
+    ...formatStatusSummary(summarizeStatus(state)),
     ...(reports.length > 0 ? ['', ...reports] : []),
     '',
     ...facts(state, features),

@@ -6,7 +6,7 @@ import { loadFeatureCommands } from './feature.ts'
 import { colourize } from './layout.ts'
 import { type CommonOptions, exitCode, fetchStatus, withAgent } from './session.ts'
 import { formatStatus } from './status-text.ts'
-import { eventLines } from './watch.ts'
+import { formatEventAsLines } from './watch.ts'
 
 export interface TopOptions extends Omit<CommonOptions, 'json'> {
   readonly once?: true
@@ -38,7 +38,7 @@ async function follow(agent: ApiClient, read: () => Promise<string[]>): Promise<
     signal,
     () => undefined,
     (event) => {
-      events.push(...eventLines(event))
+      events.push(...formatEventAsLines(event))
       events.splice(0, events.length - eventsMax)
       wake()
     },

@@ -18,17 +18,23 @@ export const watch = (shared: WatchOptions): Promise<number> =>
     await agent.watch(
       stopped.signal,
       () => console.error(`watching ${shared.socket}; Ctrl-C stops`),
-      (event) => console.log(shared.json ? eventJson(event) : eventText(event)),
+      (event) => console.log(shared.json ? formatEventAsJson(event) : formatEventAsText(event)),
       { last: shared.last },
     )
     return exitCode.fine
   })
 
-export function eventJson({ fields, ...event }: EventMessage): string {
+export function formatEventAsJson({ fields, ...event }: EventMessage): string {
   return JSON.stringify({ ...event, fields: JSON.parse(fields) as unknown })
 }
 
-export function eventText({ time, level, message, mend: fix, dropped }: EventMessage): string {
+export function formatEventAsText({
+  time,
+  level,
+  message,
+  mend: fix,
+  dropped,
+}: EventMessage): string {
   const clock = localTime(time)
   const word = level.toUpperCase().padEnd(5)
   const margin = ' '.repeat(clock.length + word.length + 2)
@@ -40,7 +46,7 @@ export function eventText({ time, level, message, mend: fix, dropped }: EventMes
   return [...droppedLines(time, dropped), ...lines].join('\n')
 }
 
-export function eventLines({ time, level, message, dropped }: EventMessage): string[] {
+export function formatEventAsLines({ time, level, message, dropped }: EventMessage): string[] {
   const word = colourize(colours.get(level), level.toUpperCase().padEnd(5))
   const line = `${colourize('dim', localTime(time))} ${word} ${toPrintable(message)}`
   return [...droppedLines(time, dropped), ...(level === 'debug' ? [] : [line])]

@@ -5,7 +5,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Pool } from '../core/ip/pool.ts'
 import { normalizeEnvironment } from '../wire/files/text.ts'
-import { deriveConfig, zipPools } from './derived.ts'
+import { deriveConfig, pairPoolsWithSubnetLengths } from './derived.ts'
 import { effectiveSettings, stringifySetting } from './effective.ts'
 import { type Environment, readEnvironment } from './environment.ts'
 import { defaultValuesOf, type SettingDefaultsContext } from './field.ts'
@@ -24,7 +24,7 @@ import {
   type SettingsSource,
 } from './source.ts'
 
-export { formatConfigProblems as printProblems, stringifySetting as writtenSetting }
+export { formatConfigProblems, stringifySetting }
 
 export const isExplicitlySet = ({ settings }: LoadedConfig, key: string): boolean =>
   settings.some((each) => each.key === key && each.from !== 'default')
@@ -143,7 +143,7 @@ function readInstallation(
   }
   return {
     source: { ...source, readings },
-    pools: zipPools(listOf('pool'), listOf('prefixLength')),
+    pools: pairPoolsWithSubnetLengths(listOf('pool'), listOf('prefixLength')),
   }
 }
 

@@ -10,7 +10,7 @@ import { addressBits, type Family } from '../core/ip/address.ts'
 import type { Pool } from '../core/ip/pool.ts'
 import { contains, type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import type { WireguardOffer } from '../core/records/record.ts'
-import { tunnelDevice } from '../core/text/device-names.ts'
+import { tunnelDeviceName } from '../core/text/device-names.ts'
 import type { AppliedKeyChange } from '../wire/cluster-key.ts'
 import type { BaseSettings } from './fields.ts'
 
@@ -21,7 +21,7 @@ type Derived = ReturnType<typeof deriveConfig>
 
 /**
  * Computes the derived values. `keys` holds the cluster keys in lower-case hex, and `former` holds the previous run's
- * pools (see `zipPools`).
+ * pools (see `pairPoolsWithSubnetLengths`).
  */
 export function deriveConfig(
   settings: BaseSettings,
@@ -49,7 +49,7 @@ export function deriveConfig(
     /** The rotations that led to the key, oldest first. */
     keyChanges: keys.changes,
     clusterKeysAccepted: keys.accepted,
-    pools: zipPools(settings.pool, settings.prefixLength, former),
+    pools: pairPoolsWithSubnetLengths(settings.pool, settings.prefixLength, former),
     accept: accepted ?? defaultAccept(settings.pool),
     /** Empty if no bridge is managed. */
     bridge: settings.bridge === 'none' ? '' : settings.bridge,
@@ -83,7 +83,7 @@ export function deriveConfig(
  * Pairs each pool with the subnet length at the same position. A pool without a length inherits it from the first
  * `former` pool that it contains, because a different length would make the host lose its subnet.
  */
-export const zipPools = (
+export const pairPoolsWithSubnetLengths = (
   prefixes: readonly Prefix[],
   lengths: readonly number[],
   former: readonly Pool[] = [],
@@ -134,7 +134,7 @@ function firewallOf(
 
 function tunnelOf({ tunnel, tunnelPort: port, protocol }: BaseSettings): TunnelConfig | undefined {
   if (tunnel === 'never') return undefined
-  return { device: tunnelDevice(protocol), id: protocol, port, isAlways: tunnel === 'always' }
+  return { device: tunnelDeviceName(protocol), id: protocol, port, isAlways: tunnel === 'always' }
 }
 
 const encryptionOf = ({

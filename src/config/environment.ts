@@ -3,8 +3,8 @@
 import {
   configFileVariable,
   didYouMean,
+  environmentVariableOf,
   invitationVariable,
-  variableOf,
   variablePrefix,
 } from './names.ts'
 import type { SettingsSchema } from './schema.ts'
@@ -24,7 +24,7 @@ export function readEnvironment(
   { keys, fieldOf }: SettingsSchema,
   env: Environment,
 ): SettingsSource {
-  const keyByVariable = new Map(keys.map((key) => [variableOf(key), key]))
+  const keyByVariable = new Map(keys.map((key) => [environmentVariableOf(key), key]))
   const readings = new Map<string, RawSetting>()
   const problems: ConfigProblem[] = []
   for (const variable of Object.keys(env).sort()) {

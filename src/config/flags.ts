@@ -3,7 +3,7 @@
 import { parseArgs } from 'node:util'
 import { unquote } from '../wire/files/text.ts'
 import type { SettingField } from './field.ts'
-import { configFileFlag, didYouMean, flagOf } from './names.ts'
+import { configFileFlag, didYouMean, flagNameOf } from './names.ts'
 import type { SettingsSchema } from './schema.ts'
 import {
   type ConfigProblem,
@@ -23,7 +23,7 @@ export function readFlags(
   others: readonly string[],
 ): FlagSource {
   const flags: Flags = new Map(
-    schema.keys.map((key) => [flagOf(key), { key, ...schema.fieldOf(key) }]),
+    schema.keys.map((key) => [flagNameOf(key), { key, ...schema.fieldOf(key) }]),
   )
   const known = [...flags.keys(), configFileFlag, ...others]
   const readings = new Map<string, RawSetting>()

@@ -2,9 +2,9 @@
 
 import { closest, distance } from 'fastest-levenshtein'
 
-export const flagOf = (key: string): string => `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`
+export const flagNameOf = (key: string): string => `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`
 
-export const variableOf = (key: string): string =>
+export const environmentVariableOf = (key: string): string =>
   `${variablePrefix}${key.replace(/[A-Z]/g, '_$&').toUpperCase()}`
 
 export const variablePrefix = 'STARLING_'

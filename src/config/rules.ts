@@ -2,7 +2,7 @@
 
 import { isLoopback } from '../core/ip/address.ts'
 import type { Prefix } from '../core/ip/prefix.ts'
-import { subnetLengthMax, zipPools } from './derived.ts'
+import { pairPoolsWithSubnetLengths, subnetLengthMax } from './derived.ts'
 import type { BaseSettings } from './fields.ts'
 import type { ListenEndpoint } from './parsers.ts'
 import type { RejectSetting, SettingsSchema } from './schema.ts'
@@ -162,7 +162,7 @@ function checkLengths(
       'give one --prefix-length for each --pool, in the same order',
     )
   }
-  for (const { prefix, subnetLength } of zipPools(prefixes, lengths)) {
+  for (const { prefix, subnetLength } of pairPoolsWithSubnetLengths(prefixes, lengths)) {
     const max = subnetLengthMax[prefix.family]
     if (subnetLength > prefix.length && subnetLength <= max) continue
     refuse(

@@ -8,7 +8,7 @@ import type { AgentComponents } from './parts.ts'
 import { pathView } from './paths/diagnosis.ts'
 import type { NodeId } from './records/record.ts'
 import { type Context, type ProblemsByTopic, problemsIn } from './step/context.ts'
-import type { AgentView, ClaimView, Convergence, NodeView } from './view.ts'
+import type { AgentView, ClaimView, ConvergenceStatus, NodeView } from './view.ts'
 
 /**
  * Creates the agent's read-only view, once per agent. Properties are computed on access, so each API call pays only for
@@ -158,7 +158,7 @@ function refusedAnnouncements(
 function convergence(
   { isReady }: Context,
   { peers, comparison, claimant, kernel, finder, features, lists }: AgentComponents,
-): Convergence {
+): ConvergenceStatus {
   const claimed = isReady && claimant.complete
   const digestsEqual =
     isReady && !lists.isPending && peers.ids().every((peer) => comparison.agrees(peer))

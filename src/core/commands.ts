@@ -2,7 +2,7 @@
 
 import type { Ipam } from './addresses/ipam.ts'
 import type { UnleasedAddressScanner } from './addresses/unleased.ts'
-import type { Admission } from './admission/admission.ts'
+import type { AdmissionControl } from './admission/admission.ts'
 import type { KeyRotation } from './admission/key-rotation.ts'
 import type { TrustStore } from './admission/trust.ts'
 import type { SubnetClaimant } from './claims/claimant.ts'
@@ -36,7 +36,7 @@ export interface CommandHandlerDeps {
   readonly cluster: ClusterState
   readonly peers: Peers
   readonly trust: TrustStore
-  readonly admission: Admission
+  readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly survey: HealthSurvey
   readonly endings: Evictions

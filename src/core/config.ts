@@ -9,7 +9,7 @@ import type { Pool } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { TableDefinition } from './kernel/tables/table.ts'
 import type { StringHasher } from './lists/pages.ts'
-import type { NodeId, ProvenKey, SignEntry, WireguardOffer } from './records/record.ts'
+import type { NodeId, PublicKeyWithProof, SignEntry, WireguardOffer } from './records/record.ts'
 
 export interface CoreConfig {
   readonly self: NodeId
@@ -93,7 +93,7 @@ export interface TunnelConfig {
 /** WireGuard settings. The core never sees the private key. */
 export interface EncryptionConfig {
   readonly offer: Omit<WireguardOffer, 'relays' | 'isUserspace'>
-  isProven(key: ProvenKey, node: NodeId): boolean
+  isProven(key: PublicKeyWithProof, node: NodeId): boolean
 }
 
 export interface FirewallConfig {

@@ -1,9 +1,9 @@
 /** Everything that can happen to an agent. */
 
 import type {
+  AddressInUse,
   Attachment,
   ContainerLivenessResult,
-  HeldAddress,
   LeaseDetails,
   LeaseRequest,
 } from './addresses/lease.ts'
@@ -70,7 +70,7 @@ export type Command =
    * Restores lost leases: these addresses are in use, whatever the store holds. Answered with the restored leases once
    * they are stored.
    */
-  | { readonly type: 'adopt'; readonly held: readonly HeldAddress[] }
+  | { readonly type: 'adopt'; readonly held: readonly AddressInUse[] }
 
 /** A feature's `core/` adds the events that its part handles. */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
@@ -115,7 +115,7 @@ export type Event =
   /** The complete list of nodes found on the LAN recently. It is unverified, and good only for dialling them. */
   | { readonly type: 'neighbours-found'; readonly neighbours: readonly DiscoveredHost[] }
   /** The complete list of the orchestrator's hosts. */
-  | { readonly type: 'hosts-listed'; readonly hosts: readonly ListedHost[] }
+  | { readonly type: 'hosts-listed'; readonly hosts: readonly InventoryHost[] }
   /** Another process at this address has this node's own identity. */
   | { readonly type: 'self-met'; readonly address: Address }
   /** All configured seeds are this node itself, so there is nobody to wait for. */
@@ -165,7 +165,7 @@ export type Event =
   /** An adapter reports that a problem has begun or ended. */
   | { readonly type: 'problem-reported'; readonly report: ProblemReport }
 
-export interface ListedHost {
+export interface InventoryHost {
   /** The host's node name. */
   readonly name: string
   /** The host's addresses, in order of preference. */

@@ -6,7 +6,7 @@
 import type { Ipam } from './addresses/ipam.ts'
 import type { ClusterState } from './claims/cluster.ts'
 import type { FeatureEvent } from './event.ts'
-import type { FeatureKernel } from './host/feature-kernel.ts'
+import type { FeatureKernelAccess } from './host/feature-kernel.ts'
 import type { Family } from './ip/address.ts'
 import type { ListReplication } from './lists/lists.ts'
 import type { LivenessTracker } from './liveness/liveness.ts'
@@ -19,7 +19,7 @@ import type { StagedSettings } from './records/staged-settings.ts'
 import type { Context } from './step/context.ts'
 import type { AgentView } from './view.ts'
 
-export type CreatePart = (context: Context, base: Base) => FeaturePart
+export type FeaturePartFactory = (context: Context, base: Base) => FeaturePart
 
 /** Returns the problems caused by a feature being disabled. Runs only when the problems are queried. */
 export type DisabledFeatureCheck = (base: Base) => Problem[]
@@ -38,7 +38,7 @@ export interface Base {
     Ipam,
     'containers' | 'view' | 'isUnreadable' | 'isReserved' | 'describe' | 'trackFormerHolders'
   >
-  readonly kernel: FeatureKernel
+  readonly kernel: FeatureKernelAccess
   readonly lists: Narrow<ListReplication, 'own' | 'follow' | 'has' | 'isInSync' | 'stopDelayMsMax'>
   readonly own: Narrow<OwnRecord, 'uplink' | 'underlay' | 'extras' | 'state'>
   readonly paths: { get(node: NodeId, family: Family): Readonly<Path> | undefined }

@@ -4,13 +4,13 @@ import { findProblemCauses } from './codes/causes.ts'
 import { type CodeDescription, levelsBySeverity, type SeverityLevel } from './codes/code.ts'
 import type { Problem } from './note.ts'
 import type { NodeFailureState, NodeId } from './records/record.ts'
-import type { AgentView, Convergence } from './view.ts'
+import type { AgentView, ConvergenceStatus } from './view.ts'
 
 export interface HealthReport {
   readonly node: NodeId
   /** The id of the query that this report answers. */
   readonly query: string
-  readonly convergence: Convergence
+  readonly convergence: ConvergenceStatus
   /** The most severe problems. They travel as text, because the node that asks may not know their codes. */
   readonly problems: readonly DescribedProblem[]
   /** The number of all problems, including those that are not listed. */

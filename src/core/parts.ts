@@ -4,7 +4,7 @@
  */
 
 import { ContainerAddresses } from './addresses/addresses.ts'
-import { Admission } from './admission/admission.ts'
+import { AdmissionControl } from './admission/admission.ts'
 import { KeyRotation } from './admission/key-rotation.ts'
 import { TrustStore } from './admission/trust.ts'
 import { SubnetClaimant } from './claims/claimant.ts'
@@ -13,7 +13,7 @@ import { MembershipReporter } from './claims/membership-reporter.ts'
 import { CommandHandler } from './commands.ts'
 import type { CoreConfig } from './config.ts'
 import type { StoredState } from './effect.ts'
-import type { Base, CreatePart, DisabledFeatureCheck } from './feature-part.ts'
+import type { Base, DisabledFeatureCheck, FeaturePartFactory } from './feature-part.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
 import { HealthSurvey, type HealthSurveyDeps } from './gossip/health-survey.ts'
 import { IdentityGuard } from './gossip/identity.ts'
@@ -23,7 +23,7 @@ import { PeerOverlay } from './gossip/overlay.ts'
 import { RecordPublisher } from './gossip/publisher.ts'
 import { EntryReceiver } from './gossip/receiver.ts'
 import { JoinSponsor } from './gossip/sponsor.ts'
-import { FeatureKernel } from './host/feature-kernel.ts'
+import { FeatureKernelAccess } from './host/feature-kernel.ts'
 import { HostKernel } from './host/kernel.ts'
 import { isSubnet } from './ip/pool.ts'
 import type { Prefix } from './ip/prefix.ts'
@@ -32,7 +32,7 @@ import { ListReplication } from './lists/lists.ts'
 import { Evictions } from './liveness/evictions.ts'
 import { HostInventory } from './liveness/inventory.ts'
 import { LivenessTracker } from './liveness/liveness.ts'
-import { stageEncryption } from './paths/encryption/stage.ts'
+import { registerStagedEncryption } from './paths/encryption/stage.ts'
 import { PathFinder } from './paths/path-finder.ts'
 import { OwnRecord, type RecordContents } from './records/own-record.ts'
 import { OwnStateStore } from './records/own-state.ts'
@@ -46,7 +46,7 @@ import { ReportedProblems } from './step/reported-problems.ts'
 
 export interface AgentConfig extends CoreConfig {
   /** The parts of the features that are on. */
-  readonly parts?: readonly CreatePart[]
+  readonly parts?: readonly FeaturePartFactory[]
   /** The checks of the features that are off. */
   readonly offChecks?: readonly DisabledFeatureCheck[]
 }
@@ -103,7 +103,7 @@ export function createAgentComponents(
   const staged: StagedSettings = new StagedSettings(context, { ...known, publishLater })
 
   const expelled = () => overlay.recomputeIn(0)
-  const admission: Admission = new Admission(context, trust, {
+  const admission: AdmissionControl = new AdmissionControl(context, trust, {
     ...known,
     reevaluate: (prefixes) => cluster.reevaluate(prefixes),
     expelled,
@@ -193,7 +193,7 @@ export function createAgentComponents(
     readiness: (path, candidate) => kernel.resources.readiness(path, candidate),
     isBusy: () => kernel.isBusy,
   })
-  stageEncryption({
+  registerStagedEncryption({
     staged,
     own,
     liveness,
@@ -217,7 +217,7 @@ export function createAgentComponents(
     offered,
     ipam: addresses.ipam,
     paths: finder.paths,
-    kernel: new FeatureKernel(context, kernel),
+    kernel: new FeatureKernelAccess(context, kernel),
   }
 
   const features = (config.parts ?? []).map((create) => create(context, base))

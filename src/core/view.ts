@@ -45,7 +45,7 @@ export interface AgentView {
   readonly root: string
   readonly tombstones: number
   readonly fences: number
-  readonly convergence: Convergence
+  readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
   readonly kept: readonly KeptLeaseView[]
@@ -104,7 +104,7 @@ export interface SubnetView {
   readonly free: bigint
 }
 
-export interface Convergence {
+export interface ConvergenceStatus {
   readonly claimed: boolean
   readonly digestsEqual: boolean
   readonly kernelEqual: boolean

@@ -1,7 +1,7 @@
 /** Runs `starling agent`: reads the settings and starts the agent or a dry run. */
 
 import { readStoredPools } from '../adapters/store/store.ts'
-import { loadConfig, printProblems } from '../config/config.ts'
+import { formatConfigProblems, loadConfig } from '../config/config.ts'
 import { schemaOf } from '../config/schema.ts'
 import { runAgent } from './daemon.ts'
 import { type DaemonFeature, loadFeatures } from './feature.ts'
@@ -30,7 +30,7 @@ export async function agentCommand(
   }
   if (!result.ok) {
     if (options.json) console.log(JSON.stringify({ problems: result.problems }, null, 2))
-    console.error(printProblems(result.problems))
+    console.error(formatConfigProblems(result.problems))
     return 2
   }
   const loaded = await loadFeatures(features, result.config)

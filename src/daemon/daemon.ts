@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { createFirewall } from '../adapters/firewall/firewall.ts'
 import { evaluateForwardedPacket } from '../adapters/firewall/forwarded.ts'
 import { readBootId } from '../adapters/host/boot.ts'
-import { hostContainers } from '../adapters/host/containers.ts'
+import { hostContainerInspector } from '../adapters/host/containers.ts'
 import { hasNetAdmin, readLimitations } from '../adapters/host/limitations.ts'
 import { isHostResponding } from '../adapters/host/probe.ts'
 import { UdpProbes } from '../adapters/host/udp-probes.ts'
@@ -15,11 +15,11 @@ import { createKernelInspector, type KernelInspection } from '../adapters/netlin
 import { NetlinkKernel } from '../adapters/netlink/kernel.ts'
 import { NftablesListener } from '../adapters/netlink/nftables-listener.ts'
 import { loadAdmissionConfig } from '../adapters/store/admission.ts'
-import { openIdentity } from '../adapters/store/identity.ts'
-import { type OpenedLeases, openLeases } from '../adapters/store/leases.ts'
+import { loadOrCreateIdentity } from '../adapters/store/identity.ts'
+import { type OpenedLeaseStore, openLeaseStore } from '../adapters/store/leases.ts'
 import { openStore } from '../adapters/store/store.ts'
-import { openWireguardSecret } from '../adapters/store/wireguard-secret.ts'
-import { type Log, logTelemetry } from '../adapters/telemetry/log.ts'
+import { loadOrCreateWireguardSecret } from '../adapters/store/wireguard-secret.ts'
+import { createLogger, type Log } from '../adapters/telemetry/log.ts'
 import {
   createNoteFanOut,
   createNoteHistory,
@@ -28,7 +28,7 @@ import {
 } from '../adapters/telemetry/notes.ts'
 import { serveApi } from '../api/server.ts'
 import { listenOnSocket, removeStaleSocket } from '../api/socket.ts'
-import { writtenSetting } from '../config/config.ts'
+import { stringifySetting } from '../config/config.ts'
 import { poolsWithUndersizedSubnets } from '../config/derived.ts'
 import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
@@ -45,7 +45,7 @@ import type { Store } from '../ports/store.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import { emptyTrafficCounters } from '../ports/traffic.ts'
 import type { Transport } from '../ports/transport.ts'
-import { AgentOperator } from '../runtime/agent-operator.ts'
+import { AgentCommandChannel } from '../runtime/agent-operator.ts'
 import { EffectRunner } from '../runtime/effect-runner.ts'
 import { EventLoop } from '../runtime/event-loop.ts'
 import { FeatureEffectDispatcher } from '../runtime/feature-effects.ts'
@@ -56,7 +56,7 @@ import type { AgentExit, DaemonContext, RunningFeature } from './hooks.ts'
 import {
   type CoreDeps,
   coreConfig,
-  discoveryOf,
+  createDiscovery,
   netlinkOptions,
   transportOptions,
   wallOffsetMs,
@@ -71,7 +71,7 @@ export async function runAgent(
   features: LoadedFeatures,
   stop: AbortSignal,
 ): Promise<AgentExit> {
-  const log = logTelemetry({ ...config.log, clock: systemClock, describe: features.describe })
+  const log = createLogger({ ...config.log, clock: systemClock, describe: features.describe })
   for (const warning of warnings) log.warn(warning)
   try {
     if (!hasNetAdmin()) {
@@ -81,7 +81,7 @@ export async function runAgent(
     // If another agent is running, exit before touching the state.
     await removeStaleSocket(config.socket)
     let isNew = false
-    const keys = await openIdentity(config.stateDir, () => {
+    const keys = await loadOrCreateIdentity(config.stateDir, () => {
       isNew = true
       return randomBytes(32)
     })
@@ -90,7 +90,7 @@ export async function runAgent(
     if (isNew) log.info(`new node ${keys.id}: there was no identity in ${config.stateDir}`)
     const store = await openStore(config.stateDir, keys.id)
     const stored = await store.load()
-    const leases = await openLeases(config.stateDir, keys.id, hasGranted(stored.own))
+    const leases = await openLeaseStore(config.stateDir, keys.id, hasGranted(stored.own))
     const snapshot = { ...stored, leases: leases.stored }
     const admission = await loadAdmissionConfig({ config, keys, stored: stored.own })
     if (typeof admission === 'string') {
@@ -105,7 +105,7 @@ export async function runAgent(
       clusterKeys: new ClusterKeys(config),
       wireguardKey:
         config.encryption &&
-        deriveWireguardKey(await openWireguardSecret(config.stateDir), keys.id),
+        deriveWireguardKey(await loadOrCreateWireguardSecret(config.stateDir), keys.id),
       store,
       leases,
       snapshot,
@@ -127,7 +127,7 @@ export async function runAgent(
 interface DaemonDeps extends CoreDeps {
   readonly settings: readonly EffectiveSetting[]
   readonly store: Store
-  readonly leases: OpenedLeases
+  readonly leases: OpenedLeaseStore
   readonly log: Log
 }
 
@@ -144,7 +144,7 @@ class Daemon {
   readonly #featureEffects: FeatureEffectDispatcher
   readonly #runner: EffectRunner
   readonly #loop: EventLoop
-  readonly #operator: AgentOperator
+  readonly #operator: AgentCommandChannel
   readonly #traffic = emptyTrafficCounters()
   readonly #applied = emptyHistogram([0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500])
   readonly #deliver = (event: Event): void => this.#loop.push(event)
@@ -171,8 +171,8 @@ class Daemon {
     const agent = new Agent(coreConfig(deps), snapshot, Math.random, systemClock.now())
     const options = transportOptions(deps, agent, this.#traffic)
     this.#transport = libp2pTransport(options)
-    this.#discovery = discoveryOf(deps, options)
-    this.#operator = new AgentOperator({
+    this.#discovery = createDiscovery(deps, options)
+    this.#operator = new AgentCommandChannel({
       view: () => agent.view(),
       watch: this.#telemetry.watch,
       push: this.#deliver,
@@ -186,7 +186,7 @@ class Daemon {
       kernel: this.#kernel,
       store,
       leases: leases.store,
-      containers: hostContainers,
+      containers: hostContainerInspector,
       probes: this.#probes,
       firewall: this.#firewall,
       transport: this.#transport,
@@ -243,7 +243,7 @@ class Daemon {
       },
       features: apis,
       readKeyring: () => this.#deps.clusterKeys.reload(),
-      settings: settings.map(writtenSetting),
+      settings: settings.map(stringifySetting),
     })
     const context: DaemonContext = {
       ...shared,

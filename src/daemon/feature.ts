@@ -5,15 +5,15 @@ import type { FeatureApi } from '../api/feature.ts'
 import type { Config } from '../config/derived.ts'
 import type { SettingFields, SettingValuesOf } from '../config/field.ts'
 import type { FeatureSettings } from '../config/schema.ts'
-import type { CreatePart, DisabledFeatureCheck } from '../core/feature-part.ts'
+import type { DisabledFeatureCheck, FeaturePartFactory } from '../core/feature-part.ts'
 import type { TableDefinition } from '../core/kernel/tables/table.ts'
-import type { DescribeNote, FeatureTopic } from '../messages/catalogue.ts'
+import type { DescribeNote, FeatureCodeGroup } from '../messages/catalogue.ts'
 import { catalogueOf } from '../messages/catalogue.ts'
 import type { AgentHooks } from './hooks.ts'
 
 export interface DaemonFeature<FeatureFields extends SettingFields = Record<never, never>>
   extends FeatureSettings<FeatureFields>,
-    FeatureTopic,
+    FeatureCodeGroup,
     FeatureTables {
   /**
    * Whether the feature is enabled, so that `part` and `agent` are loaded. If absent, the feature is always enabled.
@@ -21,7 +21,9 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
   isOn?(config: Config & SettingValuesOf<FeatureFields>): boolean
   readonly checkWhileOff?: DisabledFeatureCheck
   /** Loads the feature's decision logic, which runs in the core. */
-  part?(config: SettingValuesOf<FeatureFields>): Promise<{ readonly createPart: CreatePart }>
+  part?(
+    config: SettingValuesOf<FeatureFields>,
+  ): Promise<{ readonly createPart: FeaturePartFactory }>
   /** Loads the feature's I/O code. */
   agent?(): Promise<AgentHooks<FeatureFields>>
   /**
@@ -32,7 +34,7 @@ export interface DaemonFeature<FeatureFields extends SettingFields = Record<neve
 }
 
 export interface LoadedFeatures {
-  readonly parts: readonly CreatePart[]
+  readonly parts: readonly FeaturePartFactory[]
   readonly offChecks: readonly DisabledFeatureCheck[]
   readonly hooks: readonly AgentHooks[]
   readonly apis: readonly FeatureApi[]

@@ -16,7 +16,7 @@ import type { DurationHistogram } from '../ports/durations.ts'
 import type { FeatureEffectSource } from '../ports/feature-effects.ts'
 import type { FlowEvaluator } from '../ports/inspection.ts'
 import type { Kernel } from '../ports/kernel.ts'
-import type { LinkMirror } from '../ports/links.ts'
+import type { LinkCache } from '../ports/links.ts'
 import type { ClosableListener } from '../ports/listener.ts'
 import type { FeatureOffers } from '../ports/offers.ts'
 import type { PeerRpc } from '../ports/peer-rpc.ts'
@@ -29,7 +29,7 @@ export interface AgentHooks<FeatureFields extends SettingFields = Record<never, 
   /** Runs before the settings are loaded for the last time. Returning an outcome aborts start-up. */
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExit | undefined>
   /** Tells the core about sources of peers other than the seeds. */
-  readonly core?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
+  readonly coreConfigOverrides?: Pick<CoreConfig, 'discovers' | 'hasInventory'>
   discovery?(options: DiscoveryOptions): Discovery
   service?(
     context: Pick<DaemonContext<FeatureFields>, 'config' | 'operator' | 'remote'>,
@@ -74,7 +74,7 @@ export interface DaemonContext<FeatureFields extends SettingFields = Record<neve
   readonly operator: AgentControl
   readonly effects: FeatureEffectSource
   readonly remote: PeerRpc
-  readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkMirror
+  readonly kernel: Pick<Kernel, 'probeNeighbours'> & LinkCache
   readonly traffic: TrafficCounters
   /** A histogram of how long route writes took. */
   readonly applied: DurationHistogram

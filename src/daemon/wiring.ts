@@ -90,7 +90,10 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
   const { keyring } = deps.clusterKeys
   const { table, firewall, tunnel, encryption, ...config } = open
   return {
-    ...features.hooks.reduce((all, { core }) => Object.assign(all, core), {}),
+    ...features.hooks.reduce(
+      (all, { coreConfigOverrides }) => Object.assign(all, coreConfigOverrides),
+      {},
+    ),
     ...config,
     admission,
     bootId,
@@ -117,7 +120,7 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
   }
 }
 
-export const discoveryOf = (
+export const createDiscovery = (
   { features }: CoreDeps,
   options: DiscoveryOptions,
 ): Discovery | undefined => features.hooks.find((hooks) => hooks.discovery)?.discovery?.(options)

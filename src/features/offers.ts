@@ -11,7 +11,7 @@ import type { NodeId } from '../core/records/record.ts'
 
 declare module '../ports/offers.ts' {
   interface FeatureOffers {
-    startGate?: StartGate
+    startGate?: ContainerStartGate
     docker?: DockerContainers
     dns?: DnsServer
   }
@@ -47,7 +47,7 @@ export const mayBeServiceBackend = ({ labels = [], imageLabels = [] }: Workload 
   imageLabels.some(([key]) => labelKeys.services.includes(key))
 
 /** Waits for the rules of the container with these new leases. Returns why it must not start, or undefined. */
-export type StartGate = (leases: readonly Lease[]) => Promise<string | undefined>
+export type ContainerStartGate = (leases: readonly Lease[]) => Promise<string | undefined>
 
 export interface DnsServer {
   /**
@@ -127,12 +127,12 @@ export interface ServicesView {
    * Returns the DNS answer for a service, or undefined if there is no such service. `name` includes the project but not
    * the domain.
    */
-  answerFor(name: string, turn: number): ServiceAnswer | undefined
+  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined
   nameOf(address: Address): string | undefined
   all(): Iterable<ServiceView>
 }
 
-export interface ServiceAnswer {
+export interface ServiceDnsAnswer {
   readonly addresses: readonly Address[]
   /** False if a container with this name on one of the client's other networks takes precedence. */
   readonly isFirm: boolean

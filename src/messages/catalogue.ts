@@ -13,7 +13,7 @@ import { baseCodesByTopic } from '../core/codes/topics.ts'
 import type { Note } from '../core/note.ts'
 import { invariant } from '../core/step/invariant.ts'
 
-export interface FeatureTopic {
+export interface FeatureCodeGroup {
   /** The feature's heading in the manual. */
   readonly title: string
   readonly codes?: CodeTable
@@ -29,7 +29,7 @@ export interface MessageCatalogue {
   readonly describe: DescribeNote
 }
 
-export function catalogueOf(features: readonly FeatureTopic[]): MessageCatalogue {
+export function catalogueOf(features: readonly FeatureCodeGroup[]): MessageCatalogue {
   const tables: readonly (readonly [title: string, CodeTable])[] = [
     ...Object.entries(baseCodesByTopic),
     ...features.map(({ title, codes = {} }) => [title, codes] as const),
@@ -64,7 +64,7 @@ export const isProblem = (message: EventDefinition): message is ProblemDefinitio
   'check' in message
 
 /** Returns the log levels that a message can have. Most messages have only one. */
-export const levelsOf = (message: EventDefinition): readonly SeverityLevel[] => [
+export const logLevelsOf = (message: EventDefinition): readonly SeverityLevel[] => [
   ...new Set(message.examples.map((note) => message.describe(note).level)),
 ]
 

@@ -11,9 +11,9 @@ import type {
 } from '../core/kernel/resources.ts'
 import type {
   BridgeScan,
-  ForwardingAnswer,
+  ForwardingCheckResult,
   KernelDump,
-  NeighbourAnswers,
+  NeighbourProbeResults,
   NeighbourQuery,
   NextHopAnswer,
   NextHopQuery,
@@ -74,10 +74,10 @@ export interface Kernel {
   checkForwarding(
     families: readonly (4 | 6)[],
     links: readonly string[],
-  ): AsyncResult<ForwardingAnswer>
+  ): AsyncResult<ForwardingCheckResult>
   forgetNeighbours(addresses: readonly Address[]): AsyncResult<void>
   /** Probes neighbours to find the addresses that do not respond. Takes seconds, without blocking other calls. */
-  probeNeighbours(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourAnswers>
+  probeNeighbours(questions: readonly NeighbourQuery[]): AsyncResult<NeighbourProbeResults>
   /**
    * Finds out which addresses respond on the bridge, and on which bridge ports. Finishes within milliseconds if every
    * port has a responding address.

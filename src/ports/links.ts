@@ -19,7 +19,7 @@ export interface LinkFacts extends Link {
   readonly peer?: { readonly namespaceId: number; readonly ifindex: number }
 }
 
-export interface LinkMirror {
+export interface LinkCache {
   /**
    * The cached links, which may lag the kernel by a few milliseconds. Undefined before the first dump, and after
    * notifications were lost.

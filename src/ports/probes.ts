@@ -8,7 +8,7 @@ export type ProbeEvent = Extract<
   { type: 'probe-echoed' | 'probes-blocked' | 'probes-overrun' }
 >
 
-export interface ProbePort {
+export interface ProbeSender {
   /** Sends probes, and never throws. An echo is delivered only if it proves that its sender saw the probe. */
   send(probes: ProbeBatch): void
 }

@@ -6,14 +6,14 @@ import type { SyncMessage } from '../core/sync-message.ts'
 /**
  * The kinds of sync messages. `beat` is a heartbeat with a digest, and `broken` is a message that could not be decoded.
  */
-export type SyncKind = SyncMessage['type'] | 'beat' | 'broken'
+export type SyncMessageKind = SyncMessage['type'] | 'beat' | 'broken'
 
 export interface TrafficCounters {
   /** `sent` counts this node's own entries, once per recipient. `received` counts only the first copy of each entry. */
   readonly gossip: { readonly sent: MessageCounter; readonly received: MessageCounter }
   readonly sync: {
-    readonly sent: Record<SyncKind, MessageCounter>
-    readonly received: Record<SyncKind, MessageCounter>
+    readonly sent: Record<SyncMessageKind, MessageCounter>
+    readonly received: Record<SyncMessageKind, MessageCounter>
   }
   /** How many gossiped entries were accepted, ignored and rejected. */
   readonly verdicts: Record<GossipVerdict, number>
@@ -27,7 +27,7 @@ export interface MessageCounter {
 
 export function emptyTrafficCounters(): TrafficCounters {
   const none = (): MessageCounter => ({ messages: 0, bytes: 0 })
-  const noWords = (): Record<SyncKind, MessageCounter> => ({
+  const noWords = (): Record<SyncMessageKind, MessageCounter> => ({
     probe: none(),
     match: none(),
     buckets: none(),

@@ -4,7 +4,7 @@ import type { CommandResult } from '../core/effect.ts'
 import type { Command, Event } from '../core/event.ts'
 import type { AgentControl } from '../ports/agent-control.ts'
 
-export class AgentOperator implements AgentControl {
+export class AgentCommandChannel implements AgentControl {
   readonly view: AgentControl['view']
   readonly watch: AgentControl['watch']
   readonly #push: (event: Event) => void

@@ -13,7 +13,7 @@ import type { Discovery } from '../ports/discovery.ts'
 import { errorMessageOf } from '../ports/errors.ts'
 import type { Firewall } from '../ports/firewall.ts'
 import type { Kernel } from '../ports/kernel.ts'
-import type { ProbePort } from '../ports/probes.ts'
+import type { ProbeSender } from '../ports/probes.ts'
 import type { LeaseStore, Store } from '../ports/store.ts'
 import type { Telemetry } from '../ports/telemetry.ts'
 import type { Transport } from '../ports/transport.ts'
@@ -25,7 +25,7 @@ export interface EffectRunnerDeps {
   readonly store: Omit<Store, 'load'>
   readonly leases: LeaseStore
   readonly containers: ContainerInspector
-  readonly probes: ProbePort
+  readonly probes: ProbeSender
   readonly firewall: Pick<Firewall, 'reconcile'>
   readonly transport: Omit<Transport, 'start' | 'stop'>
   /** Absent if discovery is off. */

@@ -11,10 +11,10 @@ import { listLimits } from '../core/lists/pages.ts'
 import {
   type AddressAward,
   type Claim,
+  type ClusterKeyProofs,
   type Entry,
   type EntryBody,
   type FailureReport,
-  type KeyProofs,
   type ListHead,
   type NodeFailureState,
   type NodeId,
@@ -78,7 +78,7 @@ export function encodeBody(body: EntryBody): Uint8Array {
   return pack(body.kind === 'record' ? packedRecord(body) : packedTombstone(body))
 }
 
-export interface BodyReader {
+export interface BodyDecodingContext {
   readonly parsed: AddressParseCache
   /** Reads the record inside a tombstone. Throws on malformed input. */
   ended(envelope: Uint8Array): Entry<NodeRecord>
@@ -91,7 +91,7 @@ export interface BodyReader {
 export function decodeBody(
   payload: Uint8Array,
   author: NodeId,
-  reader: BodyReader,
+  reader: BodyDecodingContext,
 ): EntryBody | undefined {
   const fields = expectMap(unpack(payload), 'the body')
   expectNatural(fields.protocol, 'protocol')
@@ -218,7 +218,7 @@ function recordFrom(
   }
 }
 
-function keysFrom(value: unknown): KeyProofs {
+function keysFrom(value: unknown): ClusterKeyProofs {
   const [serial, proofs] = expectTuple(value, 16, 'keys')
   return {
     serial: expectNatural(serial, 'a serial'),
@@ -279,7 +279,7 @@ function placesFrom(
 function tombstoneFrom(
   fields: Record<string, unknown>,
   author: NodeId,
-  reader: BodyReader,
+  reader: BodyDecodingContext,
 ): Tombstone {
   const reason = fields.reason
   if (reason !== 'left' && reason !== 'evicted')

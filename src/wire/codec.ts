@@ -16,10 +16,10 @@ import { decodeBody, decodeEnvelope, encodeEnvelope } from './body.ts'
 import { decodeListMessage, packListMessage } from './lists.ts'
 import { pack, unpack } from './packing.ts'
 import {
-  canonicalAddress,
-  canonicalPrefix,
   expectBoolean,
   expectBytes,
+  expectCanonicalAddress,
+  expectCanonicalPrefix,
   expectList,
   expectNatural,
   expectString,
@@ -27,7 +27,7 @@ import {
   throwMalformed,
 } from './shape.ts'
 import { hashEnvelope, type SignerIdentity, verifySignature } from './signature.ts'
-import { type SignatureLimit, VerifiedEntryCache } from './verified.ts'
+import { type SignatureRateLimit, VerifiedEntryCache } from './verified.ts'
 
 export type DecodeResult<T> =
   | { readonly ok: true; readonly value: T }
@@ -48,7 +48,7 @@ export type DecodeResult<T> =
 export function decodeEntry(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureLimit,
+  limit?: SignatureRateLimit,
 ): DecodeResult<Entry> {
   if (packed.length > recordLimits.envelopeBytes) return malformed('the envelope is too long')
   try {
@@ -177,7 +177,7 @@ export function encodeMessage(message: SyncMessage): Uint8Array {
 export function decodeMessage(
   packed: Uint8Array,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureLimit,
+  limit?: SignatureRateLimit,
 ): DecodeResult<SyncMessage> {
   if (packed.length > syncLimits.messageBytes) return malformed('the message is too long')
   try {
@@ -214,7 +214,7 @@ export function splitDelta(packed: Uint8Array, entries: number): Uint8Array[] {
 function messageFrom(
   fields: readonly unknown[],
   verified: VerifiedEntryCache,
-  limit: SignatureLimit | undefined,
+  limit: SignatureRateLimit | undefined,
 ): SyncMessage | undefined {
   const type = expectString(fields[0], 16, 'the message type')
   switch (type) {
@@ -251,7 +251,9 @@ function messageFrom(
     case 'welcome':
       return {
         type,
-        subnets: expectList(fields[1], 2, 'subnets', (value) => canonicalPrefix(value, 'a subnet')),
+        subnets: expectList(fields[1], 2, 'subnets', (value) =>
+          expectCanonicalPrefix(value, 'a subnet'),
+        ),
       }
     case 'clock':
       return { type, wallMs: expectNatural(fields[1], 'a time') }
@@ -311,7 +313,7 @@ function pathMessageFrom(fields: readonly unknown[]): PathTestMessage | undefine
 }
 
 const addressFrom = (value: unknown): Address | undefined =>
-  value === null ? undefined : canonicalAddress(value, 'an address')
+  value === null ? undefined : expectCanonicalAddress(value, 'an address')
 
 const digest = (value: unknown): string => expectString(value, 64, 'a digest')
 
@@ -337,7 +339,7 @@ export const packEntryWithLifetime = ({ entry, remainMs }: EntryWithTtl): unknow
 export function decodeEntryWithLifetime(
   value: unknown,
   verified = new VerifiedEntryCache(),
-  limit?: SignatureLimit,
+  limit?: SignatureRateLimit,
 ): EntryWithTtl | undefined {
   const [envelope, remainMs] = expectTuple(value, 2, 'a carried entry')
   const packed = expectBytes(envelope, recordLimits.envelopeBytes, 'an envelope')

@@ -13,8 +13,8 @@ import { type NodeId, recordLimits } from '../core/records/record.ts'
 import { decodeEnvelope, encodeEnvelope } from './body.ts'
 import { pack, unpack } from './packing.ts'
 import {
-  canonicalPrefix,
   expectBytes,
+  expectCanonicalPrefix,
   expectList,
   expectNatural,
   expectPrintable,
@@ -215,7 +215,7 @@ const tokenPayload = (grant: JoinTokenGrant, publicKey: Uint8Array): Uint8Array 
 function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' | 'token'> {
   const [, , cluster, serial, node, name, pinned, announce, notAfterMs] = fields
   const prefixes = expectList(pinned, credentialLimits.pinned, 'pinned', (each) =>
-    canonicalPrefix(each, 'a pinned prefix'),
+    expectCanonicalPrefix(each, 'a pinned prefix'),
   )
   if (prefixes.length === 2 && prefixes[0]?.family === prefixes[1]?.family)
     return throwMalformed('two pinned prefixes of one family')
@@ -226,7 +226,7 @@ function certificateFrom(fields: readonly unknown[]): Omit<Certificate, 'kind' |
     name: expectPrintable(name, recordLimits.nameLength, 'name'),
     pinned: prefixes,
     announce: expectList(announce, credentialLimits.announce, 'announce', (each) =>
-      canonicalPrefix(each, 'an announced prefix'),
+      expectCanonicalPrefix(each, 'an announced prefix'),
     ),
     notAfterMs: timeFrom(notAfterMs),
   }

@@ -80,14 +80,14 @@ export function expectBytes(value: unknown, lengthMax: number, what: string): Ui
   return value.length <= lengthMax ? new Uint8Array(value) : throwMalformed(`${what} is too long`)
 }
 
-export function canonicalPrefix(value: unknown, what: string): Prefix {
+export function expectCanonicalPrefix(value: unknown, what: string): Prefix {
   const parsed = parsePrefix(expectString(value, 64, what))
   return parsed && parsed.text === value
     ? parsed
     : throwMalformed(`${what} is not a canonical prefix`)
 }
 
-export function canonicalAddress(value: unknown, what: string): Address {
+export function expectCanonicalAddress(value: unknown, what: string): Address {
   const parsed = parseAddress(expectString(value, 64, what))
   return parsed && parsed.text === value
     ? parsed
@@ -104,12 +104,12 @@ export class AddressParseCache {
 
   /** Throws MalformedError. */
   prefix(value: unknown, what: string): Prefix {
-    return this.#prefixes.get(value) ?? keep(this.#prefixes, canonicalPrefix(value, what))
+    return this.#prefixes.get(value) ?? keep(this.#prefixes, expectCanonicalPrefix(value, what))
   }
 
   /** Throws MalformedError. */
   address(value: unknown, what: string): Address {
-    return this.#addresses.get(value) ?? keep(this.#addresses, canonicalAddress(value, what))
+    return this.#addresses.get(value) ?? keep(this.#addresses, expectCanonicalAddress(value, what))
   }
 }
 

@@ -4,12 +4,12 @@
  */
 
 import { createPrivateKey, createPublicKey, hash, hkdfSync, sign } from 'node:crypto'
-import type { NodeId, ProvenKey } from '../core/records/record.ts'
+import type { NodeId, PublicKeyWithProof } from '../core/records/record.ts'
 import { keyPairFromSeed, SignerIdentity, verifySignature } from './signature.ts'
 
 export interface WireguardKey {
   readonly privateKey: Uint8Array
-  readonly proven: ProvenKey
+  readonly proven: PublicKeyWithProof
 }
 
 // The fixed DER prefix of a raw X25519 key (RFC 8410).
@@ -37,9 +37,9 @@ export function deriveWireguardKey(secret: Uint8Array, node: NodeId): WireguardK
 }
 
 /** Caches verified proofs by object identity, because each record's key is checked again after every kernel dump. */
-const provenFor = new WeakMap<ProvenKey, NodeId>()
+const provenFor = new WeakMap<PublicKeyWithProof, NodeId>()
 
-export function verifyKeyProof(key: ProvenKey, node: NodeId): boolean {
+export function verifyKeyProof(key: PublicKeyWithProof, node: NodeId): boolean {
   if (provenFor.get(key) === node) return true
   const proof = Buffer.from(key.proof, 'base64')
   const signer = proof.subarray(0, 32)

@@ -18,27 +18,31 @@ import { mergeDescriptors, type ProtoFile } from '../../src/api/service.ts'
 import { loadFeatureProtos } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
 import baseFiles from '../../src/wire/proto/files.json' with { type: 'json' }
-import { project } from '../tiers.ts'
-import { messageTypes } from './message-types.ts'
+import { projectRoot } from '../tiers.ts'
+import { generateMessageTypes } from './message-types.ts'
 import { reflectionProto } from './reflection-proto.ts'
 
 const base = 'src/wire/proto'
 
 for (const [folder, paths] of Map.groupBy(
-  globSync('src/**/proto/*.proto', { cwd: project }).sort(),
+  globSync('src/**/proto/*.proto', { cwd: projectRoot }).sort(),
   dirname,
 )) {
   test(`the generated files in ${folder} equal its .proto files`, (t) => {
-    const at = (name: string): string => join(project, folder, name)
+    const at = (name: string): string => join(projectRoot, folder, name)
     const texts = new Map(
-      paths.map((path) => [basename(path), readFileSync(join(project, path), 'utf8')]),
+      paths.map((path) => [basename(path), readFileSync(join(projectRoot, path), 'utf8')]),
     )
     const operator = texts.get('starling.proto')
     const isPart = folder !== base
     if (operator)
-      t.assert.fileSnapshot(messageTypes(at('starling.proto'), { isPart }), at('starling.ts'), {
-        serializers: [String],
-      })
+      t.assert.fileSnapshot(
+        generateMessageTypes(at('starling.proto'), { isPart }),
+        at('starling.ts'),
+        {
+          serializers: [String],
+        },
+      )
     if (!isPart) texts.set('reflection_v1alpha.proto', reflectionProto('v1alpha'))
     t.assert.fileSnapshot(compiled(texts), at('files.json'), {
       serializers: [(files) => JSON.stringify(files, null, 2)],
@@ -47,7 +51,7 @@ for (const [folder, paths] of Map.groupBy(
 }
 
 test('the parts that the agent joins equal the starling.proto that it ships', async () => {
-  const text = joinedProto(project)
+  const text = joinedProto(projectRoot)
   const parts = await loadFeatureProtos(features)
   assert.deepEqual(mergeDescriptors(parts), parseProto(text))
 

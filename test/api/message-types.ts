@@ -15,7 +15,10 @@ const scalars: Readonly<Record<string, string>> = {
  * Generates the TypeScript source for a .proto file. Set `isPart` for a feature's file, which extends the base API's
  * calls and status.
  */
-export function messageTypes(path: string, { isPart }: { readonly isPart: boolean }): string {
+export function generateMessageTypes(
+  path: string,
+  { isPart }: { readonly isPart: boolean },
+): string {
   const parsed = protobuf.parse(readFileSync(path, 'utf8'), { alternateCommentMode: true })
   const all = parsed.root.lookup(parsed.package ?? '') as protobuf.Namespace
   const service = all.nestedArray.find((each) => each instanceof protobuf.Service)

@@ -13,9 +13,9 @@ import { SocketError } from '../../src/api/socket.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import {
+  failingPeerRpc,
   fakeInspection,
   healthyView,
-  noRemote,
   realClock,
   sampleLimitations,
 } from '../cli/fake-agent.ts'
@@ -42,7 +42,7 @@ const serve = (
   serveApi({
     ...groups,
     socket,
-    remote: noRemote,
+    remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: sampleLimitations,

@@ -5,7 +5,7 @@ import { type Pool, subnetAt } from '../../src/core/ip/pool.ts'
 import type { Liveness } from '../../src/core/liveness/failure-reports.ts'
 import type { Claim, NodeId, NodeRecord } from '../../src/core/records/record.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../src/core/view.ts'
-import { addressOf, healthyView, nodeA, nodeB, pathTo, prefixOf } from './fake-agent.ts'
+import { addressOf, fakePathTo, healthyView, nodeA, nodeB, prefixOf } from './fake-agent.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
@@ -23,7 +23,7 @@ export interface ClusterOptions {
 export const defaultPool: Pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }
 
 /** Returns a fake node id of realistic length. */
-export const idOf = (index: number): NodeId =>
+export const fakeNodeId = (index: number): NodeId =>
   index === 0 ? nodeA : (`12D3KooW${String(index).padStart(4, '0')}${nodeB.slice(12)}` as NodeId)
 
 export function clusterView(options: ClusterOptions): AgentView {
@@ -45,7 +45,15 @@ export function clusterView(options: ClusterOptions): AgentView {
   const rivals = contested.flatMap((index): ClaimView[] => {
     const claim = claims[index]
     return claim
-      ? [{ ...claim, origin: idOf(index + 1), name: 'rival', standing: 'yielding', own: false }]
+      ? [
+          {
+            ...claim,
+            origin: fakeNodeId(index + 1),
+            name: 'rival',
+            standing: 'yielding',
+            own: false,
+          },
+        ]
       : []
   })
   return {
@@ -77,7 +85,7 @@ function nodeView(
   return {
     record: {
       ...own,
-      origin: idOf(index),
+      origin: fakeNodeId(index),
       name: name?.(index) ?? `node-${index}`,
       pools: [pool],
       claims: [claim],
@@ -92,7 +100,7 @@ function nodeView(
     digestEqual: index === 0 ? undefined : true,
     liveness: state,
     sinceMs: state === 'alive' ? 0 : Date.now() - 754_000,
-    paths: index === 0 || state === 'host-down' ? [] : [pathTo(nextHopOf(index))],
+    paths: index === 0 || state === 'host-down' ? [] : [fakePathTo(nextHopOf(index))],
     missedBy: state === 'alive' ? [] : ['node-7', 'node-9', 'node-12'],
   }
 }
@@ -118,7 +126,7 @@ function routeView(
     wanted: target,
     kernel: { prefix: claim.prefix, target, metric: 0, owned: true } as RouteView['kernel'],
     state: 'installed',
-    path: target.type === 'via' ? pathTo(nextHop) : undefined,
+    path: target.type === 'via' ? fakePathTo(nextHop) : undefined,
     refusal: undefined,
     refusedFor: '',
     shadow: undefined,

@@ -30,7 +30,7 @@ import {
 } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { runCliProcess, startCli } from './run.ts'
-import { firstKey, SettingsFixture } from './settings-place.ts'
+import { initialClusterKey, SettingsFixture } from './settings-place.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
@@ -86,7 +86,7 @@ const { port } = seed.address() as AddressInfo
 const alone = ['--listen', '127.0.0.1', '--seed', `127.0.0.1:${port}`, '--join-timeout-ms', '700']
 const state = ['--state-dir', join(directory, 'state'), '--socket', join(directory, 'none.sock')]
 
-const replaces = [clusterKeyOf(firstKey).id]
+const replaces = [clusterKeyOf(initialClusterKey).id]
 const newKey = { key: 'ab'.repeat(32), serial: 1, replaces, roster: [], lockedOut: [] }
 
 /** These commands need a settings file. */

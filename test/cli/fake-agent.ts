@@ -103,7 +103,7 @@ export async function startFakeAgent(
     describe: catalogue.describe,
     socket,
     services: servicesOf(operator),
-    remote: noRemote,
+    remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: sampleLimitations,
@@ -131,7 +131,7 @@ export async function startFakeAgent(
   return agent
 }
 
-export function record(origin: NodeId, name: string, index: number): NodeRecord {
+export function fakeRecord(origin: NodeId, name: string, index: number): NodeRecord {
   const pool = { prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 }
   return {
     kind: 'record',
@@ -163,7 +163,7 @@ export function record(origin: NodeId, name: string, index: number): NodeRecord 
   }
 }
 
-export const pathTo = (endpoint: Address): PathView => ({
+export const fakePathTo = (endpoint: Address): PathView => ({
   family: 4,
   kind: 'direct',
   endpoint,
@@ -188,7 +188,7 @@ export function installedRouteView(index: number, origin: NodeId, name: string):
     wanted: target,
     kernel: { ...key, target, owned: true },
     state: 'installed',
-    path: pathTo(target.nextHop),
+    path: fakePathTo(target.nextHop),
     refusal: undefined,
     refusedFor: '',
     shadow: undefined,
@@ -211,7 +211,7 @@ export const fakeSettings = [
 ]
 
 /** A stub for calls to other agents, which always fail. */
-export const noRemote: PeerRpc = {
+export const failingPeerRpc: PeerRpc = {
   call: () => Promise.reject(new Error('no answer')),
   answerCalls: () => undefined,
 }
@@ -286,7 +286,11 @@ export const servicesView: ServicesView = {
 }
 
 export function healthyView(): AgentView {
-  const records = [record(nodeA, 'a', 0), record(nodeB, 'b', 1), record(nodeC, 'c', 2)] as const
+  const records = [
+    fakeRecord(nodeA, 'a', 0),
+    fakeRecord(nodeB, 'b', 1),
+    fakeRecord(nodeC, 'c', 2),
+  ] as const
   return {
     self: nodeA,
     name: 'a',
@@ -320,7 +324,7 @@ export function healthyView(): AgentView {
       digestEqual: each.origin === nodeA ? undefined : true,
       liveness: each.origin === nodeC ? ('host-down' as const) : ('alive' as const),
       sinceMs: each.origin === nodeC ? Date.now() - 12_000 : 0,
-      paths: each.origin === nodeB ? each.nextHops.map(pathTo) : [],
+      paths: each.origin === nodeB ? each.nextHops.map(fakePathTo) : [],
       missedBy: each.origin === nodeC ? ['b', 'd'] : [],
     })),
     problems: [],

@@ -9,7 +9,7 @@ import { parseExamples } from '../../src/cli/examples.ts'
 import { loadFeatureCommands } from '../../src/cli/feature.ts'
 import { codeNames, help } from '../../src/cli/help.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
-import { flagOf } from '../../src/config/names.ts'
+import { flagNameOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
 import { isProblem } from '../../src/messages/catalogue.ts'
 import { anchorsIn } from '../docs/markdown.ts'
@@ -78,7 +78,7 @@ describe('the help of commands', async () => {
       if (name !== 'agent') assert.ok(flags.length <= 12, name)
       else
         assert.deepEqual(
-          schema.keys.map(flagOf).filter((flag) => !flags.includes(flag)),
+          schema.keys.map(flagNameOf).filter((flag) => !flags.includes(flag)),
           [],
         )
     }

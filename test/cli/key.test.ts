@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { statSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
-import { firstKey, SettingsFixture } from './settings-place.ts'
+import { initialClusterKey, SettingsFixture } from './settings-place.ts'
 
 const keyOf = (serial: number): string => `${serial}`.padStart(64, 'a')
 
-const wordOf = (serial: number, former = firstKey): string =>
+const wordOf = (serial: number, former = initialClusterKey): string =>
   encodeKeyChange({
     key: keyOf(serial),
     serial,
@@ -23,7 +23,7 @@ test('a line works without an agent, also twice and broken by a mail', async (t)
   const place = new SettingsFixture(t)
   const word = wordOf(1)
   await place.run(['key', 'switch', word, '--dry-run'])
-  assert.equal(place.key, firstKey)
+  assert.equal(place.key, initialClusterKey)
   await switchTo(place, `starling key switch ${word.slice(0, 50)}\r\n ${word.slice(50)}`)
   assert.equal(place.key, keyOf(1))
   for (const file of [place.keyFile, `${place.keyFile}.changes`])
@@ -41,7 +41,7 @@ test('a line that would split the cluster is refused with the cause', async (t) 
     [wordOf(6, keyOf(5)), 1, /two rotations began at once/],
     [wordOf(9, keyOf(8)), 1, /does not replace this host's key/],
     [wordOf(9, keyOf(7)).slice(0, -1), 2, /damaged or cut off/],
-    [firstKey, 2, /does not start with "starling-key:"/],
+    [initialClusterKey, 2, /does not start with "starling-key:"/],
   ] as const) {
     const outcome = await switchTo(place, word)
     assert.match(outcome.err, cause)
@@ -54,7 +54,7 @@ test('a line that would split the cluster is refused with the cause', async (t) 
 test('after a crash between its two writes, a host has the old key and takes the line again', async (t) => {
   const place = new SettingsFixture(t)
   await switchTo(place, wordOf(1))
-  writeFileSync(place.keyFile, firstKey)
+  writeFileSync(place.keyFile, initialClusterKey)
   assert.match((await place.run(['key', 'show'])).err, /does not come from a rotation/)
   assert.match((await switchTo(place, wordOf(1))).out, /wrote a new key/)
   assert.equal(place.key, keyOf(1))
@@ -68,7 +68,7 @@ test('rotate needs an agent, and names only other nodes that exist', async (t) =
   assert.match((await without('a')).err, /a is this host/)
   assert.match((await without('nobody')).err, /no node nobody/)
   assert.match((await without('b')).out, /would lock out b \(12D3KooWB/)
-  assert.equal(place.key, firstKey)
+  assert.equal(place.key, initialClusterKey)
 })
 
 test('rotate changes nothing if a variable gives the agent its key', async (t) => {
@@ -77,5 +77,5 @@ test('rotate changes nothing if a variable gives the agent its key', async (t) =
   await place.startAgent([{ key: 'clusterKey', values: ['********'], from: 'environment', where }])
   const { code, err } = await place.run(['key', 'rotate'])
   assert.match(err, /change STARLING_CLUSTER_KEY where the agent is started.*"Change the key"/)
-  assert.deepEqual([code, place.key], [1, firstKey])
+  assert.deepEqual([code, place.key], [1, initialClusterKey])
 })

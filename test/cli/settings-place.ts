@@ -8,7 +8,7 @@ import type { SettingMessage } from '../../src/wire/proto/starling.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from './fake-agent.ts'
 import { type CliResult, runCliProcess } from './run.ts'
 
-export const firstKey = '12'.repeat(32)
+export const initialClusterKey = '12'.repeat(32)
 
 export class SettingsFixture {
   readonly directory = mkdtempSync(join(tmpdir(), 'starling-settings-'))
@@ -18,7 +18,7 @@ export class SettingsFixture {
 
   constructor(t: Pick<TestContext, 'after'>, more = '') {
     this.#t = t
-    writeFileSync(this.keyFile, `${firstKey}\n`, { mode: 0o600 })
+    writeFileSync(this.keyFile, `${initialClusterKey}\n`, { mode: 0o600 })
     const text = `clusterKeyFile: ${this.keyFile}\nstateDir: ${this.directory}\n${more}`
     writeFileSync(this.file, text, { mode: 0o640 })
     t.after(() => rmSync(this.directory, { recursive: true, force: true }))

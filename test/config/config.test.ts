@@ -5,9 +5,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import { type ConfigResult, loadConfig, printProblems } from '../../src/config/config.ts'
+import { type ConfigResult, formatConfigProblems, loadConfig } from '../../src/config/config.ts'
 import { type Config, poolsWithUndersizedSubnets } from '../../src/config/derived.ts'
-import { flagOf, variableOf } from '../../src/config/names.ts'
+import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import type { EffectiveSetting } from '../../src/config/source.ts'
 import { defaultTiming } from '../../src/core/config.ts'
 import { schema } from '../product.ts'
@@ -25,7 +25,7 @@ function load(args: readonly string[], env: Record<string, string> = {}): Config
 
 function configured(args: readonly string[], env: Record<string, string> = {}): Config {
   const result = load(args, env)
-  if (!result.ok) assert.fail(printProblems(result.problems))
+  if (!result.ok) assert.fail(formatConfigProblems(result.problems))
   return result.config
 }
 
@@ -135,18 +135,18 @@ const alone = [
 describe('sources', () => {
   for (const key of schema.keys) {
     const sample = samples[key] ?? ''
-    const args = schema.fieldOf(key).isSwitch ? [flagOf(key)] : [flagOf(key), sample]
-    const env = { [variableOf(key)]: sample }
+    const args = schema.fieldOf(key).isSwitch ? [flagNameOf(key)] : [flagNameOf(key), sample]
+    const env = { [environmentVariableOf(key)]: sample }
     // These are not valid alone. Other tests read them.
     if (key.startsWith('clusterKeyAccept') || alone.includes(key)) continue
     test(`${key} is read from a flag, the environment and the file, and names its source`, () => {
       const path = file(`# first\n${key}: ${sample}\n`)
       for (const [result, from, where] of [
-        [load(args), 'flag', flagOf(key)],
-        [load([], env), 'environment', variableOf(key)],
+        [load(args), 'flag', flagNameOf(key)],
+        [load([], env), 'environment', environmentVariableOf(key)],
         [load(['--config', path]), 'file', `${path}:2`],
       ] as const) {
-        if (!result.ok) assert.fail(printProblems(result.problems))
+        if (!result.ok) assert.fail(formatConfigProblems(result.problems))
         const setting: EffectiveSetting | undefined = result.settings.find(
           (each) => each.key === key,
         )
@@ -196,7 +196,7 @@ describe('sources', () => {
     )
     assert.equal(given('--masquerade', '--discover'), 'on')
     const result = load(['--discover', 'never'])
-    assert.match(result.ok ? '' : printProblems(result.problems), /argument "never"/)
+    assert.match(result.ok ? '' : formatConfigProblems(result.problems), /argument "never"/)
   })
 
   test('the file named by the flag is read, and not the one named by the variable', () => {

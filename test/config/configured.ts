@@ -1,12 +1,12 @@
 /** Reads settings from flags, and fails the test if they are refused. */
 
 import assert from 'node:assert/strict'
-import { loadConfig, printProblems } from '../../src/config/config.ts'
+import { formatConfigProblems, loadConfig } from '../../src/config/config.ts'
 import type { Config } from '../../src/config/derived.ts'
 import { schema } from '../product.ts'
 
 export function configOf(...args: readonly string[]): Config {
   const result = loadConfig({ schema, args, env: {}, host: { hostname: 'a' } })
-  if (!result.ok) assert.fail(printProblems(result.problems))
+  if (!result.ok) assert.fail(formatConfigProblems(result.problems))
   return result.config
 }

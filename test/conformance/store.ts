@@ -177,14 +177,14 @@ export function ownState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
-    entry: record(selfKeys, incarnation),
+    entry: signedRecordOf(selfKeys, incarnation),
     incarnation,
     announced: [prefix('10.9.0.0/16'), prefix('fd00:9::/32')],
     gateways: [{ link: 'starling0', address: gateway, length: 22 }],
   }
 }
 
-export function record(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
+export function signedRecordOf(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
   const hop = parseAddress('10.0.1.70')
   const pool = { prefix: prefix('172.16.0.0/12'), subnetLength: 22 }
   return createEntrySigner(keys)({
@@ -218,11 +218,13 @@ export function record(keys: KeyPair, incarnation: number): Entry<NodeRecord> {
 }
 
 function tombstone(keys: KeyPair): Entry<Tombstone> {
-  return createEntrySigner(keys)(tombstoneOf(record(keys, 5), { reason: 'left', author: keys.id }))
+  return createEntrySigner(keys)(
+    tombstoneOf(signedRecordOf(keys, 5), { reason: 'left', author: keys.id }),
+  )
 }
 
 const knownEntries: readonly EntryWithTtl[] = [
-  { entry: record(keysOf(2), 1), remainMs: Number.POSITIVE_INFINITY },
+  { entry: signedRecordOf(keysOf(2), 1), remainMs: Number.POSITIVE_INFINITY },
   { entry: tombstone(keysOf(3)), remainMs: 86_400_000 },
   { entry: tombstone(keysOf(4)), remainMs: 0 },
 ]

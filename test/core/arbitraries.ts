@@ -10,12 +10,13 @@ import { defaultPool, findNodeFixture, nodeOf, prefixOf, recordOf } from './fixt
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
  */
-export const plainRecord = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
-  fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
+export const plainObjectArbitrary = <T>(
+  model: { [K in keyof T]: fc.Arbitrary<T[K]> },
+): fc.Arbitrary<T> => fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
 
 export const anyFamily = fc.constantFrom<Family>(4, 6)
 
-export const addressIn = (of: Family): fc.Arbitrary<Address> =>
+export const anyAddressOfFamily = (of: Family): fc.Arbitrary<Address> =>
   fc
     .oneof(
       fc.bigInt(0n, (1n << BigInt(addressBits(of))) - 1n),
@@ -29,7 +30,7 @@ export const addressIn = (of: Family): fc.Arbitrary<Address> =>
     )
     .map((value) => address(of, value))
 
-export const anyAddress = anyFamily.chain(addressIn)
+export const anyAddress = anyFamily.chain(anyAddressOfFamily)
 
 /** Generates prefixes that often nest and collide: few values, all lengths. */
 export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
@@ -40,7 +41,7 @@ export const anyOverlappingPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =
 
 export const anyPrefix: fc.Arbitrary<Prefix> = anyFamily.chain((of) =>
   fc
-    .tuple(addressIn(of), fc.integer({ min: 0, max: addressBits(of) }))
+    .tuple(anyAddressOfFamily(of), fc.integer({ min: 0, max: addressBits(of) }))
     .map(([{ value }, length]) => prefix(of, value, length)),
 )
 
@@ -51,7 +52,7 @@ export const anyOverlappingSubnet: fc.Arbitrary<Prefix> = fc
     prefix(4, prefixOf('172.16.0.0/18').first + (BigInt(index) << 8n), length),
   )
 
-export const anyClaim: fc.Arbitrary<Claim> = plainRecord({
+export const anyClaim: fc.Arbitrary<Claim> = plainObjectArbitrary({
   prefix: anyOverlappingSubnet,
   fence: fc.integer({ min: 0, max: 3 }),
   state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
@@ -61,13 +62,13 @@ export const anyClaim: fc.Arbitrary<Claim> = plainRecord({
 }).map((claim) => (claim.state === 'tentative' ? { ...claim, confirmedAtMs: 0 } : claim))
 
 const origin = fc.integer({ min: 1, max: 8 }).map(nodeOf)
-const version = plainRecord({
+const version = plainObjectArbitrary({
   incarnation: fc.integer({ min: 1, max: 3 }),
   seqno: fc.integer({ min: 1, max: 3 }),
 })
 
 /** Generates records of eight nodes. The name distinguishes records with equal versions. */
-export const recordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainRecord({
+export const anyRecordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
   node: origin,
   version,
   claim: anyClaim,
@@ -83,8 +84,8 @@ export const recordEntry: fc.Arbitrary<Entry<NodeRecord>> = plainRecord({
   ),
 )
 
-export const tombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainRecord({
-  ended: recordEntry,
+export const anyTombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainObjectArbitrary({
+  ended: anyRecordEntry,
   author: origin,
   isLeave: fc.boolean(),
 }).map(({ ended, author, isLeave }) => {
@@ -94,6 +95,6 @@ export const tombstoneEntry: fc.Arbitrary<Entry<Tombstone>> = plainRecord({
 })
 
 export const anyEntry: fc.Arbitrary<Entry> = fc.oneof(
-  { weight: 2, arbitrary: recordEntry },
-  { weight: 1, arbitrary: tombstoneEntry },
+  { weight: 2, arbitrary: anyRecordEntry },
+  { weight: 1, arbitrary: anyTombstoneEntry },
 )

@@ -14,7 +14,7 @@ import type { LabProgramResult } from '../../simulations/lab/programs.ts'
 const run = promisify(execFile)
 
 /** The environment of a root login. */
-export const environment = {
+export const rootLoginEnvironment = {
   PATH: '/usr/sbin:/usr/bin:/sbin:/bin',
   HOME: '/root',
   DEBIAN_FRONTEND: 'noninteractive',
@@ -89,7 +89,7 @@ export class BareDebian {
 
   /** Runs a command in the chroot. Resolves even if the command fails. */
   run(...words: readonly string[]): Promise<LabProgramResult> {
-    return outcomeOf(this.command(words))
+    return runAndCapture(this.command(words))
   }
 
   /** All files, except dpkg's own records. */
@@ -127,13 +127,18 @@ export class BareDebian {
 }
 
 /** Runs a command and resolves with its exit code and output, even if it fails. */
-export function outcomeOf(command: readonly [string, ...string[]]): Promise<LabProgramResult> {
+export function runAndCapture(command: readonly [string, ...string[]]): Promise<LabProgramResult> {
   const [program, ...words] = command
   return new Promise((resolve) => {
-    execFile(program, words, { env: environment, timeout: 120_000 }, (error, stdout, stderr) => {
-      const exitCode = typeof error?.code === 'number' ? error.code : error ? -1 : 0
-      resolve({ exitCode, stdout, stderr })
-    })
+    execFile(
+      program,
+      words,
+      { env: rootLoginEnvironment, timeout: 120_000 },
+      (error, stdout, stderr) => {
+        const exitCode = typeof error?.code === 'number' ? error.code : error ? -1 : 0
+        resolve({ exitCode, stdout, stderr })
+      },
+    )
   })
 }
 

@@ -7,7 +7,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { removeControlGroups, removeLeftovers } from '../../simulations/lab/leftovers.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { LabProgramResult } from '../../simulations/lab/programs.ts'
-import { type BareDebian, outcomeOf } from './bare-debian.ts'
+import { type BareDebian, runAndCapture } from './bare-debian.ts'
 
 /**
  * The targets whose default units are disabled. Those units would change this machine's sysctls and slow down the boot.
@@ -65,7 +65,7 @@ export class BootedSystem {
   /** Runs a command in the booted system. Resolves even if the command fails. */
   run(...words: readonly string[]): Promise<LabProgramResult> {
     const namespaces = ['--mount', '--net', '--pid', '--uts', '--ipc', '--cgroup', '--root', '--wd']
-    return outcomeOf(['nsenter', '--target', String(this.#pid), ...namespaces, ...words])
+    return runAndCapture(['nsenter', '--target', String(this.#pid), ...namespaces, ...words])
   }
 
   /** Returns a property of a unit, as systemd prints it. */

@@ -12,8 +12,8 @@ import { parse as parseHcl } from '@cdktf/hcl2json'
 import type { DaemonSet } from 'kubernetes-types/apps/v1.js'
 import type { Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments, parse as parseYaml } from 'yaml'
-import { memoryShortage } from '../../src/adapters/host/memory.ts'
-import { variableOf } from '../../src/config/names.ts'
+import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
+import { environmentVariableOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
 
 /** What a container is given, whoever starts it. */
@@ -79,7 +79,7 @@ interface Task {
 
 const read = (name: string): Promise<string> =>
   readFile(join(import.meta.dirname, '../..', name), 'utf8')
-const variables = schema.keys.map(variableOf)
+const variables = schema.keys.map(environmentVariableOf)
 
 describe("the agent's container", () => {
   let needed: Given
@@ -118,7 +118,7 @@ describe("the agent's container", () => {
     assert.equal(config.healthchecks, undefined, "the image's own")
     const port = group.network[0]?.port.peers[0]?.static
     assert.deepEqual([String(port)], schema.fieldOf('port').default)
-    assert.equal(memoryShortage((task.resources[0]?.memory ?? 0) * 2 ** 20), undefined)
+    assert.equal(checkMemoryLimit((task.resources[0]?.memory ?? 0) * 2 ** 20), undefined)
     for (const name of Object.keys(task.env[0] ?? {})) assert.ok(variables.includes(name), name)
   })
 

@@ -16,7 +16,7 @@ import { Lab } from '../../simulations/lab/topology.ts'
 import { encodeInvitation } from '../../src/config/invitation.ts'
 import { statusOf, until, waitForConvergence, waitUntilReady } from '../e2e/lab.ts'
 import { guideCodeBlock } from '../runtimes/guide.ts'
-import { BareDebian, environment } from './bare-debian.ts'
+import { BareDebian, rootLoginEnvironment } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
 
 const run = promisify(execFile)
@@ -102,7 +102,7 @@ describe('the Debian package', () => {
   /** Runs an agent in the host's namespace until it leaves, as an operator would by hand. */
   async function withAgent(options: readonly string[], use: () => Promise<void>): Promise<void> {
     const [program, ...words] = debian.command(['starling', 'agent', ...options], host.namespace)
-    const agent = spawn(program, words, { env: environment, stdio: 'ignore' })
+    const agent = spawn(program, words, { env: rootLoginEnvironment, stdio: 'ignore' })
     const exited = once(agent, 'exit')
     try {
       await use()

@@ -9,8 +9,8 @@ import type { DaemonSet } from 'kubernetes-types/apps/v1.js'
 import type { ConfigMap, Container, PodSpec } from 'kubernetes-types/core/v1.js'
 import { parseAllDocuments } from 'yaml'
 import { manifestOf } from '../../packaging/manifest.ts'
-import { memoryShortage } from '../../src/adapters/host/memory.ts'
-import { variableOf } from '../../src/config/names.ts'
+import { checkMemoryLimit } from '../../src/adapters/host/memory.ts'
+import { environmentVariableOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
 
 const project = join(import.meta.dirname, '../..')
@@ -47,7 +47,7 @@ describe('the Kubernetes manifest', () => {
   })
 
   it('names existing settings, enough memory, and this version', async () => {
-    const variables = schema.keys.map(variableOf)
+    const variables = schema.keys.map(environmentVariableOf)
     const named = [
       ...Object.keys(configMap.data ?? {}),
       ...(agentContainer.env ?? []).map(({ name }) => name),
@@ -57,7 +57,7 @@ describe('the Kubernetes manifest', () => {
       ['NODE_IP'],
     )
     const { memory = '' } = agentContainer.resources?.limits ?? {}
-    assert.equal(memoryShortage(Number.parseInt(memory, 10) * 2 ** 20), undefined)
+    assert.equal(checkMemoryLimit(Number.parseInt(memory, 10) * 2 ** 20), undefined)
     const { version } = await manifestOf(project)
     for (const { image } of [agentContainer, ...(agentSpec.initContainers ?? [])])
       assert.equal(image, `starling:${version}`)

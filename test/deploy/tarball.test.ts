@@ -14,7 +14,7 @@ import { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
 import { statusOf, until } from '../e2e/lab.ts'
 import { guideCodeBlock } from '../runtimes/guide.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 import { BareDebian } from './bare-debian.ts'
 import { BootedSystem } from './booted.ts'
 
@@ -42,8 +42,8 @@ describe('the tarball', () => {
     // A space in the path must not matter.
     const destination = join(debian.root, 'root/my downloads')
     await mkdir(destination, { recursive: true })
-    const node = await nodeFor(project, ownPlatform)
-    await makeTarball({ project, destination, platform: ownPlatform, node })
+    const node = await nodeFor(projectRoot, ownPlatform)
+    await makeTarball({ project: projectRoot, destination, platform: ownPlatform, node })
     await mkdir(join(debian.root, 'usr/local/bin'), { recursive: true })
     machine = await BootedSystem.boot(host, debian)
   })

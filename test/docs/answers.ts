@@ -2,23 +2,23 @@
 
 import { messageShape } from './proto-shapes.ts'
 import type { JsonShape } from './shape.ts'
-import { printedShape } from './type-shapes.ts'
+import { printedJsonShape } from './type-shapes.ts'
 
 const event = messageShape('Event')
 const done = messageShape('CommandResponse')
 const leases = messageShape('LeaseResponse')
-const network = printedShape('src/cli/network-parameters.ts', 'printNetwork')
-const removed = printedShape('src/features/cni/cli/install.ts', 'printRemoved')
+const network = printedJsonShape('src/cli/network-parameters.ts', 'printNetwork')
+const removed = printedJsonShape('src/features/cni/cli/install.ts', 'printRemoved')
 
 export const jsonOutputShapes = {
-  up: printedShape('src/cli/up/up.ts', 'up'),
-  down: printedShape('src/cli/down/down.ts', 'down'),
-  'agent --dry-run': printedShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
-  config: printedShape('src/cli/config.ts', 'config'),
-  set: printedShape('src/cli/set/set.ts', 'set'),
-  'key rotate': printedShape('src/cli/key/key.ts', 'rotate'),
-  'key switch': printedShape('src/cli/key/key.ts', 'switchKey'),
-  'key show': printedShape('src/cli/key/key.ts', 'show'),
+  up: printedJsonShape('src/cli/up/up.ts', 'up'),
+  down: printedJsonShape('src/cli/down/down.ts', 'down'),
+  'agent --dry-run': printedJsonShape('src/daemon/dry-run/dry-run.ts', 'dryRun'),
+  config: printedJsonShape('src/cli/config.ts', 'showConfig'),
+  set: printedJsonShape('src/cli/set/set.ts', 'changeSettings'),
+  'key rotate': printedJsonShape('src/cli/key/key.ts', 'rotateKey'),
+  'key switch': printedJsonShape('src/cli/key/key.ts', 'switchKey'),
+  'key show': printedJsonShape('src/cli/key/key.ts', 'showKeySwitchCommand'),
   status: messageShape('StatusResponse'),
   'status --cluster': messageShape('ClusterHealthResponse'),
   claims: messageShape('ClaimsResponse'),
@@ -31,7 +31,7 @@ export const jsonOutputShapes = {
   'explain PREFIX': messageShape('ExplainPrefixResponse'),
   'explain NODE': messageShape('ExplainNodeResponse'),
   'explain ADDRESS ADDRESS': messageShape('ExplainPathResponse'),
-  doctor: printedShape('src/cli/doctor/doctor.ts', 'doctor'),
+  doctor: printedJsonShape('src/cli/doctor/doctor.ts', 'doctor'),
   watch: {
     ...event,
     // The API sends `fields` as a string, which the command parses into an object.
@@ -52,19 +52,19 @@ export const jsonOutputShapes = {
   'ip adopt': leases,
   'docker network': network,
   'podman network': network,
-  'podman install': printedShape('src/features/podman/cli/podman.ts', 'install'),
+  'podman install': printedJsonShape('src/features/podman/cli/podman.ts', 'install'),
   'podman uninstall': removed,
-  'cni install': printedShape('src/features/cni/cli/install.ts', 'report'),
+  'cni install': printedJsonShape('src/features/cni/cli/install.ts', 'report'),
   'cni uninstall': removed,
-  'admin init': printedShape('src/cli/admin.ts', 'init'),
-  'admin admit': printedShape('src/cli/admin.ts', 'admit'),
-  'admin revoke': printedShape('src/cli/admin.ts', 'revoke'),
-  'admin token': printedShape('src/cli/admin.ts', 'token'),
-  'admin show': printedShape('src/cli/admin.ts', 'show'),
+  'admin init': printedJsonShape('src/cli/admin.ts', 'initOperatorKey'),
+  'admin admit': printedJsonShape('src/cli/admin.ts', 'admitNode'),
+  'admin revoke': printedJsonShape('src/cli/admin.ts', 'revokeCredential'),
+  'admin token': printedJsonShape('src/cli/admin.ts', 'createJoinTokens'),
+  'admin show': printedJsonShape('src/cli/admin.ts', 'showCredentials'),
 } satisfies Readonly<Record<string, JsonShape>>
 
 export type JsonCommandName = keyof typeof jsonOutputShapes
 
 /** The JSON of a failed command, and of a wrong configuration. */
-export const failureShape = printedShape('src/cli/session.ts', 'reportFailure')
-export const invalidConfigShape = printedShape('src/cli/config.ts', 'loadConfigOrReport')
+export const failureShape = printedJsonShape('src/cli/session.ts', 'reportFailure')
+export const invalidConfigShape = printedJsonShape('src/cli/config.ts', 'loadConfigOrReport')

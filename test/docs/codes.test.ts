@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { EventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
-import { fieldNamesOf, isProblem, levelsOf } from '../../src/messages/catalogue.ts'
+import { fieldNamesOf, isProblem, logLevelsOf } from '../../src/messages/catalogue.ts'
 import { failures, topics } from '../product.ts'
 import { assertGenerated } from './generated.ts'
 
@@ -25,7 +25,7 @@ function topic(title: string, messages: readonly (readonly [string, EventDefinit
     ['other events', 'level', 'meaning', 'facts'],
     others.map(([code, message]) => [
       `\`${code}\``,
-      levelsOf(message).join(', '),
+      logLevelsOf(message).join(', '),
       message.meaning,
       factsIn(message),
     ]),
@@ -39,7 +39,7 @@ const problem = (code: string, message: ProblemDefinition): string =>
     message.meaning,
     [
       // Only errors are marked, because most are warnings.
-      ...(levelsOf(message).includes('error') ? ['- Level: error'] : []),
+      ...(logLevelsOf(message).includes('error') ? ['- Level: error'] : []),
       `- Check: ${message.check}`,
       `- Fix: ${message.fix ?? fixOf(message)}`,
       ...(fieldNamesOf(message).length > 0 ? [`- Facts: ${factsIn(message)}`] : []),

@@ -9,7 +9,7 @@ import { codeNames } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands, parseSubcommand } from '../cli/command-line.ts'
 import { catalogue } from '../product.ts'
-import { anchorsIn, commandsIn, linksIn, scriptsIn } from './markdown.ts'
+import { anchorsIn, commandsIn, linksIn, npmScriptsIn } from './markdown.ts'
 
 const root = new URL('../../', import.meta.url).pathname
 const paths = ['README.md', ...globSync('docs/**/*.md', { cwd: root })]
@@ -39,7 +39,7 @@ for (const { path, text } of pages) {
       scripts: Readonly<Record<string, string>>
     }
     assert.deepEqual(
-      scriptsIn(text).filter((name) => !Object.hasOwn(scripts, name)),
+      npmScriptsIn(text).filter((name) => !Object.hasOwn(scripts, name)),
       [],
     )
   })

@@ -2,13 +2,13 @@
 
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { configFileVariable, variableOf } from '../../src/config/names.ts'
+import { configFileVariable, environmentVariableOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
 import { assertPage } from './generated.ts'
 
 test('the compose file passes every setting on to the agent', () => {
   const file = new URL('../../deploy/docker/docker-compose.yml', import.meta.url)
   const [head] = readFileSync(file, 'utf8').split(/(?<=^ {4}environment:\n)/m)
-  const variables = [configFileVariable, ...schema.keys.map(variableOf)].sort()
+  const variables = [configFileVariable, ...schema.keys.map(environmentVariableOf)].sort()
   assertPage(file, `${head}${variables.map((name) => `      ${name}:\n`).join('')}`)
 })

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { defaultValuesOf } from '../../src/config/field.ts'
-import { flagOf, variableOf } from '../../src/config/names.ts'
+import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
 import { assertGenerated } from './generated.ts'
 
@@ -17,7 +17,7 @@ test('docs/reference/configuration.md equals what the table of settings generate
 test('docs/reference/configuration.md names every setting in its three spellings', () => {
   const text = readFileSync(path, 'utf8')
   for (const key of schema.keys) {
-    for (const name of [key, flagOf(key), variableOf(key)]) {
+    for (const name of [key, flagNameOf(key), environmentVariableOf(key)]) {
       assert.ok(text.includes(`\`${name}\``), `${name} is missing`)
     }
   }
@@ -49,7 +49,7 @@ function entry(key: string): string[] {
   return [
     `#### \`${key}\``,
     '',
-    `\`${flagOf(key)}\`, \`${variableOf(key)}\``,
+    `\`${flagNameOf(key)}\`, \`${environmentVariableOf(key)}\``,
     '',
     `${about}${trade === '' ? '' : ` ${trade}`}`,
     '',

@@ -19,7 +19,7 @@ export function commandsIn(text: string): {
 }
 
 /** Returns the names after `npm run`. */
-export const scriptsIn = (text: string): readonly string[] =>
+export const npmScriptsIn = (text: string): readonly string[] =>
   [...text.matchAll(/\bnpm run (?:--?\S+ )*([a-z][\w:-]*)/g)].map(([, name = '']) => name)
 
 /** Returns link targets within the repository. */

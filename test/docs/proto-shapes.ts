@@ -2,10 +2,10 @@
 
 import protobuf from 'protobufjs'
 import { joinedProto } from '../../packaging/proto.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 import type { JsonField, JsonShape } from './shape.ts'
 
-const { root } = protobuf.parse(joinedProto(project), { alternateCommentMode: true })
+const { root } = protobuf.parse(joinedProto(projectRoot), { alternateCommentMode: true })
 const made = new Map<string, JsonShape>()
 
 /** Returns a message's JSON structure. Results are cached, so that shared messages can be recognised by identity. */

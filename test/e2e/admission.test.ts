@@ -10,9 +10,9 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import {
+  fetchProblems,
   ownSubnets,
   peerNames,
-  problems,
   routeDestinations,
   startHosts,
   statusOf,
@@ -97,8 +97,8 @@ test('a stranger with the cluster key is admitted by a certificate and removed b
     const h4 = await lab.addHost()
     await h4.startAgent(['--seed', h1.address, ...clusterKey, '--join-timeout-ms', '60000'])
     await h4.note('not-admitted')
-    await until('the stranger is named', async () => (await problems(h1)).get('peer-refused'))
-    assert.match((await problems(h1)).get('peer-refused') ?? '', /has no certificate/)
+    await until('the stranger is named', async () => (await fetchProblems(h1)).get('peer-refused'))
+    assert.match((await fetchProblems(h1)).get('peer-refused') ?? '', /has no certificate/)
     const id = await idOf(h4)
     assert.deepEqual(await peerNames(h4), [], 'no gossip gets through to it')
     assert.deepEqual(await peerNames(h1), ['h1', 'h2', 'h3'])
@@ -191,8 +191,10 @@ test('a node with another name than its certificate is refused, and both sides s
 
     // This agent does not check its own certificate.
     await h2.startAgent(['--seed', h1.address, ...clusterKey, '--certificate-file', wrong])
-    await until('the wrong name is told', async () => (await problems(h1)).get('record-refused'))
-    assert.match((await problems(h1)).get('record-refused') ?? '', /h2 .*another name/)
+    await until('the wrong name is told', async () =>
+      (await fetchProblems(h1)).get('record-refused'),
+    )
+    assert.match((await fetchProblems(h1)).get('record-refused') ?? '', /h2 .*another name/)
     await h2.stopAgent()
     const plain = join(h2.directory, 'plain')
     await writeFile(plain, await office.sign('admit', id, '--name', 'h2'))
@@ -201,7 +203,7 @@ test('a node with another name than its certificate is refused, and both sides s
       ...['--announce', '192.168.9.0/24'],
     ])
     await until('the announced prefix is told', async () =>
-      /announces a prefix/.test((await problems(h1)).get('record-refused') ?? ''),
+      /announces a prefix/.test((await fetchProblems(h1)).get('record-refused') ?? ''),
     )
     assert.deepEqual(await routeDestinations(h1), [])
   }))
@@ -226,9 +228,9 @@ test('three hosts join by one script with tokens, and a used token admits nobody
     const thief = await lab.addHost()
     await thief.startAgent([...options, '--join-token', tokens[2] ?? ''])
     await until('the second use is said loudly', async () =>
-      (await problems(h1)).get('token-used-twice'),
+      (await fetchProblems(h1)).get('token-used-twice'),
     )
-    const message = (await problems(h1)).get('token-used-twice') ?? ''
+    const message = (await fetchProblems(h1)).get('token-used-twice') ?? ''
     assert.match(message, /h3/)
     assert.match(message, /h4/)
     await until('exactly one of the two is in', async () => {

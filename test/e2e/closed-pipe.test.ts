@@ -7,7 +7,7 @@ import { readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { namespacesNamed, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { namespacesWithPrefix, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import { until } from './lab.ts'
 
 /** Each with the start of the names that it creates. demo.test.ts has the demo, of which only one can run. */
@@ -27,11 +27,14 @@ for (const [name, command] of commands) {
     t.after(() => child.kill())
     const exited = once(child, 'exit')
     const prefix = name.replace('PID', String(child.pid))
-    await until('it has a namespace', async () => (await namespacesNamed(`${prefix}-`)).length > 0)
+    await until(
+      'it has a namespace',
+      async () => (await namespacesWithPrefix(`${prefix}-`)).length > 0,
+    )
     child.stdout.destroy()
     child.stderr.destroy()
     await exited
-    assert.deepEqual(await namespacesNamed(`${prefix}-`), [])
+    assert.deepEqual(await namespacesWithPrefix(`${prefix}-`), [])
     assert.ok(!readdirSync(tmpdir()).includes(prefix), 'its directory is gone')
     assert.equal(child.exitCode, 141)
   })

@@ -9,8 +9,8 @@ import { readIdentity } from '../../src/adapters/store/identity.ts'
 import { readStoredState } from '../../src/adapters/store/store.ts'
 import { recordIn } from '../../src/core/records/record.ts'
 import {
+  fetchProblems,
   isHealthy,
-  problems,
   shell,
   startHosts,
   subnetOf,
@@ -33,7 +33,7 @@ const gatewayOf = async (host: LabHost, subnet: string): Promise<string | undefi
 const reports = (host: LabHost, code: string, ...places: readonly LabHost[]): Promise<unknown> =>
   until(`${host.name} says ${code}`, async () => {
     // An agent that has just started does not answer yet.
-    const found = await problems(host).catch(() => new Map<string, string>())
+    const found = await fetchProblems(host).catch(() => new Map<string, string>())
     const text = found.get(code) ?? ''
     return places.every(({ address }) => text.includes(address))
   })
@@ -58,7 +58,10 @@ test('a clone takes nothing from the original, however often it starts, and ever
     }
     assert.deepEqual([...gateways], [original.address])
     assert.equal(await subnetOf(original), subnet)
-    await until('the copy is forgotten', async () => !(await problems(witness)).has('node-twice'))
+    await until(
+      'the copy is forgotten',
+      async () => !(await fetchProblems(witness)).has('node-twice'),
+    )
     await waitForConvergence(witness, original)
   }))
 
@@ -122,7 +125,7 @@ test('a host whose public address is its seed does not take itself for a clone',
     await host.startAgent(['--seed', outer])
     assert.match((await host.note('in-sync')).msg, /seeds-are-self/)
     await waitUntilReady([host])
-    assert.deepEqual([...(await problems(host)).keys()], [])
+    assert.deepEqual([...(await fetchProblems(host)).keys()], [])
   }))
 
 test('a template that boots takes nothing from a clone that has long been the node', () =>
@@ -151,7 +154,7 @@ test('a template that boots takes nothing from a clone that has long been the no
     const after = witness.lines.length
     await template.startAgent(options)
     await reports(template, 'duplicate-identity', template, clone)
-    assert.match((await problems(template)).get('duplicate-identity') ?? '', /takes no part/)
+    assert.match((await fetchProblems(template)).get('duplicate-identity') ?? '', /takes no part/)
     await reports(witness, 'node-twice', template, clone)
     assert.equal(await gatewayOf(witness, subnet), clone.address)
     assert.ok(!witness.lines.slice(after).some(({ code }) => code === 'routes-written'))

@@ -5,10 +5,10 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { namespacesNamed, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { namespacesWithPrefix, requireLabMachine } from '../../simulations/lab/iproute.ts'
 
 const script = new URL('../../simulations/lab/demo.ts', import.meta.url).pathname
-const remains = () => namespacesNamed('starling-demo-')
+const remains = () => namespacesWithPrefix('starling-demo-')
 
 test('the demo shows everything, even after a run that was killed, and cleans up', async () => {
   requireLabMachine()

@@ -12,7 +12,7 @@ import type { CheckVerdict, GatewayProbe, ReportLine } from '../../src/cli/docto
 import { allChecks } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 import { firewalldTable } from './firewalld.ts'
 import { programOfVersion, shell, subnetOf, waitForConvergence, withLab } from './lab.ts'
 
@@ -222,8 +222,8 @@ test('without an agent, each line describes the real host, whatever is wrong wit
       words: [...given, '--interface', 'eth9'],
       by: 'setpriv --reuid 65534 --regid 65534 --clear-groups',
       // The clone may lie in a directory that only root can enter.
-      before: [`chmod 700 ${state}`, `mount --bind ${project} /mnt`],
-      program: join('/mnt', relative(project, executable)),
+      before: [`chmod 700 ${state}`, `mount --bind ${projectRoot} /mnt`],
+      program: join('/mnt', relative(projectRoot, executable)),
     })
     reports(asNobody, {
       capability: ['fail', /CAP_NET_ADMIN is missing/],

@@ -6,16 +6,16 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { starlingExecutable } from '../../simulations/lab/agent-host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { execute } from '../../simulations/lab/programs.ts'
 import { wg } from '../../simulations/lab/wireguard.ts'
-import { problems, shell, statusOf, until, withLab } from './lab.ts'
+import { fetchProblems, shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
+  canPing,
+  dualStackPoolFlags,
   type HostWithContainer,
   listen,
-  pools,
-  reaches,
   send,
   startPair,
   waitUntilAllHealthy,
@@ -28,7 +28,7 @@ const required = ['--encrypt', 'required']
 
 async function restart({ host }: HostWithContainer, mode: string, program?: string): Promise<void> {
   await host.stopAgent('SIGKILL')
-  await host.startAgent(['--seed', '10.1.0.71', ...pools, '--encrypt', mode], program)
+  await host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags, '--encrypt', mode], program)
 }
 
 const secretOf = ({ host }: HostWithContainer): string =>
@@ -89,7 +89,7 @@ describe('encryption', { concurrency: 2 }, () => {
       await using talk = await startMarkerTraffic(near, far)
       const recovers = async () => {
         await waitUntilAllHealthy(lab)
-        await until('packets pass', () => reaches(near, far))
+        await until('packets pass', () => canPing(near, far))
         assert.equal(captured.sightings, 0)
       }
       const stop = await near.container.stream(far.container, 5)
@@ -222,7 +222,7 @@ describe('encryption', { concurrency: 2 }, () => {
       const isUntracked = async () =>
         (await shell(far.host, 'nft list table inet starling-encrypt')).includes('notrack')
       await until('they are not tracked', isUntracked)
-      assert.ok(await reaches(near, far))
+      assert.ok(await canPing(near, far))
 
       const ports = { port: 7873, fromPort: 7873 }
       using listener = await listen(far.container, ports.port)
@@ -240,7 +240,7 @@ describe('encryption', { concurrency: 2 }, () => {
         `nft 'table inet own { chain c { type filter hook input priority 0; ct state new,established accept; udp dport 7873 drop; }; }'`,
       )
       await until('they are tracked', async () => !(await isUntracked()))
-      assert.ok(await reaches(near, far))
+      assert.ok(await canPing(near, far))
     }))
 
   test('exchanges nothing with a host that does not encrypt, whatever its routes say', () =>
@@ -290,7 +290,7 @@ describe('encryption', { concurrency: 2 }, () => {
         await restart(near, 'required', program)
         assert.match((await hasProblem(near, 'encryption-failed')).message, /ELOOP/)
         assert.equal(await indexOf(), before)
-        assert.ok(await reaches(near, far))
+        assert.ok(await canPing(near, far))
       }),
   )
 
@@ -317,14 +317,17 @@ describe('encryption', { concurrency: 2 }, () => {
           async () => (await shell(near.host, 'ss -Hlun sport 7873')) === '',
         )
         const script = `dgram.createSocket('udp6').bind(7873, () => console.log('ready')); process.stdin.on('end', process.exit).resume()`
-        const squatter = await LineProgram.startIn(near.host.namespace, [
+        const squatter = await LineBasedProcess.startIn(near.host.namespace, [
           process.execPath,
           '-e',
           script,
         ])
         await restart(near, 'on', program)
         assert.match((await hasProblem(near, 'encryption-failed')).mend, /install wireguard-go/)
-        await until('it is the only problem', async () => (await problems(near.host)).size === 1)
+        await until(
+          'it is the only problem',
+          async () => (await fetchProblems(near.host)).size === 1,
+        )
         await symlink(
           (await shell(near.host, 'command -v wireguard-go')).trim(),
           join(bin, 'wireguard-go'),
@@ -333,7 +336,7 @@ describe('encryption', { concurrency: 2 }, () => {
           /port 7873: EADDRINUSE/.test((await hasProblem(near, 'encryption-failed')).message),
         )
         await squatter.stop()
-        await until('packets pass', () => reaches(near, far), 60_000)
+        await until('packets pass', () => canPing(near, far), 60_000)
         await waitUntilAllHealthy(lab)
         assert.equal(captured.sightings, 0)
       }),

@@ -6,7 +6,15 @@ import { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { firewalldTable } from './firewalld.ts'
-import { problems, shell, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
+import {
+  fetchProblems,
+  shell,
+  startHosts,
+  subnetOf,
+  until,
+  waitForConvergence,
+  withLab,
+} from './lab.ts'
 
 /** Adds a host without an agent to the LAN, which knows no route to containers. */
 async function addOutsider(lab: Lab): Promise<{ host: LabHost; echo: Container }> {
@@ -180,7 +188,7 @@ test('one rule opens a policy that drops forwarded packets, and a purge removes 
     assert.equal((await there.ping(here)).received, 3)
     assert.equal((await h1.cli('purge')).exitCode, 0)
     assert.equal(await shell(h1, 'iptables -S'), before)
-    assert.deepEqual([...(await problems(h1)).keys()], ['purged'])
+    assert.deepEqual([...(await fetchProblems(h1)).keys()], ['purged'])
   }))
 
 test('packets that firewalld rejects are allowed too, without further advice', () =>

@@ -8,7 +8,14 @@ import { CniRuntime } from '../../simulations/lab/cni-runtime.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
-import { leases, startHosts, until, waitForConvergence, waitUntilReady, withLab } from './lab.ts'
+import {
+  fetchLeases,
+  startHosts,
+  until,
+  waitForConvergence,
+  waitUntilReady,
+  withLab,
+} from './lab.ts'
 
 /** With few addresses, an agent that forgot one would soon grant it again. */
 const small = ['--pool', '10.200.0.0/16', '--prefix-length', '28']
@@ -55,7 +62,7 @@ test('after an old copy of the state is restored, no address of a running contai
     for (const code of ['leases-sought', 'leases-found']) await host.note(code)
     await waitForConvergence(witness, host)
     const running = new Set([first, ...later].map(({ address }) => address))
-    const held = (await leases(host)).map(({ address }) => address)
+    const held = (await fetchLeases(host)).map(({ address }) => address)
     assert.deepEqual(new Set(held), running)
     for (let count = 0; ; count += 1) {
       const address = await granted(host, `new-${count}`)
@@ -91,7 +98,7 @@ test('after the state is lost, running containers are reachable again under thei
       assert.ok(sent - received <= 2, `${sent - received} of ${sent} echoes are lost`)
     }
     assert.ok(await reaches(near, far))
-    assert.ok((await leases(host)).some(({ address }) => address === near.address))
+    assert.ok((await fetchLeases(host)).some(({ address }) => address === near.address))
     const fresh = await attached(host, 'fresh')
     assert.ok(await reaches(far, fresh))
     assert.ok(await reaches(near, fresh))
@@ -109,7 +116,7 @@ test('after the state is lost, the address of an ended container is freed', () =
     await host.stopAgent('SIGKILL')
     await rm(join(host.directory, 'state'), { recursive: true })
     await restarted(host, ['--seed', host.address, ...small])
-    await until('it is found', async () => (await leases(host)).length === 1)
+    await until('it is found', async () => (await fetchLeases(host)).length === 1)
     assert.equal(await runtime.del(attachment, added), undefined)
-    assert.deepEqual(await leases(host), [])
+    assert.deepEqual(await fetchLeases(host), [])
   }))

@@ -2,11 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isHealthy, problems, shell, until, withLab } from './lab.ts'
-import { type HostWithContainer, pools, reaches, startPair } from './pair.ts'
+import { fetchProblems, isHealthy, shell, until, withLab } from './lab.ts'
+import { canPing, dualStackPoolFlags, type HostWithContainer, startPair } from './pair.ts'
 
 async function reported({ host }: HostWithContainer): Promise<string> {
-  await until('it is a problem', async () => (await problems(host)).has('forward-dropped'), 30_000)
+  await until(
+    'it is a problem',
+    async () => (await fetchProblems(host)).has('forward-dropped'),
+    30_000,
+  )
   return (await host.cli('status')).stdout
 }
 
@@ -26,16 +30,16 @@ test('a policy that drops is a problem until it is fixed, and --open-forward fix
     ] as const) {
       await shell(host, close)
       assert.match(await reported(near), /starling0 and eth0.*--open-forward/s)
-      assert.equal(await reaches(near, far, family), false)
+      assert.equal(await canPing(near, far, family), false)
       await shell(host, open)
       await until('the problem ends', () => isHealthy(host), 30_000)
-      assert.ok(await reaches(near, far, family))
+      assert.ok(await canPing(near, far, family))
     }
     await host.stopAgent()
     await shell(host, 'iptables-nft -F FORWARD; iptables-legacy -P FORWARD DROP')
     const after = host.lines.length
-    await host.startAgent([...pools, '--open-forward'])
-    await until('all is well', async () => (await isHealthy(host)) && reaches(near, far))
+    await host.startAgent([...dualStackPoolFlags, '--open-forward'])
+    await until('all is well', async () => (await isHealthy(host)) && canPing(near, far))
     assert.doesNotMatch(JSON.stringify(host.lines.slice(after)), /forward-dropped/)
   }))
 
@@ -47,9 +51,9 @@ test('behind a router the tunnel device counts, and without other hosts nothing 
     assert.match(await reported(near), /starling0 and starling-x/)
     await shell(host, 'nft insert rule inet own c iifname starling-x accept')
     await until('the problem ends', () => isHealthy(host))
-    assert.ok(await reaches(near, far))
+    assert.ok(await canPing(near, far))
     await shell(host, 'iptables -t mangle -P FORWARD DROP')
     assert.doesNotMatch(await reported(near), /--open-forward/)
     await far.host.cli('leave')
-    await until('it is alone', async () => !(await problems(host)).has('forward-dropped'))
+    await until('it is alone', async () => !(await fetchProblems(host)).has('forward-dropped'))
   }))

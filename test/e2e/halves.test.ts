@@ -6,8 +6,8 @@ import type { Container } from '../../simulations/lab/container.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
+  fetchProblems,
   isHealthy,
-  problems,
   routeDestinations,
   subnetOf,
   until,
@@ -113,7 +113,7 @@ test('two halves with the same subnets converge to distinct ones, and containers
 
     // The loser of the subnet also loses addresses that both have granted, and reports that.
     assert.deepEqual(
-      [...(await problems(b1)).keys()].filter((code) => /^(addresses|route)-/.test(code)),
+      [...(await fetchProblems(b1)).keys()].filter((code) => /^(addresses|route)-/.test(code)),
       ['addresses-lost'],
     )
     const status = await b1.cli('status')

@@ -9,11 +9,11 @@ import type { Lab } from '../../simulations/lab/topology.ts'
 import { addServer, addSite } from './internet.ts'
 import { shell, until } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
-import { addContainerTo, reaches, transfer, waitUntilAllHealthy } from './pair.ts'
+import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
 import {
   encryptedRoutePattern,
   requireEncryptionFlags,
-  type Underlay,
+  type UnderlayScenario,
   type UnderlayScene,
 } from './underlays.ts'
 
@@ -135,7 +135,7 @@ async function startExitNode({ lab, near, far }: UnderlayScene): Promise<void> {
   })
 }
 
-export const internetUnderlays: readonly Underlay[] = [
+export const internetUnderlays: readonly UnderlayScenario[] = [
   {
     name: 'a host behind NAT that is set up anew',
     lan: serverAndHome,
@@ -177,7 +177,7 @@ export const internetUnderlays: readonly Underlay[] = [
           near.host,
           `ip link add new${number} up type bridge; ip addr add 10.9.${number}.1/24 dev new${number}`,
         )
-        await transfer(near.container, far.host, '192.168.1.10')
+        await transferBulkData(near.container, far.host, '192.168.1.10')
       }
       assert.deepEqual(
         near.host.lines.filter(({ code }) => code === 'route-refused'),
@@ -202,7 +202,7 @@ export const internetUnderlays: readonly Underlay[] = [
       )
       await ip(`-n ${near.host.switch} neigh flush all`)
       await nameSeed(lab, '198.18.1.3')
-      assert.ok(!(await reaches(far, near)))
+      assert.ok(!(await canPing(far, near)))
     },
     route: encryptedRoutePattern(),
   },
@@ -214,9 +214,9 @@ export const internetUnderlays: readonly Underlay[] = [
     event: async ({ lab, near, far }) => {
       const isRelayed = async () =>
         /h3 +IPv. +encrypted, relayed by h1/.test((await near.host.cli('peers')).stdout)
-      await until('packets pass', () => reaches(near, far))
+      await until('packets pass', () => canPing(near, far))
       assert.ok(await isRelayed())
-      await transfer(near.container, far.container, far.at(4, 9))
+      await transferBulkData(near.container, far.container, far.at(4, 9))
       await shell(routerOf(lab, 2), 'iptables -F FORWARD')
       await until('the direct path is back', async () => !(await isRelayed()), 70_000)
     },

@@ -89,17 +89,17 @@ export const isHealthy = async (host: LabHost): Promise<boolean> => {
   return status?.convergence.converged === true && status.problems.length === 0
 }
 
-export const leases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
+export const fetchLeases = async (host: LabHost): Promise<readonly LeaseMessage[]> =>
   (await queryAgent(host, 'Leases')).leases
 
-export const leasedTo = async (host: LabHost, id: string): Promise<string[]> =>
-  (await leases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
+export const addressesLeasedTo = async (host: LabHost, id: string): Promise<string[]> =>
+  (await fetchLeases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
 /**
  * Returns the first three octets of a /24 within the /22 `subnet` that contains no address from `taken`. No fixed block
  * is safe, because allocation starts at a random address.
  */
-export function unusedBlock(subnet: string, taken: string): string {
+export function unusedSlash24In(subnet: string, taken: string): string {
   const [first, second, third] = subnet.split('.')
   const blocks = [0, 1, 2, 3].map((offset) => `${first}.${second}.${Number(third) + offset}`)
   const block = blocks.find((each) => !taken.includes(`${each}.`))
@@ -137,7 +137,7 @@ export async function routeStates(host: LabHost): Promise<Map<string, string>> {
 }
 
 /** The messages of a host's problems, by code. */
-export async function problems(host: LabHost): Promise<Map<string, string>> {
+export async function fetchProblems(host: LabHost): Promise<Map<string, string>> {
   const status = await queryAgent(host, 'Status')
   return new Map(status.problems.map(({ code, message }) => [code, message]))
 }

@@ -12,7 +12,7 @@ import { type ApiClient, ApiError, connectApi } from '../../src/api/client.ts'
 import { seed } from '../seed.ts'
 import { LoopDisk } from './disk.ts'
 import {
-  problems,
+  fetchProblems,
   routeDestinations,
   startHosts,
   until,
@@ -153,7 +153,9 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
         const works = async (id: string) => {
           await granted(id)
           await until('nothing is wrong with leases', async () =>
-            [...(await problems(h3)).values()].every((message) => !/lease|granted/.test(message)),
+            [...(await fetchProblems(h3)).values()].every(
+              (message) => !/lease|granted/.test(message),
+            ),
           )
         }
 
@@ -172,13 +174,13 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
           await disk.fill()
           await lives()
           await allocate(client, 'full')
-          const answered = await problems(h3)
+          const answered = await fetchProblems(h3)
           return answered.has('leases-unwritable') && answered.has('store-unwritable')
         })
         await disk.empty()
         await until(
           'the agent finds the room without a request',
-          async () => !(await problems(h3)).has('leases-unwritable'),
+          async () => !(await fetchProblems(h3)).has('leases-unwritable'),
         )
         await works('after-full')
 
@@ -193,7 +195,7 @@ test('a disk that is full, hangs or is read-only causes errors, and routing cont
         await refuses('frozen')
         await refuses('frozen-again')
         await lives()
-        assert.match([...(await problems(h3)).keys()].join(), /leases-slow/)
+        assert.match([...(await fetchProblems(h3)).keys()].join(), /leases-slow/)
         await disk.thaw()
         assert.match((await patient).ips[0]?.address ?? '', /^172/, 'a runtime tries again')
         await works('after-frozen')

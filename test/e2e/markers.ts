@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { stopProcess } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { until } from './lab.ts'
 import type { HostWithContainer } from './pair.ts'
 
-export const marker = 'a-secret-of-the-containers'
+export const plaintextMarker = 'a-secret-of-the-containers'
 
 export interface MarkerCapture extends AsyncDisposable {
   /** How often the marker has appeared in captured packets. */
@@ -39,7 +39,7 @@ export async function startMarkerCapture({ hosts }: Lab): Promise<MarkerCapture>
     },
   }
   child.stdout.on('data', (bytes: Buffer) => {
-    found.sightings += bytes.toString('latin1').split(marker).length - 1
+    found.sightings += bytes.toString('latin1').split(plaintextMarker).length - 1
   })
   let output = ''
   child.stderr.on('data', (text) => {
@@ -67,7 +67,7 @@ export async function startMarkerTraffic(
     script: string,
     read?: (words: readonly string[]) => void,
   ) =>
-    LineProgram.startIn(
+    LineBasedProcess.startIn(
       container.namespace,
       [process.execPath, '-e', `process.stdin.on('end', process.exit).resume(); ${script}`],
       read,
@@ -81,7 +81,7 @@ export async function startMarkerTraffic(
     from,
     `for (const [family, host] of [[4, '${to.at(4, 9)}'], [6, '${to.at(6, 9)}']]) {
       const [tcp, udp] = [net.connect(9002, host).on('data', () => console.log(host)), dgram.createSocket('udp' + family)]
-      setInterval(() => { tcp.write('${marker}'); udp.send('${marker}', 9002, host, () => {}) }, 10)
+      setInterval(() => { tcp.write('${plaintextMarker}'); udp.send('${plaintextMarker}', 9002, host, () => {}) }, 10)
     }
     console.log('ready')`,
     ([host = '']) => echoes.set(host, 1 + (echoes.get(host) ?? 0)),

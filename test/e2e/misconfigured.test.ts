@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
-  problems,
+  fetchProblems,
   routeDestinations,
   routeStates,
   startHosts,
@@ -60,12 +60,18 @@ test('a next hop off the link, an announced default route and different pools', 
       'the off-link hop is reported',
       async () => (await routeStates(h1)).get(second) === 'not-on-link',
     )
-    assert.match((await problems(h1)).get('route-off-link') ?? '', /192\.0\.2\.9 is not on-link/)
+    assert.match(
+      (await fetchProblems(h1)).get('route-off-link') ?? '',
+      /192\.0\.2\.9 is not on-link/,
+    )
     assert.ok(!(await routeDestinations(h1)).includes(second))
 
     const third = await subnetOf(h3)
     assert.equal(third, '10.128.0.0/20')
-    assert.match((await problems(h1)).get('pool-mismatch') ?? '', /h3 uses pool 10\.128\.0\.0\/9/)
+    assert.match(
+      (await fetchProblems(h1)).get('pool-mismatch') ?? '',
+      /h3 uses pool 10\.128\.0\.0\/9/,
+    )
     await until('pools that do not overlap work', async () =>
       (await routeDestinations(h1)).includes(third),
     )
@@ -73,7 +79,10 @@ test('a next hop off the link, an announced default route and different pools', 
     const announced = await h3.cli('announce', '0.0.0.0/0')
     assert.equal(announced.exitCode, 0, announced.stderr)
     await until('it is refused', async () => (await routeStates(h1)).get('0.0.0.0/0') === 'refused')
-    assert.match((await problems(h1)).get('route-refused') ?? '', /0\.0\.0\.0\/0 .*accept list/)
+    assert.match(
+      (await fetchProblems(h1)).get('route-refused') ?? '',
+      /0\.0\.0\.0\/0 .*accept list/,
+    )
     assert.equal((await ip(`-n ${h1.namespace} route show default`)).trim(), '')
 
     assert.equal((await h3.cli('announce', '192.168.77.0/24')).exitCode, 0)
@@ -137,8 +146,8 @@ test('a seed that does not resolve, a wrong cluster key, a second agent, no capa
       /no handshake with .*give both hosts the same cluster key/,
     )
     assert.equal((await h2.cli('peers', '--json')).stdout.includes(h1.address), false)
-    await until('it claims nothing', async () => (await problems(h2)).has('join-held'))
-    assert.ok((await problems(h2)).has('handshake-failed'))
+    await until('it claims nothing', async () => (await fetchProblems(h2)).has('join-held'))
+    assert.ok((await fetchProblems(h2)).has('handshake-failed'))
 
     await h3.startAgent(['--seed', 'nobody.invalid', ...key, '--join-timeout-ms', '2000'])
     const unresolved = await h3.note('seed-unresolvable')

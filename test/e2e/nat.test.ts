@@ -10,17 +10,17 @@ import { shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
   addContainerTo,
+  canPing,
+  dualStackPoolFlags,
   type HostWithContainer,
-  pools,
-  reaches,
-  transfer,
+  transferBulkData,
   waitUntilAllHealthy,
 } from './pair.ts'
 
 const encrypted = [
   '--seed',
   '198.18.1.2',
-  ...pools,
+  ...dualStackPoolFlags,
   '--cluster-key',
   '5a'.repeat(32),
   '--encrypt',
@@ -52,7 +52,7 @@ async function allReach(sides: readonly HostWithContainer[]): Promise<void> {
       for (const family of [4, 6] as const)
         await until(
           `${from.host.name} reaches ${to.host.name}`,
-          () => reaches(from, to, family),
+          () => canPing(from, to, family),
           10_000,
         )
 }
@@ -74,7 +74,7 @@ describe('behind NAT', () => {
         HostWithContainer,
       ]
       await allReach(sides)
-      await transfer(home.container, twin.container, twin.at(4, 9))
+      await transferBulkData(home.container, twin.container, twin.at(4, 9))
       assert.equal((await seenBy(home.host, neighbour.host))?.paths[0]?.endpoint, '192.168.1.11')
       assert.match(
         (await home.host.cli('status')).stdout,
@@ -89,7 +89,7 @@ describe('behind NAT', () => {
       assert.ok(relay)
       await ip(`-n ${relay.switch} link set ${relay.port} down`)
       const from = performance.now()
-      await until('packets pass again', () => reaches(home, twin), 15_000)
+      await until('packets pass again', () => canPing(home, twin), 15_000)
       t.diagnostic(`changed the relay in ${Math.round(performance.now() - from)} ms`)
       await talk.waitForEchoes()
       assert.equal(captured.sightings, 0)
@@ -118,7 +118,7 @@ describe('behind NAT', () => {
           HostWithContainer,
           HostWithContainer,
         ]
-        assert.ok(await reaches(near, far))
+        assert.ok(await canPing(near, far))
       }))
 
     test('a host beside a server with forwarded ports learns that it is hidden, as does one that joins through a neighbour', () =>

@@ -17,7 +17,7 @@ export interface HostWithContainer {
   at(family: 4 | 6, last: number): string
 }
 
-export const pools = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
+export const dualStackPoolFlags = ['--pool', '172.16.0.0/12', '--pool', 'fd00:10::/48']
 
 /**
  * Starts two hosts, on LAN 1 and on `lan`, and waits until their containers can reach each other. With `underlay: 6`
@@ -33,17 +33,17 @@ export async function startPair(
   for (const host of hosts) {
     await lab.move(host, host === hosts[0] ? 1 : lan)
     if (underlay === 6) await ip(`-n ${host.namespace} -4 addr flush dev eth0`)
-    await host.startAgent(['--seed', seed, ...pools, ...options])
+    await host.startAgent(['--seed', seed, ...dualStackPoolFlags, ...options])
   }
   await waitUntilReady(hosts)
   const near = await addContainerTo(hosts[0])
   const far = await addContainerTo(hosts[1])
   for (const family of [4, 6] as const)
-    await until('packets pass', () => reaches(near, far, family))
+    await until('packets pass', () => canPing(near, far, family))
   return [near, far]
 }
 
-export const reaches = async (
+export const canPing = async (
   from: HostWithContainer,
   to: HostWithContainer,
   family: 4 | 6 = 4,
@@ -112,7 +112,7 @@ export const send = (
   )
 
 /** Sends 10 MB over TCP to `address`, where `to` listens, and as many back. Rejects unless all arrive. */
-export async function transfer(from: Place, to: Place, address: string): Promise<void> {
+export async function transferBulkData(from: Place, to: Place, address: string): Promise<void> {
   const take = `let left = 1e7; const data = Buffer.alloc(left)
     const take = (socket, done) => socket.on('data', ({ length }) => (left -= length) === 0 && done())`
   const serve = `${take}

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { readStoredPools } from '../../src/adapters/store/store.ts'
-import { problems, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
-import { addContainerTo, reaches, startPair, waitUntilAllHealthy } from './pair.ts'
+import { fetchProblems, startHosts, subnetOf, until, waitForConvergence, withLab } from './lab.ts'
+import { addContainerTo, canPing, startPair, waitUntilAllHealthy } from './pair.ts'
 
 const pools = [
   ...['--pool', '10.64.0.0/10', '--prefix-length', '20'],
@@ -111,7 +111,7 @@ test('both pools grow host by host without a lost packet, and keep their subnet 
     assert.deepEqual([added.at(4, 9), added.at(6, 9)], ['172.0.0.9', 'fd00::9'])
     for (const from of [near, far])
       for (const family of [4, 6] as const)
-        await until('the new host is reached', () => reaches(from, added, family))
+        await until('the new host is reached', () => canPing(from, added, family))
   }))
 
 test('a corrected pool keeps the subnet length of the typo only for containers or peers, and says so', () =>
@@ -140,7 +140,7 @@ test('a corrected pool keeps the subnet length of the typo only for containers o
       // Until its new claim, a host shows the one that it has stored.
       await host.note(host === h1 ? 'claim-confirmed' : 'uplink-located', { after })
       const subnet = await until('it has a subnet', () => subnetOf(host))
-      return [subnet, (await problems(host)).has('subnets-cramped')]
+      return [subnet, (await fetchProblems(host)).has('subnets-cramped')]
     }
     assert.deepEqual(await Promise.all([h1, h2, h3].map((host) => outcomeOf(host))), [
       ['10.48.0.0/22', false],

@@ -22,7 +22,7 @@ import type { ProblemCode } from '../../src/core/note.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
 import { formatCredential, formatOperatorKey, signCertificate } from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
-import { inNamespace } from '../adapters/netlink/in-namespace.ts'
+import { rerunInNamespace } from '../adapters/netlink/in-namespace.ts'
 import type { InsiderCommand, InsiderSettings } from './insider.ts'
 import { isHealthy, shell, startHosts, statusOf, until, waitUntilReady, withLab } from './lab.ts'
 import { injectNetlinkFailures } from './netlink-failures.ts'
@@ -40,7 +40,7 @@ const options = [
 const publicAddress = '203.0.113.9'
 
 // The kernel gives the inode of an ended network namespace to the next one, which may belong to another test.
-if (await inNamespace(import.meta.url, '--pid')) {
+if (await rerunInNamespace(import.meta.url, '--pid')) {
   await run('mount', ['-t', 'tmpfs', 'none', '/run/netns'])
   test('a host by itself', (t) => withLab('lone', (lab) => alone(t, lab)))
   test('hosts of a cluster', (t) => withLab('problems', (lab) => together(t, lab)))

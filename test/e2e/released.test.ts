@@ -10,13 +10,13 @@ import { isDeepStrictEqual } from 'node:util'
 import {
   buildEarlierVersion,
   commitBeforeEncryption,
-  releases,
+  releasedCommits,
 } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
 import { dig, startDnsAgent } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import {
-  leasedTo,
+  addressesLeasedTo,
   routeDestinations,
   subnetOf,
   until,
@@ -25,7 +25,7 @@ import {
   withLab,
 } from './lab.ts'
 
-const [latest] = releases
+const [latest] = releasedCommits
 const repository = join(import.meta.dirname, '../..')
 
 /** What its commands printed with --json. */
@@ -43,7 +43,7 @@ async function builtOnce(commit: string): Promise<string | undefined> {
   return programs.get(commit)
 }
 
-for (const commit of releases) {
+for (const commit of releasedCommits) {
   test(`agents of ${commit.slice(0, 7)} and of this version route to each other, and replace each other`, (t) =>
     withLab('released', async (lab) => {
       const released = await builtOnce(commit)
@@ -65,14 +65,16 @@ for (const commit of releases) {
       const check = async (host: LabHost) => ({
         subnet: await subnetOf(host),
         routes: await routeDestinations(host),
-        leases: await leasedTo(host, 'c1'),
+        leases: await addressesLeasedTo(host, 'c1'),
       })
       const before = await Promise.all(hosts.map(check))
       assert.equal(new Set(before.map(({ subnet }) => subnet)).size, 3)
       assert.ok(before.every(({ routes }) => routes.length === 2))
       await second.cli('announce', '10.1.0.0/16')
       // The host with this version answers, so one mixed cluster is enough.
-      for (const { command, exitCode, answer } of commit === releases.at(-1) ? answers : []) {
+      for (const { command, exitCode, answer } of commit === releasedCommits.at(-1)
+        ? answers
+        : []) {
         const now = await second.cli(...command, '--json')
         // The exit code of `status` depends on the cluster.
         if (command[0] !== 'status') assert.equal(now.exitCode, exitCode, command.join(' '))
@@ -151,7 +153,7 @@ test('the latest release and this version answer for the same names, and replace
     const expected = new Map<string, readonly string[]>()
     for (const [index, host] of (await waitUntilReady(lab.hosts)).entries()) {
       await host.ask('AllocateLease', { id: 'c1', name: `db${index}` })
-      expected.set(`db${index}.starling.internal`, await leasedTo(host, 'c1'))
+      expected.set(`db${index}.starling.internal`, await addressesLeasedTo(host, 'c1'))
     }
     const resolved = async () => {
       for (const host of await waitUntilReady(lab.hosts)) {
@@ -199,7 +201,7 @@ test('hosts that encrypt meet through a released seed, and exchange plaintext wi
   }))
 
 // These know no names.
-for (const commit of releases.slice(releases.indexOf(commitBeforeEncryption))) {
+for (const commit of releasedCommits.slice(releasedCommits.indexOf(commitBeforeEncryption))) {
   test(`an agent of ${commit.slice(0, 7)} passes names on`, (t) =>
     withLab('old-names', async (lab) => {
       const released = await builtOnce(commit)

@@ -6,7 +6,7 @@ import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import {
-  problems,
+  fetchProblems,
   routeDestinations,
   routeStates,
   startHosts,
@@ -69,13 +69,13 @@ test('changes by others are repaired, alien routes stay, and leftovers are remov
       async () => {
         await ip(`-n ${h1.namespace} route replace ${second} via ${h3.address} proto static`)
         await until('it is reported', async () => (await routeStates(h1)).get(second) === 'alien')
-        assert.match((await problems(h1)).get('route-alien') ?? '', new RegExp(second))
+        assert.match((await fetchProblems(h1)).get('route-alien') ?? '', new RegExp(second))
         const shown = await ip(`-n ${h1.namespace} route show ${second}`)
         assert.match(shown, /proto static/)
         await ip(`-n ${h1.namespace} route del ${second} proto static`)
         await complete(h1, [second])
         await waitForConvergence(h1)
-        assert.equal((await problems(h1)).has('route-alien'), false)
+        assert.equal((await fetchProblems(h1)).has('route-alien'), false)
       },
     )
 

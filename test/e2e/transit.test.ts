@@ -9,15 +9,15 @@ import {
   addNeighbours,
   addressesBehindHost,
   pings,
-  reachedFrom,
+  reachableTargets,
 } from '../runtimes/neighbourhood.ts'
 import { addServer, addSite } from './internet.ts'
 import { isHealthy, shell, until, waitUntilReady, withLab } from './lab.ts'
 import {
   addContainerTo,
+  canPing,
+  dualStackPoolFlags,
   type HostWithContainer,
-  pools,
-  reaches,
   startPair,
   waitUntilAllHealthy,
 } from './pair.ts'
@@ -49,7 +49,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
     await host.stopAgent()
     // Forwarding stays on, and the mark says that starling has switched it on.
     await shell(host, addDocker.replace('ip_forward=0', 'conf.lo.tag=8311'))
-    await start(host, pools)
+    await start(host, dualStackPoolFlags)
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(host, /-P FORWARD DROP/, program)
     await until('all is well', () => isHealthy(host))
@@ -57,7 +57,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
     assert.equal(received, sent, 'the tunnel loses nothing')
 
     await shell(host, 'ip6tables -F')
-    await until('a flush is repaired', () => reaches(far, near, 6))
+    await until('a flush is repaired', () => canPing(far, near, 6))
 
     await shell(host, 'nft delete table ip6 filter')
     await forwardShows(host, /-P FORWARD DROP.*STARLING-PASS/s, 'ip6tables')
@@ -72,11 +72,11 @@ test("the cluster's packets pass the policy without openForward, and the operato
 
     await shell(host, `iptables -A FORWARD -s ${far.at(4, 9)} -j DROP`)
     await forwardShows(host, /-j DROP\n-A FORWARD -j STARLING-PASS/)
-    assert.equal(await reaches(far, near), false)
+    assert.equal(await canPing(far, near), false)
 
     await host.stopAgent()
     await shell(host, 'iptables -P FORWARD ACCEPT; iptables -D FORWARD -j STARLING-PASS')
-    await start(host, pools)
+    await start(host, dualStackPoolFlags)
     await forwardShows(host, /-P FORWARD ACCEPT.*STARLING-PASS/s)
   }))
 
@@ -87,7 +87,7 @@ test('a relay passes the policy without openForward', () =>
     await shell(server, addDocker)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts)
-      await start(host, ['--seed', '198.18.1.2', ...pools, ...encrypted])
+      await start(host, ['--seed', '198.18.1.2', ...dualStackPoolFlags, ...encrypted])
     for (const program of ['iptables', 'ip6tables'])
       await forwardShows(server, /-P FORWARD DROP/, program)
     await waitUntilAllHealthy(lab)
@@ -96,7 +96,7 @@ test('a relay passes the policy without openForward', () =>
       HostWithContainer,
     ]
     for (const family of [4, 6] as const)
-      await until('packets pass', () => reaches(near, far, family))
+      await until('packets pass', () => canPing(near, far, family))
   }))
 
 test('a bridge that carries the LAN is opened only for containers', () =>
@@ -113,7 +113,7 @@ test('a bridge that carries the LAN is opened only for containers', () =>
     await forwardShows(host, /-P FORWARD DROP.*--comment starling/s)
     const { stdout } = await host.cli('ip', 'allocate', 'c1')
     const container = stdout.trim()
-    assert.deepEqual(await reachedFrom(neighbour, { office: addressesBehindHost.office }), [])
+    assert.deepEqual(await reachableTargets(neighbour, { office: addressesBehindHost.office }), [])
     await shell(
       neighbour,
       `ip address add ${container}/22 dev eth0; ip route change default via ${host.address} src ${container}`,

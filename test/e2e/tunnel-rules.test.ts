@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import { shell, until, withLab } from './lab.ts'
-import { connect, type HostWithContainer, listen, reaches, send, startPair } from './pair.ts'
+import { canPing, connect, type HostWithContainer, listen, send, startPair } from './pair.ts'
 
 const isUntracked = async ({ host }: HostWithContainer) =>
   (await shell(host, 'nft list table inet starling-tunnel')).includes('notrack')
@@ -137,11 +137,11 @@ test('outer packets are tracked for as long as the firewall needs it', () =>
     ] as const) {
       await shell(far.host, close)
       await until('they are tracked', async () => !(await isUntracked(far)), 3_000)
-      assert.ok(await reaches(near, far), close)
+      assert.ok(await canPing(near, far), close)
       await shell(far.host, open)
       await until('they are not tracked', () => isUntracked(far), 3_000)
-      assert.ok(await reaches(near, far), open)
+      assert.ok(await canPing(near, far), open)
     }
     await shell(far.host, iptables('iptables-legacy'))
-    await until('legacy rules pass them', () => reaches(near, far), 15_000)
+    await until('legacy rules pass them', () => canPing(near, far), 15_000)
   }))

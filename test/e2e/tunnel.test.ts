@@ -11,16 +11,16 @@ import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
 import { LoopDisk } from './disk.ts'
 import {
+  fetchProblems,
   isHealthy,
   ownSubnets,
-  problems,
   shell,
   until,
   waitForConvergence,
   waitUntilReady,
   withLab,
 } from './lab.ts'
-import { transfer } from './pair.ts'
+import { transferBulkData } from './pair.ts'
 
 /** Starts one host on each of these LANs. The first is the seed of all others. */
 async function startOn(
@@ -198,7 +198,7 @@ for (const outside of ['IPv4', 'IPv6']) {
       const containers = await Promise.all(hosts.map(containerOn))
       for (const { container: from } of containers) {
         for (const { container: to } of containers) {
-          if (from !== to) await transfer(from, to, to.address)
+          if (from !== to) await transferBulkData(from, to, to.address)
         }
       }
     }))
@@ -230,7 +230,7 @@ test('a port that is blocked by a router or in use is named, and used once it is
     await ip(`-n ${second.namespace} link set taken up`)
     await second.note('tunnel-failed')
     await until('the other one names the port', async () =>
-      (await problems(first)).get('route-off-link')?.includes('UDP port 4790'),
+      (await fetchProblems(first)).get('route-off-link')?.includes('UDP port 4790'),
     )
     await ip(`-n ${second.namespace} link del taken`)
     await waitForConvergence(first, second)

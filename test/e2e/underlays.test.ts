@@ -13,31 +13,31 @@ import { shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
   addContainerTo,
+  canPing,
+  dualStackPoolFlags,
   type HostWithContainer,
-  pools,
-  reaches,
   startPair,
-  transfer,
+  transferBulkData,
   waitUntilAllHealthy,
 } from './pair.ts'
 import {
   dropByDefault,
   dropTenthOfUdp,
   oneToOneNat,
-  sourceCheck,
-  type Underlay,
+  removeIpv6Script,
+  sourceCheckScript,
+  type UnderlayScenario,
   type UnderlayScripts,
-  underlays,
-  withoutIpv6,
+  underlayScenarios,
 } from './underlays.ts'
 
 describe('packets cross', { concurrency: 2 }, () => {
-  for (const [index, underlay] of [...internetUnderlays, ...underlays].entries()) {
+  for (const [index, underlay] of [...internetUnderlays, ...underlayScenarios].entries()) {
     test(underlay.name, () => withLab(`underlay${index}`, (lab) => judge(lab, underlay)))
   }
 })
 
-async function judge(lab: Lab, underlay: Underlay): Promise<void> {
+async function judge(lab: Lab, underlay: UnderlayScenario): Promise<void> {
   const { lan, seed = '10.1.0.71', options = [], firstOptions, event, route, calls } = underlay
   if (typeof lan === 'function') await lan(lab)
   else {
@@ -48,7 +48,7 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
   const start = (host: LabHost, flags = options) =>
     host.startAgent([
       ...((host === lab.hosts[0] && firstOptions) || ['--seed', seed]),
-      ...pools,
+      ...dualStackPoolFlags,
       ...flags,
     ])
   for (const host of lab.hosts) {
@@ -65,7 +65,7 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
   if (event) {
     far = (await event({ lab, near, far, start })) ?? far
     await followAdvice(lab, underlay, start)
-    await until('packets pass again', () => reaches(near, far), 60_000)
+    await until('packets pass again', () => canPing(near, far), 60_000)
     await waitUntilAllHealthy(lab)
   }
   assert.match(await routesOf(near), route)
@@ -73,24 +73,24 @@ async function judge(lab: Lab, underlay: Underlay): Promise<void> {
   assert.equal(seen?.paths[0]?.relay, underlay.relay ?? '')
   if (options.includes('--encrypt')) await assertSecret(lab, near, far)
   for (const family of [4, 6] as const) {
-    await transfer(near.container, far.container, far.at(family, 9))
-    await transfer(far.container, near.container, near.at(family, 9))
+    await transferBulkData(near.container, far.container, far.at(family, 9))
+    await transferBulkData(far.container, near.container, near.at(family, 9))
     if (calls !== 'service') continue
     const [nat, service] =
       family === 4 ? ['iptables -t nat', '10.96.0.10'] : ['ip6tables -t nat', 'fd96::10']
     await shell(near.host, `${nat} -A PREROUTING -d ${service} -j DNAT --to ${far.at(family, 9)}`)
     await shell(near.host, `${nat} -A POSTROUTING -m conntrack --ctstate DNAT -j MASQUERADE`)
-    await transfer(near.container, far.container, service)
+    await transferBulkData(near.container, far.container, service)
   }
   if (calls !== 'host') return
   for (const own of [`10.${lan}.0.72`, `fd00:${lan}::72`])
-    await transfer(near.container, far.host, own)
+    await transferBulkData(near.container, far.host, own)
 }
 
 /** Flags and commands are taken as printed, and must be accepted. */
 async function followAdvice(
   lab: Lab,
-  { advice, advisers, mend: fix = {}, options = [] }: Underlay,
+  { advice, advisers, mend: fix = {}, options = [] }: UnderlayScenario,
   start: (host: LabHost, flags: readonly string[]) => Promise<void>,
 ): Promise<void> {
   if (!advice) return
@@ -124,7 +124,7 @@ async function followAdvice(
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
   withLab('fallback', async (lab) => {
     const [near, far] = await startPair(lab, { lan: 1 })
-    await run(lab, { network: sourceCheck() })
+    await run(lab, { network: sourceCheckScript() })
     const from = performance.now()
     for (const { host } of [near, far]) await host.note('path-changed')
     await waitUntilAllHealthy(lab)
@@ -137,7 +137,7 @@ test('traffic falls back to the tunnel, stays there through restarts, and return
     const stop = await near.container.stream(far.container, 2)
     for (const { host } of [near, far]) {
       await host.stopAgent('SIGKILL')
-      await host.startAgent(['--seed', '10.1.0.71', ...pools])
+      await host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags])
       await waitUntilAllHealthy(lab)
     }
     await run(lab, { network: 'nft delete table bridge check' })
@@ -156,12 +156,12 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
       await lab.addLan(lan)
       await lab.move(await lab.addHost(), lan)
     }
-    await run(lab, { network: oneToOneNat, hosts: withoutIpv6 })
+    await run(lab, { network: oneToOneNat, hosts: removeIpv6Script })
     for (const [at, host] of lab.hosts.entries()) {
       await host.startAgent([
         '--seed',
         '198.18.1.1',
-        ...pools,
+        ...dualStackPoolFlags,
         '--public-address',
         `198.18.${at + 1}.1`,
       ])
@@ -175,7 +175,7 @@ test('three hosts behind 1:1 NAT, in three public networks, need only one seed',
       'the two are connected',
       async () => (await statusOf(near.host))?.peersConnected === 2,
     )
-    await transfer(near.container, far.container, far.at(4, 9))
+    await transferBulkData(near.container, far.container, far.at(4, 9))
   }))
 
 test('doctor does not take an input policy for a network that drops packets', () =>

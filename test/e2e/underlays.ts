@@ -16,7 +16,7 @@ export interface UnderlayScripts {
   readonly hosts?: string
 }
 
-export interface Underlay extends UnderlayScripts {
+export interface UnderlayScenario extends UnderlayScripts {
   readonly name: string
   /**
    * The second host's LAN; the first host is on LAN 1. Alternatively a function that adds the hosts, in which case the
@@ -62,7 +62,7 @@ export interface UnderlayScene {
 const filter = (table: string, hook: string, ...rules: string[]): string =>
   `nft 'table ${table} { chain ${hook}-hook { type filter hook ${hook} priority 0; ${rules.join('; ')}; }; }'`
 
-export const sourceCheck = (port = 'p-*'): string =>
+export const sourceCheckScript = (port = 'p-*'): string =>
   filter(
     'bridge check',
     'prerouting',
@@ -72,7 +72,7 @@ export const sourceCheck = (port = 'p-*'): string =>
 
 const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
 export const dropTenthOfUdp = drop('meta l4proto udp numgen random mod 10 0')
-const checkBothEnds = `${sourceCheck()}; ${drop('ip daddr 172.16.0.0/12')}`
+const checkBothEnds = `${sourceCheckScript()}; ${drop('ip daddr 172.16.0.0/12')}`
 const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
@@ -102,32 +102,32 @@ export const oneToOneNat = `
   done
   iptables -t raw -A PREROUTING -d 10.0.0.0/8 -j DROP`
 
-export const withoutIpv6 = 'ip -6 addr flush dev eth0 scope global'
+export const removeIpv6Script = 'ip -6 addr flush dev eth0 scope global'
 const direct = /via 10\.1\.0\.72 dev eth0 $/m
 const wrapped = (far: string, mtu = 1450) => new RegExp(`dst ${far} .* mtu lock ${mtu}`)
 export const requireEncryptionFlags = ['--encrypt', 'required']
 export const encryptedRoutePattern = (mtu = 1420) => new RegExp(`dev starling-w .* mtu lock ${mtu}`)
 
-export const underlays: readonly Underlay[] = [
+export const underlayScenarios: readonly UnderlayScenario[] = [
   { name: 'one LAN', lan: 1, route: direct },
   {
     name: 'a switch that checks sources',
     lan: 1,
-    network: sourceCheck(),
+    network: sourceCheckScript(),
     route: wrapped('10.1.0.72'),
     calls: 'host',
   },
   {
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
-    network: sourceCheck('p-h2'),
+    network: sourceCheckScript('p-h2'),
     hosts: `${strict}; ${dropByDefault('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
     name: 'a source check with tunnel: never',
     lan: 1,
-    network: sourceCheck(),
+    network: sourceCheckScript(),
     options: ['--tunnel', 'never'],
     advice: /\[path-silent\].* set (--tunnel cross-subnet)/,
     route: wrapped('10.1.0.72'),
@@ -135,7 +135,7 @@ export const underlays: readonly Underlay[] = [
   {
     name: 'a source check and a closed tunnel port',
     lan: 1,
-    network: `${sourceCheck()}; ${drop('udp dport 4790')}`,
+    network: `${sourceCheckScript()}; ${drop('udp dport 4790')}`,
     advice: /\[path-silent\].* let UDP port 4790 pass/,
     mend: { network: 'nft delete table bridge block' },
     route: /encap/,
@@ -255,7 +255,7 @@ export const underlays: readonly Underlay[] = [
     name: '1:1 NAT on both sides',
     lan: 2,
     network: oneToOneNat,
-    hosts: withoutIpv6,
+    hosts: removeIpv6Script,
     seed: '198.18.1.1',
     advice: /(--public-address 198\.18\.\d\.1) on this host/,
     route: wrapped('198.18.2.1'),
@@ -271,7 +271,7 @@ export const underlays: readonly Underlay[] = [
     name: 'two addresses each, of which only one pair carries the tunnel',
     lan: 2,
     network: drop('udp dport 4790 ip saddr != { 10.1.0.71, 10.2.0.82 }'),
-    hosts: `${withoutIpv6}; ip addr add 10.$N.0.8$N/24 dev eth0`,
+    hosts: `${removeIpv6Script}; ip addr add 10.$N.0.8$N/24 dev eth0`,
     route: wrapped('10.2.0.82'),
   },
   {
@@ -283,7 +283,7 @@ export const underlays: readonly Underlay[] = [
   {
     name: 'encryption on one LAN, with a source check and strict rp_filter',
     lan: 1,
-    network: sourceCheck(),
+    network: sourceCheckScript(),
     hosts: strict,
     options: requireEncryptionFlags,
     route: encryptedRoutePattern(),
@@ -322,7 +322,7 @@ export const underlays: readonly Underlay[] = [
     name: 'encryption over MTU 1400 without fragments',
     lan: 2,
     network: noFragments,
-    hosts: withoutIpv6,
+    hosts: removeIpv6Script,
     options: requireEncryptionFlags,
     route: encryptedRoutePattern(1328),
   },
@@ -338,7 +338,7 @@ export const underlays: readonly Underlay[] = [
     lan: 2,
     network:
       'iptables -t nat -A POSTROUTING -s 10.2.0.0/24 -j SNAT --to 198.18.2.1 --random-fully; iptables -t raw -A PREROUTING -d 10.2.0.0/24 -j DROP',
-    hosts: withoutIpv6,
+    hosts: removeIpv6Script,
     options: requireEncryptionFlags,
     route: encryptedRoutePattern(),
   },

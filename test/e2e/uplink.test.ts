@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ip } from '../../simulations/lab/iproute.ts'
 import {
+  fetchProblems,
   ownSubnets,
-  problems,
   routeDestinations,
   routeStates,
   shell,
@@ -137,7 +137,7 @@ test("link-local next hops are looked up on their node's LAN", () =>
       const states = await routeStates(h2)
       return states.get(third6) === 'not-on-link'
     })
-    assert.match((await problems(h2)).get('route-off-link') ?? '', /is not on-link/)
+    assert.match((await fetchProblems(h2)).get('route-off-link') ?? '', /is not on-link/)
     assert.ok(!(await h2.routes(6)).some(({ dst }) => dst === third6))
   }))
 
@@ -162,7 +162,9 @@ test('--table N considers the networks of every table that the rules lead to', (
     assert.match(await shell(h2, 'ip route show table 100'), /172\.20\.4\.0\/22 via 10\.0\.1\.71/)
     await shell(h2, 'ip rule del priority 500')
     await until('nobody looks there', async () => {
-      return (await problems(h2)).has('route-shadowed') && (await h2.cli('status')).exitCode === 1
+      return (
+        (await fetchProblems(h2)).has('route-shadowed') && (await h2.cli('status')).exitCode === 1
+      )
     })
   }))
 

@@ -12,7 +12,7 @@ import type { WireguardPeer } from '../../src/core/kernel/resources.ts'
 import { WireguardPeerPlanner } from '../../src/core/paths/encryption/wireguard-peers.ts'
 import { shell, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
-import { pools, reaches, startPair, waitUntilAllHealthy } from './pair.ts'
+import { canPing, dualStackPoolFlags, startPair, waitUntilAllHealthy } from './pair.ts'
 
 test('a device takes 1,000 peers, one of them with 2,000 prefixes, and reads back as written', async () => {
   await ip('link add many type wireguard')
@@ -72,7 +72,7 @@ test('agents encrypt both families with it', (t) =>
       )
       for (const { host } of [near, far]) await host.stopAgent('SIGKILL')
       for (const { host } of [near, far])
-        await host.startAgent(['--seed', '10.1.0.71', ...pools, ...options])
+        await host.startAgent(['--seed', '10.1.0.71', ...dualStackPoolFlags, ...options])
       await waitUntilAllHealthy(lab)
       const prefix = '10.77.0.0/24'
       const isAllowed = async () =>
@@ -92,7 +92,7 @@ test('agents encrypt both families with it', (t) =>
       await using talk = await startMarkerTraffic(near, far)
       await talk.waitForEchoes()
       await near.host.ip('link del starling-w')
-      await until('packets pass', () => reaches(near, far))
+      await until('packets pass', () => canPing(near, far))
       await talk.waitForEchoes()
       assert.equal(captured.sightings, 0)
     })

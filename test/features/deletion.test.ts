@@ -17,7 +17,7 @@ import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import ts from 'typescript'
 import { allowedFeatureImports } from '../architecture.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 
 const copy = mkdtempSync(join(tmpdir(), 'starling-deletion-'))
 after(() => rmSync(copy, { recursive: true }))
@@ -34,12 +34,14 @@ const whole = [
   'src',
   'test',
 ]
-for (const path of whole) cpSync(join(project, path), join(copy, path), { recursive: true })
-symlinkSync(join(project, 'node_modules'), join(copy, 'node_modules'))
+for (const path of whole) cpSync(join(projectRoot, path), join(copy, path), { recursive: true })
+symlinkSync(join(projectRoot, 'node_modules'), join(copy, 'node_modules'))
 
 const folders = ['src/features', 'test/features']
 const list = 'src/features/features.ts'
-const features = readdirSync(join(project, 'src/features')).filter((name) => !name.includes('.'))
+const features = readdirSync(join(projectRoot, 'src/features')).filter(
+  (name) => !name.includes('.'),
+)
 const parsed = new Map<string, ts.SourceFile | undefined>()
 
 // The last test compiles all other files, which import no feature.
@@ -73,14 +75,14 @@ test('without any feature, the rest compiles and the demo routes', async () => {
 /** Deletes the folders, the tests and the lines in the list. */
 function keepAllBut(deleted: readonly string[]): void {
   for (const folder of folders) {
-    cpSync(join(project, folder), join(copy, folder), { recursive: true })
+    cpSync(join(projectRoot, folder), join(copy, folder), { recursive: true })
     // `docker+names` tests two features together.
     for (const name of readdirSync(join(copy, folder)))
       if (name.split('+').some((part) => deleted.includes(part)))
         rmSync(join(copy, folder, name), { recursive: true })
   }
   const line = new RegExp(`^(import \\{ |  )(${deleted.join('|')})\\b.*\\n`, 'gm')
-  writeFileSync(join(copy, list), readFileSync(join(project, list), 'utf8').replace(line, ''))
+  writeFileSync(join(copy, list), readFileSync(join(projectRoot, list), 'utf8').replace(line, ''))
 }
 
 function errorsIn(paths: readonly string[]): string[] {

@@ -12,7 +12,7 @@ import {
 } from '../../src/adapters/store/frame.ts'
 import { leaseFromRow } from '../../src/adapters/store/lease-database.ts'
 import { type EntryBody, isRecord } from '../../src/core/records/record.ts'
-import { type BodyReader, decodeBody, encodeBody } from '../../src/wire/body.ts'
+import { type BodyDecodingContext, decodeBody, encodeBody } from '../../src/wire/body.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../src/wire/codec.ts'
 import {
   formatCredential,
@@ -127,7 +127,7 @@ const row = {
   released_ms: null,
 }
 
-const reader: BodyReader = {
+const reader: BodyDecodingContext = {
   parsed: new AddressParseCache(),
   ended(envelope) {
     const decoded = decodeEntry(envelope)

@@ -6,7 +6,7 @@ import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { nftOf } from '../../setup/other-nft.ts'
-import { ComposeCluster, hostAt, volumes } from '../../simulations/chaos/cluster.ts'
+import { ComposeCluster, hostAt, listDockerVolumes } from '../../simulations/chaos/cluster.ts'
 import {
   diffSnapshots,
   type MachineSnapshot,
@@ -15,7 +15,7 @@ import {
 import { ComposeHost } from '../../simulations/chaos/host.ts'
 import { buildImage } from '../../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../../simulations/chaos/settle.ts'
-import type { Docker } from '../../simulations/lab/docker.ts'
+import type { DockerCli } from '../../simulations/lab/docker.ts'
 import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
 import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
 import type { ObservedHost } from '../../simulations/lab/observed.ts'
@@ -35,7 +35,7 @@ const idle = ['--entrypoint', 'node', image, '-e', 'setInterval(() => {}, 1e9)']
 describe('the image', () => {
   let untouched: MachineSnapshot
   let daemon: Dockerd
-  let docker: Docker
+  let docker: DockerCli
 
   before(async () => {
     // Both fail the tests if the machine cannot run them.
@@ -272,12 +272,16 @@ describe('the image', () => {
   })
 
   it('runs as any number of hosts with docker-compose.yml, which find each other and leave with their state', async () => {
-    const present = await volumes(docker)
+    const present = await listDockerVolumes(docker)
     const cluster = new ComposeCluster({ docker, project: `${name}-down`, image })
     try {
       await cluster.scale(3)
       const observed = await waitUntilSettled(await cluster.hosts())
-      assert.equal((await volumes(docker)).length, present.length + 3, 'a volume for each host')
+      assert.equal(
+        (await listDockerVolumes(docker)).length,
+        present.length + 3,
+        'a volume for each host',
+      )
       avoids(await cluster.subnets(), observed)
       const leaver = await hostAt(cluster, 2)
       assert.equal((await leaver.cli('leave')).exitCode, 0)
@@ -289,7 +293,7 @@ describe('the image', () => {
       await cluster.down()
     }
     assert.deepEqual(await cluster.remains(), [])
-    assert.deepEqual(await volumes(docker), present)
+    assert.deepEqual(await listDockerVolumes(docker), present)
   })
 })
 

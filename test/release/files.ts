@@ -2,9 +2,9 @@
 
 import { join } from 'node:path'
 import { version } from '../../src/config/version.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 
-export const release = join(project, 'release')
+export const release = join(projectRoot, 'release')
 export const imageArchive = join(release, `starling-${version}.oci.tar`)
 export const debFor = (architecture: string): string =>
   join(release, `starling_${version}_${architecture}.deb`)

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Event } from '../../src/core/event.ts'
 import type { AgentView } from '../../src/core/view.ts'
-import { AgentOperator } from '../../src/runtime/agent-operator.ts'
+import { AgentCommandChannel } from '../../src/runtime/agent-operator.ts'
 
 const view = { name: 'a' } as AgentView
 
 function operated() {
   const pushed: Event[] = []
-  const operator = new AgentOperator({
+  const operator = new AgentCommandChannel({
     view: () => view,
     watch: () => () => undefined,
     push: (event) => pushed.push(event),

@@ -4,17 +4,17 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { runOnBothMachines, withPair } from './pair.ts'
+import { runOnBothMachines, withTwoMachines } from './pair.ts'
 
 const page = 'docs/guides/install.md'
 
 test('two containers reach each other without a runtime', () =>
-  withPair('byhand', {}, async (pair) => {
+  withTwoMachines('byhand', {}, async (pair) => {
     const [first, second] = pair
-    const text = await readFile(join(project, page), 'utf8')
+    const text = await readFile(join(projectRoot, page), 'utf8')
     const [makeKey = '', keyFile] = /umask [^`]+ > ([^`]+)/.exec(text) ?? []
     const [keyFlag] = /--cluster-key-file [^`]+/.exec(text) ?? []
     await second.sh(

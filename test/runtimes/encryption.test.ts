@@ -5,13 +5,13 @@ import { test } from 'node:test'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import { addServer, addSite } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
-import { marker, startMarkerCapture } from '../e2e/markers.ts'
+import { plaintextMarker, startMarkerCapture } from '../e2e/markers.ts'
 import { schema } from '../product.ts'
 import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, Machine } from './machine.ts'
-import { addressIn, assertConnected, startAgentWithPrintedCommand } from './pair.ts'
+import { assertConnected, containerIpv4Address, startAgentWithPrintedCommand } from './pair.ts'
 import { assertAllAnswered } from './pings.ts'
 
 const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
@@ -51,7 +51,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       // Without this setting, the agent and its invitation must take the length from the host's state.
       await server.sh(`sed -i '/^prefixLength:/,+1d' /etc/starling/starling.yaml`)
       const inWeb = (script: string) => home.sh(`${exec} sh -c '${script}'`)
-      await assertAllAnswered(inWeb, [await addressIn(server, exec)], async () => {
+      await assertAllAnswered(inWeb, [await containerIpv4Address(server, exec)], async () => {
         for (const machine of [server, home]) await widenPool(machine)
       })
       await home.sh(runWeb.replace('--name web', '--name later'))
@@ -69,8 +69,8 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
     await t.test(
       'nothing leaks when Docker starts a container at a boot, before the agent',
       async () => {
-        const url = `http://${await addressIn(twin, exec)}/${marker}`
-        const loop = `while :; do busybox timeout 1 busybox wget ${url}; busybox nslookup ${marker} ${url.split('/')[2]} & busybox sleep 0.2; done`
+        const url = `http://${await containerIpv4Address(twin, exec)}/${plaintextMarker}`
+        const loop = `while :; do busybox timeout 1 busybox wget ${url}; busybox nslookup ${plaintextMarker} ${url.split('/')[2]} & busybox sleep 0.2; done`
         await home.sh(
           `docker run -d --name caller --restart always --network starling --entrypoint busybox ${webImage} sh -c '${loop}'`,
         )

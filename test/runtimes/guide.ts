@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 
 /**
  * Returns code block number `index` under a heading. `placeholders` maps words such as NODE to the values to
@@ -15,7 +15,7 @@ export function guideCodeBlock(
   index = 0,
   placeholders: Readonly<Record<string, string>> = {},
 ): string {
-  const sections = readFileSync(join(project, page), 'utf8').split(/^#+ /m)
+  const sections = readFileSync(join(projectRoot, page), 'utf8').split(/^#+ /m)
   const section = sections.find((each) => each.startsWith(`${title}\n`))
   let block = section?.match(/(?<=\n\n)(?: {4}.*\n)+/g)?.at(index)
   assert.ok(block, `${page} has no block ${index} under "${title}"`)

@@ -3,7 +3,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { copyPrograms } from '../../simulations/chaos/image.ts'
-import { provideImage } from '../../simulations/chaos/kept-image.ts'
+import { buildOrReuseImage } from '../../simulations/chaos/kept-image.ts'
 import { Dockerd } from '../../simulations/lab/dockerd.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
@@ -38,7 +38,8 @@ export async function saveImages(
       const changes = [`CMD trap exit TERM; ${command} & wait`, 'ENV PATH=/bin']
       await docker.run('import', ...changes.flatMap((each) => ['--change', each]), files, tag)
     }
-    for (const [tag, sources] of Object.entries(builds)) await provideImage(docker, tag, sources)
+    for (const [tag, sources] of Object.entries(builds))
+      await buildOrReuseImage(docker, tag, sources)
     await docker.run('save', '--output', archive, ...Object.keys({ ...commands, ...builds }))
     return archive
   } finally {

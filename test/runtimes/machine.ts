@@ -8,11 +8,11 @@ import { join } from 'node:path'
 import { runtimesDirectory } from '../../setup/runtimes.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import { removeControlGroups } from '../../simulations/lab/leftovers.ts'
-import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import { childrenOf } from '../../simulations/lab/processes.ts'
 import { execute, type LabProgramResult, run, waitForExit } from '../../simulations/lab/programs.ts'
-import { project } from '../tiers.ts'
+import { projectRoot } from '../tiers.ts'
 
 /** These directories survive a power cut. /run does not. */
 const kept = ['etc', 'opt', 'usr/local', 'usr/lib/cni', 'var/lib', 'var/log', 'srv']
@@ -42,7 +42,7 @@ export abstract class Shell {
 export class Machine extends Shell {
   /** The parent cgroup of this machine's containers. */
   readonly controlGroup: string
-  #init: LineProgram | undefined
+  #init: LineBasedProcess | undefined
 
   private constructor(host: LabHost) {
     super(host)
@@ -58,7 +58,7 @@ export class Machine extends Shell {
     await run(['bash', '-c', `cp -a /etc/{${basics}} '${machine.fileOf('etc')}'`])
     const plugins = '/usr/lib/cni/{bridge,portmap,bandwidth,loopback,host-local,firewall}'
     await run(['bash', '-c', `cp ${plugins} '${machine.fileOf('usr/lib/cni')}'`])
-    await run(['cp', '-r', join(project, 'deploy'), machine.fileOf('srv')])
+    await run(['cp', '-r', join(projectRoot, 'deploy'), machine.fileOf('srv')])
     await machine.write('/etc/hosts', `127.0.0.1 localhost ${host.name}\n`)
     await machine.write('/etc/resolv.conf', '')
     await machine.write('/etc/machine-id', `${crypto.randomUUID().replaceAll('-', '')}\n`)
@@ -79,7 +79,7 @@ export class Machine extends Shell {
       // The shell remains PID 1 to reap orphans. It exits when stdin closes, even if the test is killed.
       'cat; exit',
     ]
-    this.#init = await LineProgram.start([
+    this.#init = await LineBasedProcess.start([
       ...['nsenter', `--net=/run/netns/${this.host.namespace}`],
       ...['unshare', '--mount-proc', '--uts', '--ipc', '--pid', '--kill-child'],
       ...['bash', '-ec', script.join('\n')],

@@ -13,7 +13,7 @@ export const addressesBehindHost = {
   office6: 'fd00:7::9',
   plant: '192.168.8.9',
 } as const
-export const plantNetwork = '192.168.8.0/24'
+export const networkBehindHost = '192.168.8.0/24'
 
 /** Adds a neighbour on the host's LAN, and the machine behind the host. Both use the host as their router. */
 export async function addNeighbours(
@@ -51,7 +51,7 @@ export const pings = (from: Pick<LabHost, 'namespace'>, address: string): Promis
   )
 
 /** Returns the names of the targets that answer. */
-export async function reachedFrom(
+export async function reachableTargets(
   from: Pick<LabHost, 'namespace'>,
   targets: Readonly<Record<string, string>>,
 ): Promise<string[]> {

@@ -12,7 +12,7 @@ export type MachinePair = readonly [Machine, Machine]
 export const exampleSeeds = '10.0.1.70,10.0.1.71'
 
 /** Runs `use` with two machines and an image archive, which `saveImages` creates from `builds`. */
-export const withPair = (
+export const withTwoMachines = (
   name: string,
   builds: Readonly<Record<string, string>>,
   use: (pair: MachinePair, images: string) => Promise<void>,
@@ -42,7 +42,7 @@ export const prepareHost = (machine: Machine): Promise<string> =>
 
 /** Checks that a container on each machine reaches the other with its own address. */
 export async function assertConnected(pair: MachinePair, exec: string): Promise<void> {
-  const [first, second] = await runOnBothMachines(pair, (each) => addressIn(each, exec))
+  const [first, second] = await runOnBothMachines(pair, (each) => containerIpv4Address(each, exec))
   assert.equal(await observedSourceAddress(pair[0], { exec, target: second }), first)
   assert.equal(await observedSourceAddress(pair[1], { exec, target: first }), second)
 }
@@ -57,7 +57,7 @@ export async function observedSourceAddress(
 }
 
 /** Returns a container's IPv4 address. */
-export const addressIn = (machine: Machine, exec: string): Promise<string> =>
+export const containerIpv4Address = (machine: Machine, exec: string): Promise<string> =>
   eventually(machine, `${exec} ip -4 address show eth0 | grep -oP 'inet \\K[0-9.]+'`)
 
 /** Runs `line`, then starts the agent command that it prints, as a user would on a host without systemd. */

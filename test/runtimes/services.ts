@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { LineProgram } from '../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../simulations/lab/line-program.ts'
 import { until } from '../../simulations/lab/poll.ts'
 import type { DockerHost } from './docker-host.ts'
 import { guideCodeBlock } from './guide.ts'
@@ -24,7 +24,7 @@ interface Answer {
 
 async function startRequests({ namespace }: LabHost, url: string) {
   const answers: Answer[] = []
-  const program = await LineProgram.startIn(
+  const program = await LineBasedProcess.startIn(
     namespace,
     [process.execPath, inside, url],
     ([at, ...words]) =>

@@ -6,14 +6,14 @@ import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type Machine } from './machine.ts'
-import { assertFoundSoon, whoIs } from './names.ts'
+import { assertFoundSoon, fetchHostnameCommand } from './names.ts'
 import {
-  addressIn,
   assertConnected,
+  containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
   startAgentWithPrintedCommand,
-  withPair,
+  withTwoMachines,
 } from './pair.ts'
 import { configurePodman } from './podman.ts'
 
@@ -25,7 +25,7 @@ const names = guideCodeBlock.bind(null, 'docs/guides/names.md')
 const written = 'find /etc/starling /etc/cni -type f -printf "%p %m %i %T@\\n" | sort'
 
 test('starling up connects the containers of two hosts', (t) =>
-  withPair('up', {}, async (pair, images) => {
+  withTwoMachines('up', {}, async (pair, images) => {
     const [first, second] = pair
     await runOnBothMachines(pair, async (machine) => {
       await machine.installStarling()
@@ -86,7 +86,7 @@ test('starling up connects the containers of two hosts', (t) =>
       const ctr = 'ctr --address /run/docker/containerd/containerd.sock'
       await first.sh(`${ctr} images import '${images}'`)
       const exec = `${ctr} run --rm --cni --cgroup ${first.controlGroup}/c docker.io/library/${webImage} c$RANDOM`
-      const target = await addressIn(second, 'docker exec web')
+      const target = await containerIpv4Address(second, 'docker exec web')
       assert.match((await observedSourceAddress(first, { exec, target })) ?? '', /^10\.64\./)
       await second.sh(`docker run -d --network host ${webImage}`)
       assert.equal(
@@ -104,7 +104,7 @@ test('starling up connects the containers of two hosts', (t) =>
         .split('\n')
       await first.sh(db.replace('-d', '-d --network-alias sql'))
       await eventually(second, ping.replace('--rm', '--rm --cap-add NET_RAW'))
-      await second.sh(`podman exec web ${whoIs('sql')} | grep .`)
+      await second.sh(`podman exec web ${fetchHostnameCommand('sql')} | grep .`)
       await first.sh('podman rm -f db')
       const start = async () => (await second.sh(db)).slice(0, 12)
       t.diagnostic(`after ${await assertFoundSoon(first, 'podman exec web', start)} ms`)
@@ -125,7 +125,10 @@ test('starling up connects the containers of two hosts', (t) =>
         const blog = 'docker-compose -p blog'
         await first.sh(`${shop}; ${web}; ${db}; ${blog} up -d`)
         const inWeb = 'docker exec shop-web-1'
-        assert.equal(await first.sh(`${inWeb} ${whoIs('db')}`), await idOf(first, 'docker compose'))
+        assert.equal(
+          await first.sh(`${inWeb} ${fetchHostnameCommand('db')}`),
+          await idOf(first, 'docker compose'),
+        )
         await first.sh(`${shop}; docker compose rm -sf db`)
         const start = async () => {
           await second.sh(`${shop}; ${db}`)
@@ -133,11 +136,11 @@ test('starling up connects the containers of two hosts', (t) =>
         }
         t.diagnostic(`after ${await assertFoundSoon(first, inWeb, start)} ms`)
         assert.equal(
-          await first.sh(`docker exec blog_web_1 ${whoIs('db')}`),
+          await first.sh(`docker exec blog_web_1 ${fetchHostnameCommand('db')}`),
           await idOf(first, blog),
         )
         // This lookup comes before Docker has reported the container to the agent.
-        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${whoIs('db')}`
+        const atOnce = `${shop}; docker compose run --rm --no-deps -T web ${fetchHostnameCommand('db')}`
         assert.equal(await first.sh(atOnce), await idOf(second, 'docker compose'))
         assert.match(await second.sh('starling names'), /^db\.blog .* h1\ndb\.shop .* h2$/m)
       },

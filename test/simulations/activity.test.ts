@@ -9,7 +9,7 @@ import { widePool } from '../../simulations/sim/scenario.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { ringNeighbours } from '../../src/core/records/ring.ts'
-import { codesOf, nodeOf } from './stories.ts'
+import { nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
 const world = new SimulatedWorld(1)
 const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
@@ -19,7 +19,7 @@ swarm.settle('start')
 world.runFor(60_000)
 
 const strangersOf = (host: SimulatedHost): SimulatedHost[] =>
-  swarm.hosts.filter((other) => other !== host && !nodeOf(host, other)?.connected)
+  swarm.hosts.filter((other) => other !== host && !nodeAsSeenBy(host, other)?.connected)
 
 const subnetsOf = (hosts: readonly SimulatedHost[]) =>
   hosts.map((host) => address(4, prefixOf(swarm.subnetOf(host) ?? '').first))
@@ -64,7 +64,7 @@ function peersOf(host: SimulatedHost): SimulatedHost[] {
   const ring = swarm.hosts.map(({ config }) => config.self).sort()
   const watched = ringNeighbours(host.config.self, ring, () => true)
   return swarm.hosts.filter(
-    (other) => nodeOf(host, other)?.connected && !watched.has(other.config.self),
+    (other) => nodeAsSeenBy(host, other)?.connected && !watched.has(other.config.self),
   )
 }
 
@@ -81,10 +81,10 @@ for (const [at, laterMs] of [0, 0, 5_000, 5_000, 10_000, 10_000, 15_000, 15_000]
     world.runFor(5_000)
     talk(host, [other, ...rest], rest)
     world.runFor(25_000)
-    assert.deepEqual(codesOf(host), ['path-silent'])
+    assert.deepEqual(problemCodesOf(host), ['path-silent'])
     swarm.network.unmute()
     talk(host, [])
     world.runFor(30_000)
-    assert.deepEqual(codesOf(host), [])
+    assert.deepEqual(problemCodesOf(host), [])
   })
 }

@@ -5,12 +5,12 @@ import { test } from 'node:test'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { distributeClusterKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
-import { rolloutStorm } from '../../simulations/sim/rollout.ts'
+import { rolloutUnderFaultsScenario } from '../../simulations/sim/rollout.ts'
 import { firstHostAsSeed, type Scenario, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
-import { canReach, codesOf, nodeOf, restart } from './stories.ts'
+import { canReach, nodeAsSeenBy, problemCodesOf, restart } from './stories.ts'
 
 type Four = readonly [SimulatedHost, SimulatedHost, SimulatedHost, SimulatedHost]
 
@@ -52,7 +52,7 @@ function assertFinished(swarm: SimulatedCluster, { key }: KeyChange): void {
   swarm.settle('rotated')
   for (const host of swarm.running) {
     assert.deepEqual(host.agent?.view().keyIds, [clusterKeyOf(key).id], host.name)
-    assert.deepEqual(codesOf(host), [], host.name)
+    assert.deepEqual(problemCodesOf(host), [], host.name)
   }
 }
 
@@ -84,13 +84,13 @@ story(
     swarm.world.runFor(50)
     assert.ok(!routesTo(b, subnet) && routesTo(a, subnet))
     swarm.referee.rest(60_000)
-    assert.equal(nodeOf(b, d), undefined)
+    assert.equal(nodeAsSeenBy(b, d), undefined)
     assert.ok(b.agent?.view().convergence.converged, 'differing records are expected')
 
     const disguised = swarm.impersonate(d)
     swarm.referee.rest(30_000)
-    assert.equal(nodeOf(c, disguised)?.connected, true)
-    assert.equal(nodeOf(b, disguised), undefined)
+    assert.equal(nodeAsSeenBy(c, disguised)?.connected, true)
+    assert.equal(nodeAsSeenBy(b, disguised), undefined)
     assert.equal(
       b.agent?.forTransport.admitsKey(
         disguised.config.self,
@@ -101,7 +101,7 @@ story(
     // This host has known the new identity, but the line's roster is older.
     switchKey(c, line)
     swarm.world.runFor(50)
-    assert.equal(nodeOf(c, disguised), undefined)
+    assert.equal(nodeAsSeenBy(c, disguised), undefined)
 
     // This host drops it at its next start.
     restart(swarm, a, () => switchKey(a, line))
@@ -118,7 +118,7 @@ story('a locked-out host cannot evict a host that is down', (swarm, [, b, c, d])
   swarm.referee.rest(5_000)
   d.command({ type: 'evict', node: c.config.self })
   swarm.referee.rest(120_000)
-  assert.equal(nodeOf(d, c), undefined)
+  assert.equal(nodeAsSeenBy(d, c), undefined)
   assert.ok(routesTo(b, swarm.subnetOf(c)))
 })
 
@@ -159,7 +159,7 @@ for (const [when, awayMs] of [
       assertFinished(swarm, line)
       swarm.powerOn(d)
       swarm.referee.rest(60_000)
-      assert.equal(nodeOf(a, d), undefined)
+      assert.equal(nodeAsSeenBy(a, d), undefined)
       switchKey(d, line)
       swarm.referee.rest(20_000)
       assertFinished(swarm, line)
@@ -192,15 +192,15 @@ story(
     const later = rotateKey(swarm, b)
     swarm.referee.keepTraffic(() => {
       swarm.referee.rest(30_000)
-      assert.deepEqual(codesOf(a), ['key-outdated', 'key-rotating'])
-      assert.deepEqual(codesOf(b), ['key-rotating'])
+      assert.deepEqual(problemCodesOf(a), ['key-outdated', 'key-rotating'])
+      assert.deepEqual(problemCodesOf(b), ['key-rotating'])
       assert.equal(switchKey(b, earlier), 'losing-rival')
       assert.equal(switchKey(a, later), 'winning-rival')
       assert.equal(switchKey(c, later), 'next')
       assert.equal(switchKey(a, earlier), 'earlier')
       assert.equal(switchKey(a, later), 'applied')
       swarm.referee.rest(30_000)
-      assert.equal(nodeOf(a, d), undefined)
+      assert.equal(nodeAsSeenBy(a, d), undefined)
       // The advice of the command that has replaced a lock-out.
       const last = rotateKey(swarm, a)
       for (const host of [b, c]) assert.equal(switchKey(host, last), 'next')
@@ -241,9 +241,13 @@ story(
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1) {
   // By default, this includes the storms 10 to 12, whose hosts are behind NAT.
   const drawn = 9 + seed
-  test(`storm ${drawn}: ${rolloutStorm(drawn).promise}`, () => {
+  test(`storm ${drawn}: ${rolloutUnderFaultsScenario(drawn).promise}`, () => {
     const nodes = [4, 5, 6, 8][drawn % 4] ?? 4
-    const { violations, again } = simulate({ scenario: rolloutStorm(drawn), nodes, seed: drawn })
+    const { violations, again } = simulate({
+      scenario: rolloutUnderFaultsScenario(drawn),
+      nodes,
+      seed: drawn,
+    })
     assert.deepEqual(violations, [], `npm run sim -- ${again}`)
   })
 }

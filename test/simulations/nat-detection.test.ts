@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { behindNat } from '../../simulations/sim/location.ts'
+import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { hostMoveFaults } from '../../simulations/sim/travels.ts'
-import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
+import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
 
-const home = behindNat(addressOf('203.0.113.77'))
-const guests = behindNat(addressOf('203.0.113.1'), 'guests')
+const home = locationBehindNat(addressOf('203.0.113.77'))
+const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
 const natOf = ({ agent }: SimulatedHost) => agent?.view().own.nat
 const outsides = ({ running }: SimulatedCluster) => running.map((host) => natOf(host)?.outside.text)
 
@@ -17,7 +17,7 @@ function assertWell(swarm: SimulatedCluster): void {
   for (const a of swarm.running)
     for (const b of swarm.running)
       assert.ok(a === b || canReach(swarm, a, b), `${a.name} ${b.name}`)
-  assert.deepEqual(swarm.running.flatMap(codesOf), [])
+  assert.deepEqual(swarm.running.flatMap(problemCodesOf), [])
 }
 
 testEncryptedCluster(
@@ -118,7 +118,7 @@ testEncryptedCluster(
   "a guest network behind the office's own address reaches the office",
   { nodes: 4 },
   (swarm) => {
-    swarm.relocate(swarm.host(3), behindNat(addressOf('198.51.100.1'), 'guests'))
+    swarm.relocate(swarm.host(3), locationBehindNat(addressOf('198.51.100.1'), 'guests'))
     swarm.referee.rest(60_000)
     assertWell(swarm)
   },
@@ -167,7 +167,7 @@ for (const [what, sharesAddress] of [
       const first = swarm.host(1)
       const second = swarm.host(4)
       const guest = swarm.host(10)
-      const seqno = () => nodeOf(first, swarm.host(7))?.record.version.seqno ?? 0
+      const seqno = () => nodeAsSeenBy(first, swarm.host(7))?.record.version.seqno ?? 0
       const numbers = new Set<number | undefined>()
       const exceeds = (seqnoMax: number, withinMs: number) =>
         swarm.world.runUntil(
@@ -218,7 +218,7 @@ testEncryptedCluster(
       swarm.relocate(laptop, neighbour.location)
       swarm.referee.rest(45_000)
       assert.deepEqual([natOf(neighbour)?.site, natOf(laptop)?.site], [site, site])
-      assert.equal(nodeOf(swarm.host(0), dead)?.liveness, 'host-down')
+      assert.equal(nodeAsSeenBy(swarm.host(0), dead)?.liveness, 'host-down')
       swarm.network.power(dead.config.self, true)
       swarm.start([dead], 0)
     }
@@ -239,7 +239,7 @@ testEncryptedCluster(
     swarm.relocate(guest, office.location, guest.place)
     swarm.referee.rest(30_000)
     assert.notEqual(natOf(office)?.site, site)
-    assert.equal(nodeOf(swarm.host(0), dead)?.liveness, 'host-down')
+    assert.equal(nodeAsSeenBy(swarm.host(0), dead)?.liveness, 'host-down')
   },
 )
 
@@ -254,7 +254,7 @@ testEncryptedCluster(
     assert.ok(keeper && others.length === 0)
     swarm.crash(keeper)
     swarm.referee.rest(40_000)
-    assert.equal(nodeOf(swarm.host(0), keeper)?.liveness, 'agent-down')
+    assert.equal(nodeAsSeenBy(swarm.host(0), keeper)?.liveness, 'agent-down')
   },
 )
 
@@ -280,6 +280,6 @@ testEncryptedCluster(
     restart(swarm, host)
     swarm.referee.rest(300_000)
     assert.equal(natOf(host)?.outside.text, '203.0.113.1')
-    assert.equal(nodeOf(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
+    assert.equal(nodeAsSeenBy(host, swarm.host(4))?.paths[0]?.kind, 'wireguard')
   },
 )

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { addressOf } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { behindNat } from '../../simulations/sim/location.ts'
+import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
-import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
+import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
 
-const guests = behindNat(addressOf('203.0.113.1'), 'guests')
-const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeOf(a, b)?.paths[0]
+const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
+const pathOf = (a: SimulatedHost, b: SimulatedHost) => nodeAsSeenBy(a, b)?.paths[0]
 
 function assertPath(
   swarm: SimulatedCluster,
@@ -41,7 +41,7 @@ testEncryptedCluster(
     swarm.relocate(pair[1], pair[0].location, pair[1].place)
     swarm.referee.rest(80_000)
     assertPath(swarm, pair, 'wireguard')
-    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+    assert.deepEqual(swarm.hosts.flatMap(problemCodesOf), [])
   },
 )
 
@@ -107,6 +107,7 @@ testEncryptedCluster(
     )
     swarm.relocate(guest, guests)
     swarm.referee.rest(60_000)
-    for (const one of [host, guest]) assert.ok(codesOf(one)?.includes('encrypted-path-silent'))
+    for (const one of [host, guest])
+      assert.ok(problemCodesOf(one)?.includes('encrypted-path-silent'))
   },
 )

@@ -7,7 +7,7 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { widePool } from '../../simulations/sim/scenario.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
-import { canReach, nodeOf, restart } from './stories.ts'
+import { canReach, nodeAsSeenBy, restart } from './stories.ts'
 
 function cluster(nodes: number, { isSigned = false } = {}): SimulatedCluster {
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
@@ -67,7 +67,7 @@ test('a host that died without an uplink counts as down, although its watchers h
   for (const host of swarm.running) restart(swarm, host)
   swarm.world.runFor(30_000)
   assert.deepEqual(
-    swarm.running.map((host) => nodeOf(host, dead)?.liveness),
+    swarm.running.map((host) => nodeAsSeenBy(host, dead)?.liveness),
     ['host-down', 'host-down'],
   )
 })
@@ -95,7 +95,9 @@ test('the checker of agreement waits for the answer on a connection that has jus
   const swarm = cluster(34)
   const host = swarm.host(1)
   swarm.world.after(69_999, () => {
-    const stranger = swarm.hosts.find((other) => other !== host && !nodeOf(host, other)?.connected)
+    const stranger = swarm.hosts.find(
+      (other) => other !== host && !nodeAsSeenBy(host, other)?.connected,
+    )
     assert.ok(stranger)
     host.connectNow(stranger)
   })
@@ -139,8 +141,8 @@ test('an agent in a large cluster measures the MTU of a tunnel that it had no ti
   const { kernel } = host
   kernel.conditions = { checksSources: true, mtu: 1_400 }
   swarm.world.runFor(300_000)
-  const mtuTo = (other: SimulatedHost) => nodeOf(host, other)?.paths[0]?.mtu
-  const strangers = swarm.hosts.slice(2).filter((other) => !nodeOf(host, other)?.connected)
+  const mtuTo = (other: SimulatedHost) => nodeAsSeenBy(host, other)?.paths[0]?.mtu
+  const strangers = swarm.hosts.slice(2).filter((other) => !nodeAsSeenBy(host, other)?.connected)
   assert.ok(strangers.length > 3)
   for (const other of strangers.slice(-3)) {
     const route = kernel.routes.find(({ prefix }) => prefix.text === swarm.subnetOf(other))

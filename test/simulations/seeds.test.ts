@@ -5,7 +5,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { describe, it } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { scenarios } from '../../simulations/sim/scenarios.ts'
-import { playStorm, unshrunkStormCase } from '../../simulations/sim/shrink.ts'
+import { runFaultStorm, unshrunkStormCase } from '../../simulations/sim/shrink.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 
 const nodes = 8
@@ -25,30 +25,30 @@ const storms = [
 describe('a seed', () => {
   it('plays storms of random faults', () => {
     for (const [seed, hosts] of storms) {
-      const { violations, again } = playStorm(unshrunkStormCase(seed, hosts))
+      const { violations, again } = runFaultStorm(unshrunkStormCase(seed, hosts))
       assert.deepEqual(violations, [], `npm run sim -- ${again}`)
     }
   })
 
   it('gives one trace of a storm', () => {
-    const [one, other] = [1, 2].map(() => playStorm(unshrunkStormCase(6, 3)).traceHash)
+    const [one, other] = [1, 2].map(() => runFaultStorm(unshrunkStormCase(6, 3)).traceHash)
     assert.equal(one, other)
   })
 
   it('expects no record that a host published to nobody before it lost its disk', () => {
-    assert.deepEqual(playStorm({ seed: 103, nodes: 8, only: [3, 5, 7] }).violations, [])
+    assert.deepEqual(runFaultStorm({ seed: 103, nodes: 8, only: [3, 5, 7] }).violations, [])
   })
 
   it('keeps the route to a hidden host that only one of several open nodes misses', () => {
-    assert.deepEqual(playStorm({ seed: 415, nodes: 6, only: [0, 4, 5, 6] }).violations, [])
+    assert.deepEqual(runFaultStorm({ seed: 415, nodes: 6, only: [0, 4, 5, 6] }).violations, [])
   })
 
   it('separates two sites that took one number, although their hosts have one address', () => {
-    assert.deepEqual(playStorm({ seed: 205, nodes: 5, only: [3, 9, 10] }).violations, [])
+    assert.deepEqual(runFaultStorm({ seed: 205, nodes: 5, only: [3, 9, 10] }).violations, [])
   })
 
   it('does not hold the join of a node that was in sync before it began to wait', () => {
-    assert.deepEqual(playStorm({ seed: 257, nodes: 8, only: [0, 3, 6, 10, 11] }).violations, [])
+    assert.deepEqual(runFaultStorm({ seed: 257, nodes: 8, only: [0, 3, 6, 10, 11] }).violations, [])
   })
 
   it('converges if a fifth of all messages is lost and many arrive twice', () => {

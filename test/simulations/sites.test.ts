@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
-import { behindNat, internet } from '../../simulations/sim/location.ts'
+import { locationBehindNat, publicInternetLocation } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { siteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
-import { canReach, codesOf, nodeOf, restart, testEncryptedCluster } from './stories.ts'
+import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
 
 testEncryptedCluster(
   "a member that copies another's key gets no peer, and the owner loses nothing",
@@ -24,7 +24,7 @@ testEncryptedCluster(
       thief.encryption = owner.encryption
     })
     swarm.referee.rest(30_000)
-    assert.deepEqual(codesOf(viewer), ['encryption-refused'])
+    assert.deepEqual(problemCodesOf(viewer), ['encryption-refused'])
     assert.equal(
       viewer.agent?.view().routes.find(({ name }) => name === thief.name)?.kernel?.target.type,
       'unreachable',
@@ -63,7 +63,7 @@ for (const [fault, harm] of [
     (swarm) => {
       const a = swarm.host(2)
       const b = swarm.host(3)
-      const first = nodeOf(a, b)?.paths[0]?.relay
+      const first = nodeAsSeenBy(a, b)?.paths[0]?.relay
       const fix = harm(
         swarm,
         swarm.hosts.filter(({ name }) => name === first),
@@ -74,7 +74,7 @@ for (const [fault, harm] of [
       fix()
       swarm.settle('mended')
       swarm.referee.rest(60_000)
-      assert.notEqual(nodeOf(a, b)?.paths[0]?.relay, first)
+      assert.notEqual(nodeAsSeenBy(a, b)?.paths[0]?.relay, first)
     },
   )
 }
@@ -89,7 +89,7 @@ testEncryptedCluster(
     swarm.referee.rest(30_000)
     for (const viewer of swarm.running)
       assert.deepEqual(
-        [withNeighbour, alone].map((host) => nodeOf(viewer, host)?.liveness),
+        [withNeighbour, alone].map((host) => nodeAsSeenBy(viewer, host)?.liveness),
         ['host-down', 'agent-down'],
       )
   },
@@ -108,7 +108,10 @@ testEncryptedCluster(
     const [node = ''] = advice?.match(/(?<=starling evict )\S+/) ?? []
     swarm.command(open, { type: 'evict', node })
     swarm.referee.rest(90_000)
-    assert.deepEqual([nodeOf(open, former), nodeOf(open, anew)?.liveness], [undefined, 'alive'])
+    assert.deepEqual(
+      [nodeAsSeenBy(open, former), nodeAsSeenBy(open, anew)?.liveness],
+      [undefined, 'alive'],
+    )
   },
 )
 
@@ -138,7 +141,7 @@ testEncryptedCluster(
     swarm.referee.rest(300_000)
     swarm.heal()
     swarm.referee.rest(90_000)
-    assert.equal(nodeOf(offline, gone), undefined)
+    assert.equal(nodeAsSeenBy(offline, gone), undefined)
     swarm.settle('healed', 1_000)
   },
 )
@@ -153,7 +156,7 @@ testEncryptedCluster(
     swarm.referee.rest(20_000)
     swarm.command(swarm.host(0), { type: 'evict', node: host.name })
     swarm.referee.rest(20_000)
-    assert.ok(codesOf(swarm.host(3))?.includes('eviction-pending'))
+    assert.ok(problemCodesOf(swarm.host(3))?.includes('eviction-pending'))
     swarm.start([host], 0)
     swarm.referee.rest(120_000)
     swarm.settle('back', 1_000)
@@ -169,21 +172,21 @@ testEncryptedCluster(
     const traveller = swarm.host(4)
     const neighbour = swarm.host(2)
     restart(swarm, leaver, () => {
-      leaver.location = internet
+      leaver.location = publicInternetLocation
       swarm.readdress(leaver)
     })
     restart(swarm, traveller, () => {
-      traveller.location = behindNat(addressOf('203.0.113.2'))
+      traveller.location = locationBehindNat(addressOf('203.0.113.2'))
       swarm.readdress(traveller)
     })
     swarm.referee.rest(90_000)
     swarm.settle('moved', 1_000)
     assert.equal(swarm.ownEntryOf(leaver)?.body.nat, undefined)
     assert.deepEqual(
-      [former, neighbour].map((host) => nodeOf(traveller, host)?.paths[0]?.kind),
+      [former, neighbour].map((host) => nodeAsSeenBy(traveller, host)?.paths[0]?.kind),
       ['relay', 'wireguard'],
     )
-    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+    assert.deepEqual(swarm.hosts.flatMap(problemCodesOf), [])
   },
 )
 
@@ -197,17 +200,17 @@ testEncryptedCluster(
       .map(({ agent }) => agent?.view().nodes.filter(({ connected }) => connected).length ?? 0)
     // Ten neighbours at its site, and four open nodes.
     assert.equal(Math.max(...connections), 14)
-    assert.deepEqual(swarm.hosts.flatMap(codesOf), [])
+    assert.deepEqual(swarm.hosts.flatMap(problemCodesOf), [])
     swarm.powerOff(swarm.host(20))
     swarm.referee.rest(20_000)
     for (const viewer of swarm.running)
-      assert.equal(nodeOf(viewer, swarm.host(20))?.liveness, 'host-down')
+      assert.equal(nodeAsSeenBy(viewer, swarm.host(20))?.liveness, 'host-down')
     // A guest and the hosts beside it have no open neighbour in common.
     const guest = swarm.host(8)
     const beside = swarm.running.filter(
       (host) => host !== guest && host.location.site === guest.location.site,
     )
-    swarm.relocate(guest, behindNat(addressOf('203.0.113.1'), 'guests'))
+    swarm.relocate(guest, locationBehindNat(addressOf('203.0.113.1'), 'guests'))
     const isRelayed = () => beside.every((host) => canReach(swarm, guest, host))
     assert.ok(swarm.world.runUntil(isRelayed, { withinMs: 45_000, everyMs: 5_000 }))
   },

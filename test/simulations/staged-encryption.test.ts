@@ -7,15 +7,15 @@ import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
 import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { keepAlive } from '../../simulations/sim/sites.ts'
-import { canReach, codesOf, restart } from './stories.ts'
+import { startWireguardKeepalives } from '../../simulations/sim/sites.ts'
+import { canReach, problemCodesOf, restart } from './stories.ts'
 
 function story(
   name: string,
   play: (swarm: SimulatedCluster, hosts: [SimulatedHost, SimulatedHost, SimulatedHost]) => void,
 ): void {
   const whole = (swarm: SimulatedCluster) => {
-    keepAlive(swarm)
+    startWireguardKeepalives(swarm)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
     play(swarm, swarm.hosts as [SimulatedHost, SimulatedHost, SimulatedHost])
@@ -57,7 +57,7 @@ story('hosts require encryption only once the last one offers it', (swarm, [a, b
   set(swarm, c, 'required')
   for (const host of swarm.hosts) {
     assert.ok(requires(host) && canReach(swarm, host, host === a ? b : a), host.name)
-    assert.deepEqual(codesOf(host), [])
+    assert.deepEqual(problemCodesOf(host), [])
   }
 })
 

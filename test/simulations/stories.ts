@@ -45,10 +45,11 @@ export function testEncryptedCluster(
   test(name, () => assert.deepEqual(simulate({ scenario, nodes, seed: 1, faults }).violations, []))
 }
 
-export const nodeOf = (viewer: SimulatedHost, { config }: SimulatedHost) =>
+export const nodeAsSeenBy = (viewer: SimulatedHost, { config }: SimulatedHost) =>
   viewer.agent?.view().nodes.find(({ record }) => record.origin === config.self)
 
-export const codesOf = (host: SimulatedHost) => host.agent?.view().problems.map(({ code }) => code)
+export const problemCodesOf = (host: SimulatedHost) =>
+  host.agent?.view().problems.map(({ code }) => code)
 
 export function canReach(swarm: SimulatedCluster, a: SimulatedHost, b: SimulatedHost): boolean {
   const socketOf = (host: SimulatedHost) => ({

@@ -17,7 +17,13 @@ import {
 } from '../../src/core/records/record.ts'
 import { type SyncMessage, syncLimits, type VersionStamp } from '../../src/core/sync-message.ts'
 import { isPrintable } from '../../src/wire/shape.ts'
-import { addressIn, anyAddress, anyEntry, anyPrefix, plainRecord } from '../core/arbitraries.ts'
+import {
+  anyAddress,
+  anyAddressOfFamily,
+  anyEntry,
+  anyPrefix,
+  plainObjectArbitrary,
+} from '../core/arbitraries.ts'
 import { findNodeFixture, nodeOf } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
@@ -28,10 +34,10 @@ const name = fc
   .string({ unit: 'grapheme', maxLength: 20 })
   .filter((text) => text.length <= 64 && isPrintable(text))
 export const anyNode = fc.integer({ min: 1, max: 5 }).map(nodeOf)
-const version = plainRecord({ incarnation: counter, seqno: counter })
+const version = plainObjectArbitrary({ incarnation: counter, seqno: counter })
 
 const nextHops: fc.Arbitrary<Address[]> = fc
-  .tuple(addressIn(4), addressIn(6), fc.constantFrom(0, 1, 2, 3))
+  .tuple(anyAddressOfFamily(4), anyAddressOfFamily(6), fc.constantFrom(0, 1, 2, 3))
   .map(([four, six, which]) => [
     ...((which & 1) === 1 ? [four] : []),
     ...((which & 2) === 2 ? [six] : []),
@@ -54,7 +60,7 @@ const pool: fc.Arbitrary<Pool> = fc.tuple(anyPrefix, fc.nat(128)).map(([prefix, 
   subnetLength: prefix.length + (seed % (addressBits(prefix.family) - prefix.length + 1)),
 }))
 
-const claim: fc.Arbitrary<Claim> = plainRecord({
+const claim: fc.Arbitrary<Claim> = plainObjectArbitrary({
   prefix: anyPrefix,
   fence,
   state: fc.constantFrom<Claim['state']>('tentative', 'confirmed'),
@@ -83,8 +89,8 @@ const base64 = (length: number) =>
 
 const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
   {
-    tunnel: plainRecord({ port, isAlways: fc.boolean(), hasGateway: fc.boolean() }),
-    paths: plainRecord({
+    tunnel: plainObjectArbitrary({ port, isAlways: fc.boolean(), hasGateway: fc.boolean() }),
+    paths: plainObjectArbitrary({
       probePort: port,
       mtu: natural,
       publicAddresses: nextHops,
@@ -95,25 +101,25 @@ const offers: fc.Arbitrary<Partial<NodeRecord>> = fc.record(
       selector: ([name]) => name,
     }),
     lists: fc.uniqueArray(
-      plainRecord({ name, root: name, added: fc.string(), removed: fc.string() }),
+      plainObjectArbitrary({ name, root: name, added: fc.string(), removed: fc.string() }),
       { maxLength: 3, selector: (head) => head.name },
     ),
-    keys: plainRecord({
+    keys: plainObjectArbitrary({
       serial: natural,
       proofs: fc.array(base64(18), { maxLength: recordLimits.keyProofs }),
     }),
-    staged: fc.array(plainRecord({ setting: name, isReady: fc.boolean() }), {
+    staged: fc.array(plainObjectArbitrary({ setting: name, isReady: fc.boolean() }), {
       maxLength: recordLimits.staged,
     }),
     nat: fc.oneof(
-      plainRecord({ outside: anyAddress, site: natural }),
-      plainRecord({
+      plainObjectArbitrary({ outside: anyAddress, site: natural }),
+      plainObjectArbitrary({
         outside: anyAddress,
         site: natural,
         former: fc.array(natural, { maxLength: recordLimits.formerSites }),
       }),
     ),
-    wireguard: plainRecord({
+    wireguard: plainObjectArbitrary({
       port,
       publicKey: base64(32),
       proof: base64(96),
@@ -131,7 +137,7 @@ export const anyRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeReco
 
 const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
   certified(
-    plainRecord({
+    plainObjectArbitrary({
       kind: fc.constant('record' as const),
       origin: fc.constant(origin),
       cluster: name,
@@ -145,11 +151,11 @@ const bareRecordBy = (origin: NodeRecord['origin']): fc.Arbitrary<NodeRecord> =>
       extras: fc.array(anyPrefix, { maxLength: recordLimits.extras }),
       exclusions: fc.array(anyPrefix, { maxLength: recordLimits.exclusions }),
       witnessed: fc.uniqueArray(
-        plainRecord({ prefix: anyPrefix, holder: anyNode.map(({ id }) => id) }),
+        plainObjectArbitrary({ prefix: anyPrefix, holder: anyNode.map(({ id }) => id) }),
         { maxLength: recordLimits.witnessed, selector: ({ prefix }) => prefix.text },
       ),
       observed: fc.uniqueArray(
-        plainRecord({
+        plainObjectArbitrary({
           node: anyNode.map(({ id }) => id),
           incarnation: counter,
           observer: counter,
@@ -206,7 +212,7 @@ const carried = fc.tuple(anyEntry, fc.nat()).map(([entry, remainMs]) => ({
 
 const maybeAddress = fc.option(anyAddress, { nil: undefined })
 
-const pathMessage = plainRecord({
+const pathMessage = plainObjectArbitrary({
   type: fc.constant('path' as const),
   step: fc.constantFrom(...pathTestSteps),
   family: fc.constantFrom<Family>(4, 6),
@@ -216,7 +222,7 @@ const pathMessage = plainRecord({
   seenAt: maybeAddress,
 })
 
-const delta = plainRecord({
+const delta = plainObjectArbitrary({
   type: fc.constant('delta' as const),
   carried: fc.array(carried, { maxLength: 6 }),
   want: fc.array(
@@ -231,41 +237,45 @@ export const anySyncMessage: fc.Arbitrary<SyncMessage> = fc.oneof(
   fc
     .tuple(pathMessage, nodeId, nodeId)
     .map(([path, from, to]) => ({ ...path, relayed: { from, to } })),
-  plainRecord({ type: fc.constant('nat' as const), dialled: dialable, outside: maybeAddress }),
-  plainRecord({
+  plainObjectArbitrary({
+    type: fc.constant('nat' as const),
+    dialled: dialable,
+    outside: maybeAddress,
+  }),
+  plainObjectArbitrary({
     type: fc.constantFrom('probe' as const, 'match' as const, 'agreed' as const),
     root: digest,
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('buckets' as const),
     root: digest,
     buckets: fc.array(digest, { maxLength: syncLimits.buckets }),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('summary' as const),
     buckets: fc.array(fc.nat(syncLimits.buckets - 1), { maxLength: syncLimits.buckets }),
     stamps: fc.array(stamp, { maxLength: 40 }),
     last: fc.boolean(),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('trust' as const),
     digest,
     asks: fc.boolean(),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('welcome' as const),
     subnets: fc.array(anyPrefix, { maxLength: 2 }),
   }),
   delta,
   delta.map((each) => ({ ...each, isSponsored: true as const })),
-  plainRecord({ type: fc.constant('clock' as const), wallMs: natural }),
-  plainRecord({ type: fc.constant('survey' as const), query: digest }),
-  plainRecord({
+  plainObjectArbitrary({ type: fc.constant('clock' as const), wallMs: natural }),
+  plainObjectArbitrary({ type: fc.constant('survey' as const), query: digest }),
+  plainObjectArbitrary({
     type: fc.constant('health' as const),
     query: digest,
     reports: fc.array(certificate, { maxLength: syncLimits.healthReports }),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('papers' as const),
     credentials: fc.array(certificate, { maxLength: credentialLimits.sent }),
   }),

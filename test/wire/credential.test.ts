@@ -23,7 +23,7 @@ import {
   certificateContentFor,
   certificateFor,
   certificateFromToken,
-  operator,
+  operatorKeyPair,
   readTestCredential,
   revocationOf,
   tokenOf,
@@ -65,7 +65,7 @@ describe('a certificate', () => {
             bytes: _,
             hash: __,
             ...rest
-          } = certificateIn(signCertificate(content, operator)) as Certificate & {
+          } = certificateIn(signCertificate(content, operatorKeyPair)) as Certificate & {
             bytes: unknown
             hash: unknown
           }
@@ -96,7 +96,7 @@ describe('a certificate', () => {
   it('of another operator, or signed by a node, is invalid in this cluster', () => {
     assert.equal(readTestCredential(certificateFor(a, {}, untrustedOperator)), 'foreign-operator')
     assert.equal(readTestCredential(certificateFor(a, {}, a.keys)), 'foreign-operator')
-    const both = credentialReader([operator.publicKey, untrustedOperator.publicKey])
+    const both = credentialReader([operatorKeyPair.publicKey, untrustedOperator.publicKey])
     assert.equal(typeof both(certificateFor(a, {}, untrustedOperator)), 'object', 'one of several')
   })
 
@@ -113,7 +113,10 @@ describe('a certificate', () => {
       undefined,
       null,
     ])
-    assert.equal(readTestCredential(signedEnvelope({ ...a, keys: operator }, payload)), 'malformed')
+    assert.equal(
+      readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)),
+      'malformed',
+    )
     const longer = pack([
       'certificate',
       1,
@@ -127,7 +130,10 @@ describe('a certificate', () => {
       null,
       'more',
     ])
-    assert.equal(readTestCredential(signedEnvelope({ ...a, keys: operator }, longer)), 'malformed')
+    assert.equal(
+      readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, longer)),
+      'malformed',
+    )
   })
 
   it('pins at most one subnet of each family', () => {
@@ -159,7 +165,8 @@ describe('the reader of certificates, revocations and tokens', () => {
           return
         }
         assert.ok(
-          typeof readTestCredential(signedEnvelope({ ...a, keys: operator }, payload)) === 'string',
+          typeof readTestCredential(signedEnvelope({ ...a, keys: operatorKeyPair }, payload)) ===
+            'string',
         )
       }),
     )
@@ -251,8 +258,15 @@ describe('the text form', () => {
     assert.deepEqual(parsed?.grant, token.grant)
     assert.deepEqual(parsed?.bytes, token.bytes)
     assert.equal(parsed?.keys.id, token.keys.id)
-    assert.deepEqual(parseOperatorKey(formatOperatorKey(operator.publicKey)), operator.publicKey)
-    for (const wrong of ['', 'starling-operator:', `${formatOperatorKey(operator.publicKey)}A`]) {
+    assert.deepEqual(
+      parseOperatorKey(formatOperatorKey(operatorKeyPair.publicKey)),
+      operatorKeyPair.publicKey,
+    )
+    for (const wrong of [
+      '',
+      'starling-operator:',
+      `${formatOperatorKey(operatorKeyPair.publicKey)}A`,
+    ]) {
       assert.equal(parseOperatorKey(wrong), undefined)
     }
   })

@@ -3,7 +3,7 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
 import { catalogueOf } from '../../../src/messages/catalogue.ts'
-import { type FaultName, kindOf, recoveryMs } from '../plan/catalogue.ts'
+import { type FaultName, faultKindOf, recoveryMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
 import { type InjectedFault, maxExcusableEchoes } from './excuse.ts'
 import { checkEchoLosses, checkTcpStreams } from './losses.ts'
@@ -103,7 +103,7 @@ function healedAtMs(
   played: readonly Omit<InjectedFault, 'healedAtMs'>[],
   { rounds }: ChaosSchedule,
 ): Millis | undefined {
-  const { realm, takesContainer } = kindOf(fault.name)
+  const { realm, takesContainer } = faultKindOf(fault.name)
   if (mendedAtMs === undefined || !(realm === 'kernel' || takesContainer)) return mendedAtMs
   const inRound = rounds.find(({ faults }) => faults.some(({ id }) => id === fault.id))
   const others = played.filter((other) => inRound?.faults.some(({ id }) => id === other.fault.id))
@@ -111,11 +111,11 @@ function healedAtMs(
   const hindering = others.filter(
     (other) =>
       other.fault !== fault &&
-      kindOf(other.fault.name).isAlone &&
+      faultKindOf(other.fault.name).isAlone &&
       other.fault.hosts.some((host) => fault.hosts.includes(host)),
   )
   if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
-  const bounds = hindering.map((other) => kindOf(other.fault.name).rightWithinMs)
+  const bounds = hindering.map((other) => faultKindOf(other.fault.name).rightWithinMs)
   return Math.max(...fixes) + Math.max(...bounds) - recoveryMs
 }
 
@@ -147,7 +147,7 @@ function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): Chao
 export function recoveryLimitOf({ rounds }: ChaosSchedule, number: number): Millis {
   const faults = rounds.find((round) => round.number === number)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {
-    const { rightWithinMs, rightPerHostMs } = kindOf(name)
+    const { rightWithinMs, rightPerHostMs } = faultKindOf(name)
     return rightWithinMs + rightPerHostMs * hosts.length
   })
   return Math.max(recoveryMs, ...bounds)

@@ -4,7 +4,7 @@
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { type FaultName, kindOf } from '../plan/catalogue.ts'
+import { type FaultName, faultKindOf } from '../plan/catalogue.ts'
 import { areSeparatedInRing } from '../plan/ring.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 
@@ -48,7 +48,7 @@ export interface ExcusedPeriod extends TimeSpan {
 export function excusedPeriods(played: readonly InjectedFault[], way: EchoStream): ExcusedPeriod[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
-      kindOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
+      faultKindOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
   )
   return played.flatMap((each) => {
     const isLate = slow.some(
@@ -71,7 +71,7 @@ function excusesOf(
   { from, to, isFull }: EchoStream,
   pending: Millis,
 ): readonly TimeSpan[] {
-  const { costs, rightWithinMs } = kindOf(fault.name)
+  const { costs, rightWithinMs } = faultKindOf(fault.name)
   if (costs === 'full' && !isFull) return []
   if (!isHit(costs, fault.hosts, from, to)) return []
   const fromMs = begunAtMs - pending
@@ -83,7 +83,7 @@ function excusesOf(
 }
 
 function isHit(
-  costs: ReturnType<typeof kindOf>['costs'],
+  costs: ReturnType<typeof faultKindOf>['costs'],
   hosts: readonly number[],
   from: number,
   to: number,

@@ -4,7 +4,7 @@
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { kindOf } from '../plan/catalogue.ts'
+import { faultKindOf } from '../plan/catalogue.ts'
 import { excusedPeriods, type InjectedFault, uncoveredSpans } from './excuse.ts'
 import { type ChaosLogLine, unclaimedHostNumber } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
@@ -60,7 +60,7 @@ function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFa
 function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Millis): boolean {
   const gone = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
     const isMeanwhile = begunAtMs <= toMs && mendedAtMs + emptiedMs >= fromMs
-    return isMeanwhile && !['nothing', 'full'].includes(kindOf(fault.name).costs)
+    return isMeanwhile && !['nothing', 'full'].includes(faultKindOf(fault.name).costs)
   })
   return new Set(gone.flatMap(({ fault }) => fault.hosts)).size > 1
 }
@@ -72,7 +72,7 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   return played.filter(({ fault, bittenAtMs, mendingAtMs }) => {
-    if (!kindOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
+    if (!faultKindOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
     if (mendingAtMs === undefined || fault.hosts.includes(from)) return false
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
@@ -85,7 +85,7 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
 }
 
 function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Millis): boolean {
-  const { realm, rightWithinMs } = kindOf(other.fault.name)
+  const { realm, rightWithinMs } = faultKindOf(other.fault.name)
   const { fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY } = other
   const isMeanwhile = begunAtMs < toMs && mendedAtMs + rightWithinMs > fromMs
   return isMeanwhile && (realm === 'line' || fault.hosts.includes(from))
@@ -94,13 +94,14 @@ function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Milli
 /** Finds packets to the pool that reached the gateway although no fault touched routes. */
 function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
-  const touching = played.filter(({ fault }) => kindOf(fault.name).costs === 'own')
+  const touching = played.filter(({ fault }) => faultKindOf(fault.name).costs === 'own')
   return samples.flatMap((sample, at): ChaosViolation[] => {
     const before = samples[at - 1]
     if (!before || sample.leaked <= before.leaked) return []
     const isExcused = touching.some(
       ({ fault, begunAtMs, healedAtMs = Number.POSITIVE_INFINITY }) =>
-        begunAtMs <= sample.atMs && healedAtMs + kindOf(fault.name).rightWithinMs >= before.atMs,
+        begunAtMs <= sample.atMs &&
+        healedAtMs + faultKindOf(fault.name).rightWithinMs >= before.atMs,
     )
     if (isExcused) return []
     const { atMs } = sample

@@ -4,15 +4,15 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import {
   type Chart,
   chartSvg,
+  counterToRates,
   escapeHtml,
-  legend,
   maxY,
   type Point,
-  rates,
+  renderLegend,
 } from '../../report/chart.ts'
-import { renderPage, renderTable, violationList } from '../../report/page.ts'
+import { renderPage, renderTable, renderViolations } from '../../report/page.ts'
 import { median, percentile } from '../../statistics.ts'
-import { faultCatalogue, kindOf } from '../plan/catalogue.ts'
+import { faultCatalogue, faultKindOf } from '../plan/catalogue.ts'
 import { type ChaosSchedule, formatFault } from '../plan/schedule.ts'
 import { type ChaosResult, injectedFaultsOf, recoveryLimitOf } from './evaluate.ts'
 import type { InjectedFault, TimeSpan } from './excuse.ts'
@@ -41,8 +41,8 @@ export function renderChaosReport(
   const title = `chaos: ${schedule.scenario}, ${schedule.hosts} hosts, seed ${schedule.seed}`
   return renderPage(title, [
     header(verdict, schedule, again, time),
-    violationList(verdict.violations, (each) => violation(each, lines, time)),
-    `<h2>What was done</h2><p>${legend(realms)}</p>`,
+    renderViolations(verdict.violations, (each) => violation(each, lines, time)),
+    `<h2>What was done</h2><p>${renderLegend(realms)}</p>`,
     ...charts(lines, schedule, played, time).map(chartSvg),
     '<h2>Lost echoes</h2>',
     matrix(lines, schedule),
@@ -92,7 +92,7 @@ function charts(
   const bands = played.map(({ fault, begunAtMs, mendedAtMs = time.toMs }) => ({
     from: seconds(begunAtMs),
     to: seconds(mendedAtMs),
-    colour: realms.indexOf(kindOf(fault.name).realm),
+    colour: realms.indexOf(faultKindOf(fault.name).realm),
     what: formatFault(fault),
     hosts: fault.hosts,
   }))
@@ -124,7 +124,9 @@ function charts(
     },
     {
       title: 'packets between agents, each second',
-      lines: { 'TCP port 7871, acknowledgements too': rates(curve(({ reported }) => reported)) },
+      lines: {
+        'TCP port 7871, acknowledgements too': counterToRates(curve(({ reported }) => reported)),
+      },
     },
     {
       title: 'CPU, % of one core',

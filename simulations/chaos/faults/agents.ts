@@ -72,7 +72,7 @@ export const freezeAgent: InjectFault = async ({ host }) => {
   }
 }
 
-export const starveAgent: InjectFault = async ({ site, host }) => {
+export const starveAgentOfCpu: InjectFault = async ({ site, host }) => {
   const pid = await pidOf(host)
   const before = await throttled(pid)
   await site.docker.run('update', '--cpus', starvedCpus, host.agent)

@@ -2,7 +2,7 @@
 
 import { pidOf, restartAgent } from './agents.ts'
 import type { FaultTargets, InjectFault } from './fault.ts'
-import { leaseBriefly } from './writes.ts'
+import { grantAndReleaseLease } from './writes.ts'
 
 const hourMs = 3_600_000
 
@@ -18,7 +18,7 @@ async function jump(victims: FaultTargets, ahead: string) {
   return async () => {
     await restarted()
     await host.converged()
-    const since = await leaseBriefly(host, 'clock').catch(() => '')
+    const since = await grantAndReleaseLease(host, 'clock').catch(() => '')
     await site.setClock(host, '+0')
     await (await restartAgent(victims))()
     const wrongMs = Math.abs(Date.parse(since) - Date.now())

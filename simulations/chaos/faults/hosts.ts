@@ -2,7 +2,7 @@
 
 import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
-import { agentService } from '../compose-file.ts'
+import { agentServiceName } from '../compose-file.ts'
 import type { ChaosCluster } from '../site.ts'
 import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
 
@@ -33,7 +33,7 @@ export const replaceHost: InjectFault = async ({ site, host }) => {
 /** Reinstalls the agent without its state. The network interface and the old bridge remain. */
 export const reinstallHost: InjectFault = async ({ site, host }) => {
   const former = await nodeOf(host)
-  const service = agentService(host.number)
+  const service = agentServiceName(host.number)
   await site.compose('rm', '--stop', '--force', service)
   await site.clearState(host)
   await site.compose('up', '--detach', '--no-build', '--no-deps', service)

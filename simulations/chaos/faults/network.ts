@@ -3,8 +3,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { compileProgram } from '../../lab/compiler.ts'
 import { ip } from '../../lab/iproute.ts'
-import { LineProgram } from '../../lab/line-program.ts'
-import { repeat } from '../../lab/poll.ts'
+import { LineBasedProcess } from '../../lab/line-program.ts'
+import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { addCounters } from '../counters.ts'
 import { areSeparatedInRing } from '../plan/ring.ts'
@@ -72,7 +72,7 @@ export const addLatency: InjectFault = async ({ site, fault, host }) => {
   let passed = 0
   const program = compileProgram(new URL('../relay.c', import.meta.url))
   const command = [program, port, near, ...delayMs.map(String)]
-  const relay = await LineProgram.startIn(site.daemonNamespace, command, ([count]) => {
+  const relay = await LineBasedProcess.startIn(site.daemonNamespace, command, ([count]) => {
     passed = Number(count)
   })
   await inside(`link set ${port} nomaster`)
@@ -157,7 +157,7 @@ export const blockOneDirection: InjectFault = async ({ site, fault, host }) => {
 /** Disconnects and reconnects the hosts repeatedly until the fault is repaired. */
 export const flapLink: InjectFault = async (victims) => {
   let count = 0
-  const stop = repeat(async () => {
+  const stop = repeatInBackground(async () => {
     const fix = await partitionCluster(victims)
     await sleep(flapMs)
     count += (await fix()).count

@@ -1,14 +1,14 @@
 /** Faults in which an operator runs valid commands at awkward times. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { repeat } from '../../lab/poll.ts'
+import { repeatInBackground } from '../../lab/poll.ts'
 import { FaultNotApplicable, type InjectFault, skipUnresponsiveAgent } from './fault.ts'
 
 const callMs = 5_000
 
-export const announceStorm: InjectFault = async ({ host }) => {
+export const floodAnnouncements: InjectFault = async ({ host }) => {
   let count = 0
-  const stop = repeat(async (turn) => {
+  const stop = repeatInBackground(async (turn) => {
     const prefix = `10.200.${turn & 255}.0/24`
     await host
       .withApi(async (api) => {

@@ -37,7 +37,7 @@ export const occupyHostAddress: InjectFault = async ({ site, fault, host }) => {
   }
 }
 
-export const hostileMember: InjectFault = async ({ site, fault, hosts }) => {
+export const startHostileMember: InjectFault = async ({ site, fault, hosts }) => {
   const address = attackerAddress(fault.id)
   const attacker = await ForeignDevice.arrive(site, fault.id, [address])
   const facts: AttackerConfig = {
@@ -66,7 +66,7 @@ export const hostileMember: InjectFault = async ({ site, fault, hosts }) => {
 }
 
 /** Starts a second agent, on a separate host, with a copy of this host's state and identity. */
-export const copiedIdentity: InjectFault = async ({ site, fault, host }) => {
+export const startAgentWithCopiedIdentity: InjectFault = async ({ site, fault, host }) => {
   const copy = join(site.project.directory, `copy${fault.id}`)
   await mkdir(copy, { mode: 0o700 })
   // Skip the socket that locks the state directory, because Node cannot copy sockets.

@@ -1,6 +1,6 @@
 /** Makes an agent write to its disk all the time. */
 
-import { repeat } from '../../lab/poll.ts'
+import { repeatInBackground } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 
 const leaseMs = 250
@@ -12,8 +12,8 @@ const leaseCallMs = 2_000
  */
 export function startLeaseChurn(host: ChaosHost): { stop(): Promise<number> } {
   let refused = 0
-  const stop = repeat(async (turn) => {
-    await leaseBriefly(host, `write-${turn}`, leaseCallMs).catch(() => {
+  const stop = repeatInBackground(async (turn) => {
+    await grantAndReleaseLease(host, `write-${turn}`, leaseCallMs).catch(() => {
       refused += 1
     })
   }, leaseMs)
@@ -21,7 +21,11 @@ export function startLeaseChurn(host: ChaosHost): { stop(): Promise<number> } {
 }
 
 /** Grants a lease and releases it. Resolves with the time of the grant on the agent's clock. */
-export async function leaseBriefly(host: ChaosHost, id: string, callMs?: number): Promise<string> {
+export async function grantAndReleaseLease(
+  host: ChaosHost,
+  id: string,
+  callMs?: number,
+): Promise<string> {
   const { leases } = await host.ask('AllocateLease', { id }, callMs)
   await host.ask('ReleaseLease', { id }, callMs)
   return leases[0]?.since ?? ''

@@ -21,7 +21,7 @@ export interface FaultKind {
   /** The affected hosts count as switched off. */
   readonly isDeath: boolean
   /** The effect on the hosts' agents. */
-  readonly agents: AgentHarm
+  readonly agents: FaultImpactOnAgents
   /** How long recovery may take after the fault was fixed. */
   readonly rightWithinMs: Millis
   /** Additional time per affected host, because all agents start on one machine. */
@@ -54,7 +54,7 @@ export type FaultCategory =
  * What a fault does to agents. `ended`: they exit but keep their state. `lost`: they are replaced by new nodes with
  * other subnets.
  */
-export type AgentHarm = 'none' | 'ended' | 'lost'
+export type FaultImpactOnAgents = 'none' | 'ended' | 'lost'
 
 /**
  * Which hosts a fault targets. `minority` is fewer than half. `pair` is two hosts and `ring` is all hosts, both in a
@@ -455,4 +455,4 @@ export const faultCatalogue = {
 
 export type FaultName = keyof typeof faultCatalogue
 
-export const kindOf = (name: FaultName): FaultKind => faultCatalogue[name]
+export const faultKindOf = (name: FaultName): FaultKind => faultCatalogue[name]

@@ -1,8 +1,8 @@
 /** Computes the changes to the iptables `filter` table that allow forwarding to and from the bridge. */
 
-import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { IptablesTable as Filter } from './iptables-variants.ts'
-import { bridgeRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
+import { acceptBridgeTrafficRules, hasDockerChains, hasPassChain } from './transit/pass-chain.ts'
 
 export interface OwnIptablesRules {
   readonly chain: string
@@ -33,11 +33,11 @@ const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
 export function openForwardScript(
   filter: Filter,
   ours: OwnIptablesRules,
-  { bridge, relay, pools }: ForwardOpening,
+  { bridge, relay, pools }: ForwardAcceptRules,
 ): string {
   const { chain, jump } = ours
   const hasDockersPolicy = hasDockerChains(filter) || hasPassChain(filter)
-  const accepts = bridgeRules(bridge, hasDockersPolicy ? pools : undefined)
+  const accepts = acceptBridgeTrafficRules(bridge, hasDockersPolicy ? pools : undefined)
   if (relay) accepts.push(`-i ${relay} -o ${relay} -j ACCEPT`)
   const places = parentsIn(filter, ours).map((parent) => {
     const others = rulesIn(filter, parent).filter((rule) => !leadsTo(ours, rule))

@@ -27,7 +27,12 @@ import {
   type WriteRules,
 } from './program.ts'
 import { surveyHostRules } from './survey.ts'
-import { kernelTableNames, removeTable, TableMissingError, type TableOutcome } from './table.ts'
+import {
+  kernelTableNames,
+  removeTable,
+  TableMissingError,
+  type TableWriteOutcome,
+} from './table.ts'
 import { doesDockerStartAtBoot } from './transit/host-settings.ts'
 import { ForwardPolicyRules } from './transit/transit.ts'
 
@@ -43,7 +48,7 @@ export interface FirewallOptions {
 
 const spareMs = 500
 
-type Outcome = TableOutcome | 'removed'
+type Outcome = TableWriteOutcome | 'removed'
 
 export function createFirewall({
   name,

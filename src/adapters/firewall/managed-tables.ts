@@ -9,7 +9,7 @@ import type { TableContents } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import { ProgramError, type WriteRules } from './program.ts'
-import { ManagedTable, type TableOutcome } from './table.ts'
+import { ManagedTable, type TableWriteOutcome } from './table.ts'
 
 export interface ManagedTablesDeps {
   readonly clock: Clock
@@ -58,7 +58,7 @@ export class ManagedTables {
     names: readonly string[],
     contents: TableContents,
     { isResync = false } = {},
-  ): Promise<TableOutcome> {
+  ): Promise<TableWriteOutcome> {
     const { clock, catchUp } = this.#deps
     const isWatched = await catchUp()
     const entry = this.#entryOf(names)

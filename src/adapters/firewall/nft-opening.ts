@@ -4,7 +4,7 @@
  */
 
 import { type Family, parseAddress } from '../../core/ip/address.ts'
-import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
@@ -20,7 +20,7 @@ import {
 } from './nft-chains.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram, tryRunProgram, type WriteRules } from './program.ts'
-import type { TableOutcome } from './table.ts'
+import type { TableWriteOutcome } from './table.ts'
 
 export const openingChainName = (name: string): string => `${name}-opening`
 
@@ -56,7 +56,7 @@ export class NftForwardOpener {
    * Opens every table that it can, and only then rejects with a ProgramError if any failed. `shown` lists the tables
    * that iptables manages.
    */
-  async keep(opening: ForwardOpening, shown: IptablesTableNames): Promise<TableOutcome> {
+  async keep(opening: ForwardAcceptRules, shown: IptablesTableNames): Promise<TableWriteOutcome> {
     const { families } = opening
     const known = new Set([...shown, ...untouched])
     const listed = await chainsListed()
@@ -72,7 +72,7 @@ export class NftForwardOpener {
       known,
       packets: families.flatMap((each) => packetsOf(opening, each)),
     }
-    const kept = new Set<TableOutcome>()
+    const kept = new Set<TableWriteOutcome>()
     let failure: ProgramError | undefined
     for (const place of placesOf([...forwarding, ...tablesWithChain(listed, this.#ours)])) {
       try {
@@ -88,7 +88,7 @@ export class NftForwardOpener {
     return (['restored', 'written'] as const).find((each) => kept.has(each)) ?? 'as it was'
   }
 
-  async #keepTable(place: string, { rules, known, packets }: Wanted): Promise<TableOutcome> {
+  async #keepTable(place: string, { rules, known, packets }: Wanted): Promise<TableWriteOutcome> {
     const ours = this.#ours
     const table = parseNftTable(await tableListed(place), known)
     const closed = closedIn(table, ours, packets)
@@ -146,7 +146,7 @@ const removalOf = (ours: string, place: string, table: NftTable): string[] => [
   `delete chain ${place} ${ours}`,
 ]
 
-const rulesOf = ({ bridge, relay }: ForwardOpening): string[] => [
+const rulesOf = ({ bridge, relay }: ForwardAcceptRules): string[] => [
   `iifname "${bridge}"`,
   `oifname "${bridge}"`,
   ...(relay ? [`iifname "${relay}" oifname "${relay}"`] : []),
@@ -221,7 +221,7 @@ const tableListed = (place: string): Promise<string> =>
   runProgram(['nft', '--json', 'list', 'table', ...place.split(' ')])
 
 /** Sample packets: from a container, to a container, and relayed by this host. */
-function packetsOf({ bridge, relay }: ForwardOpening, family: Family): Packet[] {
+function packetsOf({ bridge, relay }: ForwardAcceptRules, family: Family): Packet[] {
   const [from, to] = examples[family].map((text) => parseAddress(text))
   if (!from || !to) return []
   return [

@@ -6,7 +6,7 @@
  * Anonymous maps get the same metadata, so our rules must not use them.
  */
 
-import { nftCrash } from '../../core/text/nft-crash.ts'
+import { nftCrashMessage } from '../../core/text/nft-crash.ts'
 
 export type CommandLine = readonly [string, ...string[]]
 
@@ -29,7 +29,7 @@ let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined
 
 /** Runs nft, and retries with `nft-newer` if an old nft crashes. `execute` must resolve even if the program crashes. */
-export async function attemptNft(
+export async function runNftWithFallback(
   execute: Execute,
   args: readonly string[],
   input: string,
@@ -46,10 +46,10 @@ export async function attemptNft(
   // Forget the cached version, because the operator may upgrade nft in response to the crash.
   isNewer = undefined
   if (!(await isNewerNft(execute, 'nft-newer').catch(() => false)))
-    return { ...outcome, stderr: nftCrash.cause }
+    return { ...outcome, stderr: nftCrashMessage.cause }
   // Switch permanently, because each crash leaves a line in the kernel log and possibly a core dump.
   program = 'nft-newer'
-  return attemptNft(execute, args, input)
+  return runNftWithFallback(execute, args, input)
 }
 
 async function isNewerNft(execute: Execute, name: string): Promise<boolean> {

@@ -3,7 +3,7 @@
  * use.
  */
 
-import type { ForwardOpening } from '../../core/kernel/resources.ts'
+import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
@@ -22,7 +22,7 @@ import {
 } from './iptables-variants.ts'
 import { NftForwardOpener } from './nft-opening.ts'
 import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from './program.ts'
-import type { TableOutcome } from './table.ts'
+import type { TableWriteOutcome } from './table.ts'
 
 export class ForwardOpener {
   readonly #ours: OwnIptablesRules
@@ -38,10 +38,10 @@ export class ForwardOpener {
   }
 
   /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError. */
-  async keep(opening: ForwardOpening): Promise<TableOutcome> {
+  async keep(opening: ForwardAcceptRules): Promise<TableWriteOutcome> {
     const { families } = opening
     const flavours = (await Promise.all(families.map(filtersOf))).flat()
-    let kept: TableOutcome = 'as it was'
+    let kept: TableWriteOutcome = 'as it was'
     for (const { family, program, saved } of flavours) {
       const pools = opening.pools?.filter((pool) => pool.family === family)
       const filter = parseIptablesTable(saved, 'filter')

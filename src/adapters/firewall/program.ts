@@ -1,7 +1,7 @@
 /** Runs one of the host's firewall programs. */
 
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
-import { attemptNft, type CommandLine, crashExitCode, type ProgramResult } from './nft.ts'
+import { type CommandLine, crashExitCode, type ProgramResult, runNftWithFallback } from './nft.ts'
 
 export class ProgramError extends Error {
   readonly isAbsent: boolean
@@ -28,7 +28,7 @@ export async function tryRunProgram(
   const [program, ...args] = words
   const limited = (all: CommandLine, text: string) => execute(all, text, charactersMax)
   const outcome = await (program === 'nft'
-    ? attemptNft(limited, args, input)
+    ? runNftWithFallback(limited, args, input)
     : limited(words, input))
   if (outcome.exitCode !== crashExitCode) return outcome
   throw new ProgramError(outcome.stderr.trim() || `the program ${program} has crashed`)

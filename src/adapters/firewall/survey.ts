@@ -10,7 +10,7 @@ import type {
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   InboundTraffic,
-  OuterPackets,
+  TunnelUdpTraffic,
 } from '../../core/kernel/resources.ts'
 import type { HostRulesCache } from './host-rules.ts'
 import {
@@ -33,10 +33,10 @@ export async function surveyHostRules(
     const ofRelay = relay && findForwardBlockage(chains, { pool, bridge: relay, link: relay })
     if (ofRelay) blockage ??= { ...ofRelay, bridge: relay }
   }
-  const untracked: OuterPackets[] = []
+  const untracked: TunnelUdpTraffic[] = []
   for (const { family, port } of outer) {
     const chains = await rules.chains(family)
-    if (chains && !needsTracking(chains, family, port)) untracked.push({ family, port })
+    if (chains && !needsConntrack(chains, family, port)) untracked.push({ family, port })
   }
   let inboundBlockage: FirewallSurveyFindings['inboundBlockage']
   for (const flow of inbound)
@@ -108,7 +108,11 @@ function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
 }
 
 /** True if a chain may drop the tunnel's outer UDP packets when they are untracked, but not when they are tracked. */
-export function needsTracking(chains: readonly BaseChain[], family: Family, port: number): boolean {
+export function needsConntrack(
+  chains: readonly BaseChain[],
+  family: Family,
+  port: number,
+): boolean {
   const anywhere = prefix(family, 0n, 0)
   const flow: FirewallFlow = {
     family,

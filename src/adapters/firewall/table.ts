@@ -26,7 +26,7 @@ import {
   withCounters,
 } from './table-script.ts'
 
-export type TableOutcome = 'as it was' | 'written' | 'restored'
+export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 
 /** Thrown if a write failed and the table is confirmed to be missing or to lack its main rule. */
 export class TableMissingError extends Error {}
@@ -62,7 +62,7 @@ export class ManagedTable {
   }
 
   /** Brings the table to `contents`. Rejects with a ProgramError or an `TableMissingError`. */
-  async keep(contents: TableContents): Promise<TableOutcome> {
+  async keep(contents: TableContents): Promise<TableWriteOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
     const before = this.#written
     if (before && !this.needsRepair) {

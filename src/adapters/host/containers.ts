@@ -10,7 +10,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 export const isProcessNamespacePath = (path: string): boolean =>
   /^\/proc\/[0-9]+\/ns\/net$/.test(path)
 
-export const hostContainers: ContainerInspector = {
+export const hostContainerInspector: ContainerInspector = {
   async inspect(questions) {
     const sight: NamespaceSnapshot = { nameOf: once(readName), view: once(readView) }
     return Promise.all(questions.map((question) => answer(question, sight)))

@@ -6,7 +6,7 @@ const mebibyte = 1024 * 1024
 const neededBytes = 128 * mebibyte
 
 /** Returns an error message with a fix if the memory limit is too low, or else undefined. */
-export function memoryShortage(limitBytes = process.constrainedMemory()): string | undefined {
+export function checkMemoryLimit(limitBytes = process.constrainedMemory()): string | undefined {
   // 0 and very large numbers mean "no limit".
   if (limitBytes === 0 || limitBytes >= neededBytes) return undefined
   const [limit, needed] = [limitBytes, neededBytes].map((bytes) => Math.floor(bytes / mebibyte))

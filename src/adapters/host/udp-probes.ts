@@ -5,7 +5,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import type { Address, Family } from '../../core/ip/address.ts'
 import type { ProbeBatch } from '../../core/paths/probe.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import type { ProbeEvent, ProbePort } from '../../ports/probes.ts'
+import type { ProbeEvent, ProbeSender } from '../../ports/probes.ts'
 
 /** The datagram's first byte. The rest of the header is opaque to the receiver, which echoes it. */
 const kind = { probe: 1, echo: 2 } as const
@@ -18,7 +18,7 @@ const turnMax = 32
 /** The approximate receive-buffer overhead of each datagram. */
 const overheadBytes = 800
 
-export class UdpProbes implements ProbePort {
+export class UdpProbes implements ProbeSender {
   readonly #port: number
   readonly #deliver: (event: ProbeEvent) => void
   /** The HMAC key. A KeyObject makes each tag four times cheaper to compute than raw bytes would. */

@@ -9,7 +9,7 @@ import type { EntryBody, NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { SignatureLimit } from '../../wire/verified.ts'
+import type { SignatureRateLimit } from '../../wire/verified.ts'
 
 export interface PeerRateLimits {
   /** Signature checks on entries and credentials. Each check takes 75 us. */
@@ -49,8 +49,8 @@ const accountsMax = 4_096
 /** The human-readable name of the limit that a peer exceeded. */
 type Excess = 'forged signatures' | 'new nodes' | 'signatures to check'
 
-export class PeerAccount implements SignatureLimit {
-  readonly #deps: PeerAccountsDeps
+export class PeerRateLimiter implements SignatureRateLimit {
+  readonly #deps: PeerRateLimitersDeps
   readonly #exceeds: (excess: Excess) => void
   readonly #allowances: PeerRateLimits
   readonly #checks: TokenBucket
@@ -58,7 +58,11 @@ export class PeerAccount implements SignatureLimit {
   readonly #forgeries: TokenBucket
   #bannedUntil: Millis = Number.NEGATIVE_INFINITY
 
-  constructor(deps: PeerAccountsDeps, given: PeerRateLimits, exceeds: (excess: Excess) => void) {
+  constructor(
+    deps: PeerRateLimitersDeps,
+    given: PeerRateLimits,
+    exceeds: (excess: Excess) => void,
+  ) {
     this.#deps = deps
     this.#exceeds = exceeds
     this.#allowances = given
@@ -102,7 +106,7 @@ export class PeerAccount implements SignatureLimit {
   }
 }
 
-export interface PeerAccountsDeps {
+export interface PeerRateLimitersDeps {
   readonly clock: Clock
   readonly knows: (node: NodeId) => boolean
   readonly joins: () => boolean
@@ -115,15 +119,15 @@ const reportedMax = 16
 /** A flood is considered over once the peer has stayed within its limits for this long. */
 const overMs = 60_000
 
-export class PeerAccounts {
-  readonly #deps: PeerAccountsDeps
-  readonly #accounts = new QuickLRU<string, PeerAccount>({ maxSize: accountsMax })
+export class PeerRateLimiters {
+  readonly #deps: PeerRateLimitersDeps
+  readonly #accounts = new QuickLRU<string, PeerRateLimiter>({ maxSize: accountsMax })
   /** When each reported peer last exceeded a limit. */
   readonly #lastAt = new Map<string, Millis>()
   /** For each reported peer, a function that cancels the timer that clears the problem. */
   readonly #cancels = new Map<string, () => void>()
 
-  constructor(deps: PeerAccountsDeps) {
+  constructor(deps: PeerRateLimitersDeps) {
     this.#deps = deps
   }
 
@@ -131,14 +135,16 @@ export class PeerAccounts {
     for (const cancel of this.#cancels.values()) cancel()
   }
 
-  of(peer: NodeId, address: string): PeerAccount {
+  of(peer: NodeId, address: string): PeerRateLimiter {
     const key = this.#deps.knows(peer) ? peer : address
     const known = this.#accounts.get(key)
     if (known) return known
     const subject = key === address ? address : `${peer} at ${address}`
     const { joins, nodesMax } = this.#deps
     const given = joins() ? rateLimitsWhileJoining(nodesMax) : peerRateLimits
-    const account = new PeerAccount(this.#deps, given, (excess) => this.#exceeded(subject, excess))
+    const account = new PeerRateLimiter(this.#deps, given, (excess) =>
+      this.#exceeded(subject, excess),
+    )
     this.#accounts.set(key, account)
     return account
   }

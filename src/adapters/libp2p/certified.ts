@@ -6,7 +6,7 @@ import { credentialLimits } from '../../core/admission/credential.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { asConnection } from './internals/connection.ts'
 import type { Encrypter } from './internals/own-identity.ts'
-import { remoteAddress } from './remote-address.ts'
+import { formatRemoteAddress } from './remote-address.ts'
 
 export interface HandshakeCredentials {
   /** True if peers need a certificate to connect to this node. */
@@ -90,7 +90,7 @@ function prover({ required, own, refusal }: HandshakeCredentials, watcher: Certi
   }
 }
 
-const addressBelow = (below: MessageStream): string => remoteAddress(asConnection(below))
+const addressBelow = (below: MessageStream): string => formatRemoteAddress(asConnection(below))
 
 /** Makes an untrusted string safe to print. */
 const plain = (text: string): string => text.replace(/[^ -~]/g, '?').slice(0, 200)

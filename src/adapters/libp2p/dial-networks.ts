@@ -17,7 +17,7 @@ const lengthOfSeeds = { 4: 24, 6: 64 } as const
 /** Limit on networks derived from seeds. More must be configured. */
 const networksMax = 256
 
-export class DialNetworks {
+export class DialAllowlist {
   readonly #configured: readonly Prefix[] | undefined
   readonly #isPublic: boolean
   readonly #isListed: ((ip: string) => boolean) | undefined

@@ -4,7 +4,7 @@ import type { DiscoveredHost } from '../../core/event.ts'
 import { invariant } from '../../core/step/invariant.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import type { Dialler } from './dial.ts'
-import type { DialNetworks } from './dial-networks.ts'
+import type { DialAllowlist } from './dial-networks.ts'
 import type { PeerLinks } from './links.ts'
 import type { Libp2pOptions } from './options.ts'
 import { isListening, SeedDialler, type SeedDiallerDeps } from './seed-dialler.ts'
@@ -13,7 +13,7 @@ import { parseSeed, type Seed, SeedResolver } from './seeds.ts'
 export interface DiallingDeps {
   readonly dialler: Dialler
   readonly links: PeerLinks
-  readonly networks: DialNetworks
+  readonly networks: DialAllowlist
   readonly deliver: (event: TransportEvent) => void
 }
 

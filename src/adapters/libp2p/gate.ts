@@ -10,7 +10,7 @@ import { parseAddress, address as toText } from '../../core/ip/address.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { PeerAccounts } from './accounts.ts'
+import type { PeerRateLimiters } from './accounts.ts'
 import { FairSlots, type SlotLimits } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
 
@@ -49,7 +49,7 @@ export const gateLimits: GateLimits = {
 
 export interface ConnectionGateDeps {
   readonly clock: Clock
-  readonly accounts: PeerAccounts
+  readonly accounts: PeerRateLimiters
   readonly knows: (node: NodeId) => boolean
 }
 
@@ -83,7 +83,7 @@ export class ConnectionGate {
   }
 
   readonly denyInboundConnection = (connection: MultiaddrConnection): boolean => {
-    const address = addressKey(connection.remoteAddr)
+    const address = rateLimitKeyOf(connection.remoteAddr)
     const now = this.#deps.clock.now()
     if (!this.#handshakesOf(address).use(1, now)) return true
     const bytes = new TokenBucket(this.#limits.bytes)
@@ -135,7 +135,8 @@ export class ConnectionGate {
   readonly denyOutboundConnection = (
     peer: { toString(): string },
     { remoteAddr }: MultiaddrConnection,
-  ): boolean => this.#deps.accounts.of(peer.toString() as NodeId, addressKey(remoteAddr)).isBanned
+  ): boolean =>
+    this.#deps.accounts.of(peer.toString() as NodeId, rateLimitKeyOf(remoteAddr)).isBanned
 
   /** Releases the slots held by nodes that were unknown when they connected and have since become known. */
   #forgetKnown(): void {
@@ -190,7 +191,7 @@ export class ConnectionGate {
  * Returns the key under which an address is rate-limited. For IPv6 this is the /64, because one host can use any number
  * of addresses in its /64.
  */
-export function addressKey(address: Multiaddr): string {
+export function rateLimitKeyOf(address: Multiaddr): string {
   const parts = address.getComponents()
   const part = (name: string) => parts.find((each) => each.name === name)?.value
   const v4 = part('ip4')

@@ -18,8 +18,8 @@ import type { Clock } from '../../ports/clock.ts'
 import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeEntry } from '../../wire/codec.ts'
-import type { SignatureLimit, VerifiedEntryCache } from '../../wire/verified.ts'
-import type { Inbox } from './inbox.ts'
+import type { SignatureRateLimit, VerifiedEntryCache } from '../../wire/verified.ts'
+import type { InboundMessageQueue } from './inbox.ts'
 import { openStreamsConcurrently } from './internals/gossip-streams.ts'
 
 /** The protocol that all agents of this version support. */
@@ -120,11 +120,11 @@ const limited = (topic: string) =>
 export interface GossipDeps {
   readonly clock: Clock
   readonly topic: string
-  readonly inbox: Inbox
+  readonly inbox: InboundMessageQueue
   readonly verified: VerifiedEntryCache
   readonly deliver: (event: TransportEvent) => void
   readonly met: (peer: NodeId) => boolean
-  readonly limitOf: (peer: NodeId) => SignatureLimit | undefined
+  readonly limitOf: (peer: NodeId) => SignatureRateLimit | undefined
   readonly traffic: TrafficCounters
 }
 
@@ -146,7 +146,7 @@ const resultOf: Record<GossipVerdict, TopicValidatorResult> = {
   reject: TopicValidatorResult.Reject,
 }
 
-export class Gossip {
+export class GossipChannel {
   readonly #router: GossipSub
   readonly #deps: GossipDeps
   /** Messages awaiting validation, in order of arrival. */

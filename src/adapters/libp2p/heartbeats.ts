@@ -58,7 +58,7 @@ const gossipCheckMs = 10_000
 
 const emptyRoot = '0'.repeat(16)
 
-export class Heartbeats {
+export class HeartbeatMonitor {
   /** The digest of this node's records, which every heartbeat carries. */
   root = emptyRoot
   readonly #deps: HeartbeatDeps

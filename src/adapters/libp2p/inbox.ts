@@ -34,7 +34,7 @@ export function estimateMessageCost(message: SyncMessage): number {
   return message.type === 'buckets' ? entriesPerTurn : 0
 }
 
-export class Inbox {
+export class InboundMessageQueue {
   #waiting: {
     readonly peer: NodeId
     readonly reading: MessageReadSteps

@@ -6,12 +6,12 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import { countMessages, type SyncKind } from '../../ports/traffic.ts'
+import { countMessages, type SyncMessageKind } from '../../ports/traffic.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
-import { type HeartbeatDeps, Heartbeats } from './heartbeats.ts'
-import type { Inbox } from './inbox.ts'
+import { type HeartbeatDeps, HeartbeatMonitor } from './heartbeats.ts'
+import type { InboundMessageQueue } from './inbox.ts'
 import type { PeerConnection, PeerLink } from './link.ts'
-import { remoteAddress } from './remote-address.ts'
+import { formatRemoteAddress } from './remote-address.ts'
 import { readSyncFrame, type SyncReaderDeps } from './sync-reader.ts'
 import { FrameSendQueue, readFrames } from './sync-stream.ts'
 
@@ -20,7 +20,7 @@ export interface PeerLinksDeps extends HeartbeatDeps, SyncReaderDeps {
   readonly lost: (peer: NodeId, livedMs: number) => void
   /** Returns the credentials that the peer presented in its handshake. */
   readonly credentialsOf?: (peer: NodeId) => { certificate?: Uint8Array; keyId?: string }
-  readonly inbox: Inbox
+  readonly inbox: InboundMessageQueue
 }
 
 /** Silence on a new connection counts only after this time, because the peer first has to open its streams. */
@@ -29,12 +29,14 @@ const settlingMs = 5_000
 export class PeerLinks {
   readonly #deps: PeerLinksDeps
   readonly #links = new Map<NodeId, PeerLink>()
-  readonly #heartbeats: Heartbeats
+  readonly #heartbeats: HeartbeatMonitor
   #stopped = false
 
   constructor(deps: PeerLinksDeps) {
     this.#deps = deps
-    this.#heartbeats = new Heartbeats(deps, this.#links, (link, reason) => this.#drop(link, reason))
+    this.#heartbeats = new HeartbeatMonitor(deps, this.#links, (link, reason) =>
+      this.#drop(link, reason),
+    )
   }
 
   start(): void {
@@ -135,7 +137,7 @@ export class PeerLinks {
     link.met = true
     link.proof.resolve(undefined)
     const [connection] = link.lanes.keys()
-    const address = remoteAddress(connection)
+    const address = formatRemoteAddress(connection)
     const credentials = this.#deps.credentialsOf?.(peer)
     this.#deps.deliver({ type: 'peer-connected', peer, address, ...credentials })
     return true
@@ -147,7 +149,7 @@ export class PeerLinks {
     if (link) this.#drop(link, 'this node gives it up')
   }
 
-  send(peer: NodeId, word: SyncKind, frame: Uint8Array): void {
+  send(peer: NodeId, word: SyncMessageKind, frame: Uint8Array): void {
     const link = this.#links.get(peer)
     const [oldest] = link?.lanes.values() ?? []
     const { outbox } = link?.replyLane ?? oldest ?? {}

@@ -14,7 +14,7 @@ import {
 } from './certified.ts'
 import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
-import { assumeProtocol } from './internals/identify.ts'
+import { staticIdentifyService } from './internals/identify.ts'
 import { noiseWithSelfDetection } from './internals/own-identity.ts'
 import { yamuxWithFewerUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
@@ -99,7 +99,7 @@ export function createNode(options: NodeOptions) {
     // The heartbeats in heartbeats.ts are cheaper and safer.
     connectionMonitor: { enabled: false },
     services: {
-      identify: assumeProtocol(gossipProtocol),
+      identify: staticIdentifyService(gossipProtocol),
       gossip: gossipService(options.topic),
     },
   })

@@ -2,7 +2,7 @@
 
 import type { MultiaddrConnection } from '@libp2p/interface'
 
-export function remoteAddress(
+export function formatRemoteAddress(
   connection: Pick<MultiaddrConnection, 'remoteAddr'> | undefined,
 ): string {
   if (!connection) return ''

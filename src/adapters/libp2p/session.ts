@@ -11,20 +11,20 @@ import type { NodeId } from '../../core/records/record.ts'
 import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { clusterKeyOf } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
-import { PeerAccounts } from './accounts.ts'
+import { PeerRateLimiters } from './accounts.ts'
 import { type CallServer, callPeer, callStreamsMax } from './calls.ts'
 import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
-import { DialNetworks } from './dial-networks.ts'
+import { DialAllowlist } from './dial-networks.ts'
 import {
   createNeighbourDialler,
   createSeedDiallers,
   seedDiallerFactory,
 } from './dialler-factories.ts'
-import { addressKey, ConnectionGate } from './gate.ts'
-import { Gossip } from './gossip.ts'
+import { ConnectionGate, rateLimitKeyOf } from './gate.ts'
+import { GossipChannel } from './gossip.ts'
 import { AdaptiveHandshakeTimeout } from './handshake-limit.ts'
-import { Inbox } from './inbox.ts'
+import { InboundMessageQueue } from './inbox.ts'
 import { PeerLinks } from './links.ts'
 import { createNode, type Libp2pNode, startNode } from './node.ts'
 import type { Libp2pOptions } from './options.ts'
@@ -36,7 +36,7 @@ import { createWantedPeerDialler, dialableAddresses } from './wanted-peers.ts'
 
 export interface TransportSession
   extends Pick<Transport, 'goOnline' | 'connect' | 'seek' | 'probe' | 'dialBack' | 'stop'> {
-  readonly gossip: Gossip
+  readonly gossip: GossipChannel
   readonly links: PeerLinks
   /** Sends a request to the peer. Rejects with a human-readable message. */
   call(peer: NodeId, addresses: readonly string[], request: Uint8Array): Promise<Uint8Array>
@@ -74,13 +74,13 @@ export async function openTransportSession(
   }
   const redial = new RedialScheduler(clock, setting.rng)
   const verified = new VerifiedEntryCache()
-  const inbox = new Inbox(clock)
-  const accounts = new PeerAccounts({
+  const inbox = new InboundMessageQueue(clock)
+  const accounts = new PeerRateLimiters({
     ...setting,
     report: (report) => deliver({ type: 'problem-reported', report }),
   })
   const accountOf = ({ remotePeer, remoteAddr }: Connection) =>
-    accounts.of(remotePeer.toString() as NodeId, addressKey(remoteAddr))
+    accounts.of(remotePeer.toString() as NodeId, rateLimitKeyOf(remoteAddr))
   // A peer's certificate is needed here only between its handshake and its first message.
   const certificates = new QuickLRU<NodeId, Uint8Array>({ maxSize: 1_024 })
   const keyIds = new QuickLRU<NodeId, string>({ maxSize: 1_024 })
@@ -166,7 +166,7 @@ export async function openTransportSession(
   }
   node = await createNode(nodeOptions)
   const handshakeLimit = new AdaptiveHandshakeTimeout(clock, node)
-  const gossip: Gossip = new Gossip(node.services.gossip, {
+  const gossip: GossipChannel = new GossipChannel(node.services.gossip, {
     clock,
     topic,
     inbox,
@@ -194,7 +194,7 @@ export async function openTransportSession(
   await startNode(node, nodeOptions)
   gossip.start()
   links.start()
-  const networks = new DialNetworks(setting.dialNetworks, setting.isPublic, setting.isListed)
+  const networks = new DialAllowlist(setting.dialNetworks, setting.isPublic, setting.isListed)
   const parts = { dialler, links, networks, deliver }
   const seekerOf = seedDiallerFactory(setting, parts)
   seekers = createSeedDiallers(setting, parts, seekerOf)

@@ -5,7 +5,7 @@ import { countMessages, type TrafficCounters } from '../../ports/traffic.ts'
 import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage, splitDelta } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
-import type { PeerAccount } from './accounts.ts'
+import type { PeerRateLimiter } from './accounts.ts'
 import { entriesPerTurn, estimateMessageCost, type MessageReadSteps } from './inbox.ts'
 
 import type { PeerConnection, PeerLink } from './link.ts'
@@ -14,7 +14,7 @@ export interface SyncReaderDeps {
   readonly verified: VerifiedEntryCache
   readonly traffic: TrafficCounters
   readonly deliver: (event: TransportEvent) => void
-  readonly account: (connection: Connection) => PeerAccount
+  readonly account: (connection: Connection) => PeerRateLimiter
   /** True while this node is joining the cluster. */
   readonly joins: () => boolean
 }

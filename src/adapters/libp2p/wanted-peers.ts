@@ -3,7 +3,7 @@
 import { type Multiaddr, multiaddr } from '@multiformats/multiaddr'
 import type { WantedPeer } from '../../core/effect.ts'
 import type { NodeId } from '../../core/records/record.ts'
-import type { DialNetworks } from './dial-networks.ts'
+import type { DialAllowlist } from './dial-networks.ts'
 import type { DiallingDeps } from './dialler-factories.ts'
 import type { RedialScheduler } from './redial.ts'
 import { tcpMultiaddr } from './seeds.ts'
@@ -60,7 +60,7 @@ export function createWantedPeerDialler(
  */
 export function dialableAddresses(
   addresses: readonly string[],
-  networks: DialNetworks,
+  networks: DialAllowlist,
   id?: NodeId,
 ): Multiaddr[] {
   return addresses.flatMap((text) => {

@@ -14,7 +14,7 @@ import {
 
 const addressHeaderBytes = 8
 
-export interface AddressFacts {
+export interface DecodedAddressMessage {
   readonly message: NetlinkMessage
   readonly removed: boolean
   readonly family: 4 | 6
@@ -28,7 +28,7 @@ export interface AddressFacts {
   readonly addressAt: number
 }
 
-export function readAddress(message: NetlinkMessage): AddressFacts | undefined {
+export function readAddress(message: NetlinkMessage): DecodedAddressMessage | undefined {
   if (message.type !== messageType.newAddress && message.type !== messageType.delAddress) {
     return undefined
   }
@@ -63,7 +63,7 @@ export function readAddress(message: NetlinkMessage): AddressFacts | undefined {
   }
 }
 
-export interface AddressWrite {
+export interface AddressWriteRequest {
   readonly family: 4 | 6
   readonly value: bigint
   readonly length: number
@@ -82,7 +82,7 @@ export interface AddressWrite {
 export function writeAddress(
   writer: MessageWriter,
   action: 'add' | 'remove',
-  address: AddressWrite,
+  address: AddressWriteRequest,
 ): void {
   const adding = action === 'add'
   const { lifetimeMs = 0 } = address

@@ -7,7 +7,7 @@ import type { LinkFacts } from '../../ports/links.ts'
 
 type Port = Pick<LinkFacts, 'ifindex' | 'name'>
 
-export class BridgePorts {
+export class BridgePortTracker {
   readonly #name: string
   /** Index of the bridge. 0 if there is none. */
   #bridge = 0

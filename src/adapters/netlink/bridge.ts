@@ -8,11 +8,11 @@ import type { NeighbourProxyConfig } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import type { BridgePorts } from './bridge-ports.ts'
+import type { BridgePortTracker } from './bridge-ports.ts'
 import { disableAutoconfig, ensureSysctl } from './forwarding.ts'
 import type { AddressWithLength, LinkEditor } from './link-editor.ts'
 import type { LinkChange } from './link-message.ts'
-import type { NeighbourFacts } from './neighbour-message.ts'
+import type { DecodedNeighbourMessage } from './neighbour-message.ts'
 import type { KernelAddress } from './reader.ts'
 import { NetlinkError } from './socket.ts'
 import { isLanBridge } from './uplink.ts'
@@ -20,14 +20,14 @@ import { isLanBridge } from './uplink.ts'
 export class BridgeConfigurator {
   readonly #editor: LinkEditor
   readonly #node: string
-  readonly #ports: BridgePorts
+  readonly #ports: BridgePortTracker
   /** True if this agent enabled proxy ARP or NDP, and so may disable it again. */
   #isProxying = false
   /** The index of the bridge whose MAC address has been pinned. */
   #fixed = 0
 
   /** The bridge's MAC address is derived from `node`. */
-  constructor(editor: LinkEditor, ports: BridgePorts, node: string) {
+  constructor(editor: LinkEditor, ports: BridgePortTracker, node: string) {
     this.#editor = editor
     this.#ports = ports
     this.#node = node
@@ -253,11 +253,12 @@ function obsoleteAddresses(
  * never removed.
  */
 function proxyChanges(
-  held: readonly NeighbourFacts[],
+  held: readonly DecodedNeighbourMessage[],
   wanted: readonly Address[],
   ours: number,
 ): { readonly add: readonly Address[]; readonly remove: readonly Address[] } {
-  const isWanted = ({ value }: NeighbourFacts) => wanted.some((each) => each.value === value)
+  const isWanted = ({ value }: DecodedNeighbourMessage) =>
+    wanted.some((each) => each.value === value)
   return {
     add: wanted.filter((each) => !held.some(({ value }) => value === each.value)),
     remove: held

@@ -13,13 +13,13 @@ import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import { wireguardDevice } from '../../core/text/device-names.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { BridgeConfigurator } from './bridge.ts'
-import { BridgePorts } from './bridge-ports.ts'
+import { BridgePortTracker } from './bridge-ports.ts'
 import { DryRunEditor } from './dry-run-editor.ts'
 import { checkForwarding } from './forwarding.ts'
-import { Interner, linkOf } from './interner.ts'
+import { AddressInterner, linkOf } from './interner.ts'
 import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
 import { KernelReader } from './reader.ts'
-import { byteScope, ScopeFilter } from './scope.ts'
+import { ScopeFilter, serializeKernelScope } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { bringUpTunnelDevice, configureTunnel } from './tunnel.ts'
 import { locateUplink, uplinkNames } from './uplink.ts'
@@ -48,11 +48,15 @@ export class DryRunKernel implements Kernel {
     const { scope } = options
     this.#options = options
     this.#record = record
-    const filter = new ScopeFilter(byteScope(scope))
+    const filter = new ScopeFilter(serializeKernelScope(scope))
     const { protocol } = scope
-    this.#reader = new KernelReader(this.#socket, { filter, interner: new Interner(), protocol })
+    this.#reader = new KernelReader(this.#socket, {
+      filter,
+      interner: new AddressInterner(),
+      protocol,
+    })
     this.#editor = new DryRunEditor(this.#reader, protocol, record)
-    const ports = new BridgePorts(options.uplink.bridge)
+    const ports = new BridgePortTracker(options.uplink.bridge)
     this.#bridges = new BridgeConfigurator(this.#editor, ports, options.node)
   }
 

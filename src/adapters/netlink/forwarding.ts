@@ -1,7 +1,7 @@
 /** Switches on forwarding, and makes sure that the host accepts router advertisements only where it should. */
 
 import { readFile, writeFile } from 'node:fs/promises'
-import type { ForwardingAnswer } from '../../core/kernel/route.ts'
+import type { ForwardingCheckResult } from '../../core/kernel/route.ts'
 import { sysctlName } from '../../core/text/sysctl.ts'
 import { errorCodeOf, ignoreMissingFile } from '../../ports/errors.ts'
 
@@ -20,7 +20,7 @@ export interface ForwardingRequest {
 export async function checkForwarding(
   { families: wanted, links, uplinks }: ForwardingRequest,
   settings: SysctlAccess = kernelSysctls,
-): Promise<ForwardingAnswer> {
+): Promise<ForwardingCheckResult> {
   const restored: string[] = []
   const errors: string[] = []
   const believe = async () => keepAcceptingAdvertisements(await uplinks(), settings)

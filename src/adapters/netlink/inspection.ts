@@ -12,14 +12,14 @@ import type { InputLookup, NeighbourState, RouteLookup } from '../../core/paths/
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { HostInspector } from '../../ports/inspection.ts'
 import type { KernelScope } from '../../ports/kernel.ts'
-import { Interner } from './interner.ts'
+import { AddressInterner } from './interner.ts'
 import { readLink, writeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage, WriteRequest } from './message.ts'
 import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
 import { solicitNeighbours } from './neighbours.ts'
 import { readLookup, writeLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
-import { byteScope, ScopeFilter } from './scope.ts'
+import { ScopeFilter, serializeKernelScope } from './scope.ts'
 import { kernelErrorOf, RequestSocket } from './socket.ts'
 
 export interface KernelInspection extends Omit<HostInspector, 'firewall' | 'answers'> {
@@ -52,11 +52,11 @@ type Incoming = Parameters<HostInspector['lookUpIncoming']>[0]
 
 class Inspector {
   readonly #socket = new RequestSocket(answerBytes)
-  readonly #interner = new Interner()
+  readonly #interner = new AddressInterner()
   readonly #filter: ScopeFilter
 
   constructor(scope: KernelScope) {
-    this.#filter = new ScopeFilter(byteScope(scope))
+    this.#filter = new ScopeFilter(serializeKernelScope(scope))
   }
 
   async lookUp(to: Address): Promise<RouteLookup> {

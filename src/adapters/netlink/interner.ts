@@ -7,20 +7,20 @@ import { type Address, address } from '../../core/ip/address.ts'
 import { type Prefix, prefix } from '../../core/ip/prefix.ts'
 import type { HostAddress, KernelRoute, Link, RouteTarget } from '../../core/kernel/route.ts'
 import type { LinkFacts } from '../../ports/links.ts'
-import type { AddressFacts } from './address-message.ts'
+import type { DecodedAddressMessage } from './address-message.ts'
 import { walkAttributes } from './message.ts'
-import { gatewayOffsets, type RouteFacts } from './route-message.ts'
+import { type DecodedRouteMessage, gatewayOffsets } from './route-message.ts'
 import { encapsulationAttribute, routeType } from './rtnetlink.ts'
 import type { ScopeFilter } from './scope.ts'
 
 /** At this limit the cache is cleared. */
 const cachedMax = 65_536
 
-export class Interner {
+export class AddressInterner {
   readonly #prefixes = new Map<string, Prefix>()
   readonly #addresses = new Map<string, Address>()
 
-  route(facts: RouteFacts, filter: ScopeFilter): KernelRoute {
+  route(facts: DecodedRouteMessage, filter: ScopeFilter): KernelRoute {
     const owned = filter.isOwned(facts)
     const otherTable = filter.otherTable(facts)
     const route = {
@@ -37,7 +37,7 @@ export class Interner {
     return cached(this.#addresses, key, () => address(family, readAddressValue(data, family, at)))
   }
 
-  hostAddress(facts: AddressFacts, ownProtocol: number): HostAddress {
+  hostAddress(facts: DecodedAddressMessage, ownProtocol: number): HostAddress {
     const held = {
       ifindex: facts.ifindex,
       address: this.address(facts.message.data, facts.family, facts.addressAt),
@@ -46,7 +46,7 @@ export class Interner {
     return facts.protocol === ownProtocol ? { ...held, owned: true } : held
   }
 
-  #target(facts: RouteFacts, owned: boolean): RouteTarget {
+  #target(facts: DecodedRouteMessage, owned: boolean): RouteTarget {
     if (facts.type === routeType.unreachable) return { type: 'unreachable' }
     const { gatewayAt, oif, plain, type, mtu } = facts
     const limit = owned && mtu !== 0 && { mtu }
@@ -70,7 +70,7 @@ export class Interner {
     return { type: 'other', ...other, nextHops }
   }
 
-  #tunnel(facts: RouteFacts): RouteTarget | undefined {
+  #tunnel(facts: DecodedRouteMessage): RouteTarget | undefined {
     const { message, wrapping, wrapped, oif } = facts
     if (!wrapping || !wrapped || oif === 0) return undefined
     const { data, view } = message
@@ -87,11 +87,11 @@ export class Interner {
     )
   }
 
-  #source({ message, family, preferredSourceAt: at }: RouteFacts): Address | undefined {
+  #source({ message, family, preferredSourceAt: at }: DecodedRouteMessage): Address | undefined {
     return at === 0 ? undefined : this.address(message.data, family, at)
   }
 
-  #kindText(facts: RouteFacts): string {
+  #kindText(facts: DecodedRouteMessage): string {
     const { message, type, family, gatewayAt, nextHopId, multipath, wrapping } = facts
     const named = typeNames.get(type)
     if (named !== undefined) return named
@@ -101,7 +101,7 @@ export class Interner {
     return gatewayAt === 0 ? '' : `via ${this.address(message.data, family, gatewayAt).text}`
   }
 
-  #prefix({ message, family, length, destinationAt: at }: RouteFacts): Prefix {
+  #prefix({ message, family, length, destinationAt: at }: DecodedRouteMessage): Prefix {
     const { data } = message
     const bytes = at === 0 ? '' : data.toString('latin1', at, at + (family === 4 ? 4 : 16))
     const key = `${bytes}${String.fromCharCode(length, family)}`

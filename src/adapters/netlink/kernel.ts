@@ -6,7 +6,7 @@ import { routeKeyString } from '../../core/kernel/kernel-routes.ts'
 import type {
   HostAddress,
   KernelChange,
-  NeighbourAnswers,
+  NeighbourProbeResults,
   NeighbourQuery,
   RouteKey,
 } from '../../core/kernel/route.ts'
@@ -14,9 +14,9 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
 import { ActivityReader } from './activity.ts'
 import { BridgeConfigurator } from './bridge.ts'
-import { BridgePorts } from './bridge-ports.ts'
+import { BridgePortTracker } from './bridge-ports.ts'
 import { checkForwarding } from './forwarding.ts'
-import { Interner, linkOf } from './interner.ts'
+import { AddressInterner, linkOf } from './interner.ts'
 import { KnownLinks } from './known-links.ts'
 import { createLinkEditor, type LinkEditor } from './link-editor.ts'
 import { KernelMonitor, nativeMonitorPath } from './monitor.ts'
@@ -27,7 +27,7 @@ import { readNotifications } from './notification.ts'
 import { OwnWriteLog } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type WriteOutcome } from './route-writer.ts'
-import { byteScope, ScopeFilter, watchKey } from './scope.ts'
+import { ScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, type UplinkOptions, uplinkNames } from './uplink.ts'
@@ -55,13 +55,13 @@ export class NetlinkKernel implements Kernel {
   readonly #scope: KernelScope
   readonly #uplink: UplinkOptions
   readonly #filter: ScopeFilter
-  readonly #interner = new Interner()
+  readonly #interner = new AddressInterner()
   readonly #routeSocket = new RequestSocket(writeAnswerBytes)
   readonly #socket = new RequestSocket(dumpPartBytes)
   readonly #writer: NetlinkRouteWriter
   readonly #reader: KernelReader
   readonly #editor: LinkEditor
-  readonly #ports: BridgePorts
+  readonly #ports: BridgePortTracker
   readonly #bridges: BridgeConfigurator
   readonly #monitor: KernelMonitor
   readonly #turns = new KernelAccessQueue()
@@ -87,7 +87,7 @@ export class NetlinkKernel implements Kernel {
       return seeds
     }
     this.#uplink = { ...uplink, seedAddresses }
-    this.#filter = new ScopeFilter(byteScope(scope))
+    this.#filter = new ScopeFilter(serializeKernelScope(scope))
     this.#writer = new NetlinkRouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
     this.#reader = new KernelReader(this.#socket, {
@@ -95,14 +95,14 @@ export class NetlinkKernel implements Kernel {
       interner: this.#interner,
       protocol,
     })
-    this.#ports = new BridgePorts(uplink.bridge)
+    this.#ports = new BridgePortTracker(uplink.bridge)
     this.#editor = createLinkEditor(this.#socket, this.#reader, protocol)
     this.#bridges = new BridgeConfigurator(this.#editor, this.#ports, node)
     this.#monitor = new KernelMonitor(reader, {
       setup: () => ({
         order: {
           ownPort: this.#routeSocket.port,
-          scope: byteScope(scope),
+          scope: serializeKernelScope(scope),
           watched: this.#filter.watched,
         },
         seq: this.#routeSocket.seq,
@@ -191,7 +191,7 @@ export class NetlinkKernel implements Kernel {
     )
   })
 
-  async probeNeighbours(questions: readonly NeighbourQuery[]): Promise<NeighbourAnswers> {
+  async probeNeighbours(questions: readonly NeighbourQuery[]): Promise<NeighbourProbeResults> {
     // Delete cached entries first, because a neighbour may have disappeared a moment ago.
     await this.forgetNeighbours(questions.map(({ address }) => address))
     return probeNeighbours(questions, this.#reader)
@@ -270,7 +270,7 @@ export class NetlinkKernel implements Kernel {
       const { change } = result
       const { prefix } = change.key
       if (this.#scope.interest.some((wide) => contains(wide, prefix))) continue
-      if (!this.#filter.watch(watchKey(prefix))) continue
+      if (!this.#filter.watch(watchedPrefixKey(prefix))) continue
       isNew = true
       this.#unread.set(routeKeyString(change.key), change.key)
     }

@@ -6,7 +6,7 @@ import type { HostAddress, Link } from '../../core/kernel/route.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { formatMissingModules } from '../../core/text/kernel-modules.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
-import { type AddressWrite, writeAddress } from './address-message.ts'
+import { type AddressWriteRequest, writeAddress } from './address-message.ts'
 import { kernelSysctls, type SysctlAccess } from './forwarding.ts'
 import {
   type LinkChange,
@@ -39,7 +39,7 @@ export type LinkEdit =
         | { readonly type: 'remove' }
         | { readonly type: 'change'; readonly change: LinkChange }
         | ({ readonly type: 'address'; readonly action: Action } & AddressWithLength &
-            Pick<AddressWrite, 'role'>)
+            Pick<AddressWriteRequest, 'role'>)
         | { readonly type: 'proxy'; readonly action: Action; readonly address: Address }
         | { readonly type: 'proxy-arp'; readonly on: boolean }
         | { readonly type: 'prompt-proxy'; readonly family: 4 | 6 }

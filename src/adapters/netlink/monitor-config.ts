@@ -1,7 +1,12 @@
 /** Encodes the monitor process's configuration, in a format that is easy to parse in C. */
 
 import { familyNumber, familyOf } from './rtnetlink.ts'
-import { type BytePrefix, type ByteScope, prefixOfWatchKey, watchKeyFrom } from './scope.ts'
+import {
+  prefixOfWatchKey,
+  type SerializedKernelScope,
+  type SerializedPrefix,
+  watchKeyFrom,
+} from './scope.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
 export interface MonitorConfig {
@@ -9,7 +14,7 @@ export interface MonitorConfig {
   readonly ownPort: number
   /** False while the agent writes more routes than the receive buffer can hold. */
   readonly readsRoutes: boolean
-  readonly scope: ByteScope
+  readonly scope: SerializedKernelScope
   /** Additional prefixes to report, as keys of `ScopeFilter.watch`. */
   readonly watched: readonly string[]
 }
@@ -48,7 +53,7 @@ export function decodeMonitorConfig(
   ) as [number, number, number, number, number, number]
   const length = headerBytes + (wide + exact) * prefixBytes
   if (bytes.length < length) return undefined
-  const prefixes = Array.from({ length: wide + exact }, (_, index): BytePrefix => {
+  const prefixes = Array.from({ length: wide + exact }, (_, index): SerializedPrefix => {
     const at = headerBytes + index * prefixBytes
     const family = familyOf(bytes.readUInt8(at)) ?? 4
     const address = bytes.subarray(at + 4, at + (family === 4 ? 8 : 20))

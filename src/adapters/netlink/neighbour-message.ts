@@ -8,7 +8,7 @@ import * as rt from './rtnetlink.ts'
 const neighbourHeaderBytes = 12
 
 /** An entry of the neighbour table, or of a bridge's forwarding table. */
-export interface NeighbourFacts {
+export interface DecodedNeighbourMessage {
   /** The address as a number. */
   readonly value: bigint
   /** The link or, in a forwarding table, the port. */
@@ -36,7 +36,7 @@ export function writeNeighbourRequest(
 export function readNeighbour(
   message: NetlinkMessage,
   table: NeighbourTable,
-): NeighbourFacts | undefined {
+): DecodedNeighbourMessage | undefined {
   const { view, data, type, start, end } = message
   const at = start + rt.headerBytes
   if (type !== rt.messageType.newNeighbour || at + neighbourHeaderBytes > end) return undefined

@@ -3,7 +3,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../core/ip/address.ts'
-import type { BridgeScan, NeighbourAnswers, NeighbourQuery } from '../../core/kernel/route.ts'
+import type { BridgeScan, NeighbourProbeResults, NeighbourQuery } from '../../core/kernel/route.ts'
 import type { KernelReader } from './reader.ts'
 import { neighbourState } from './rtnetlink.ts'
 
@@ -31,7 +31,7 @@ const scanWaitsMs = [5, 10, 500]
 export function probeNeighbours(
   questions: readonly NeighbourQuery[],
   reader: KernelReader,
-): Promise<NeighbourAnswers> {
+): Promise<NeighbourProbeResults> {
   return withSenders(questions, reader, (askable) => ask(askable, reader))
 }
 
@@ -126,7 +126,7 @@ interface Solicitation extends Sender {
 async function ask(
   questions: readonly Solicitation[],
   reader: KernelReader,
-): Promise<NeighbourAnswers> {
+): Promise<NeighbourProbeResults> {
   const found: Record<'silent' | 'answers', Address[]> = { silent: [], answers: [] }
   let open = questions
   let idle = questions

@@ -2,7 +2,7 @@
 
 import type { NetlinkMessage } from './message.ts'
 import type { MonitorConfig } from './monitor-config.ts'
-import { type RouteFacts, readRoute } from './route-message.ts'
+import { type DecodedRouteMessage, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'
 
@@ -89,7 +89,7 @@ function whole(message: Buffer): Buffer {
  * True for an IPv6 link-local route. These are ignored, because every container's link has one, and on the links that
  * matter an address change is reported too.
  */
-const isLinkLocal = ({ family, destinationAt, message }: RouteFacts): boolean =>
+const isLinkLocal = ({ family, destinationAt, message }: DecodedRouteMessage): boolean =>
   family === 6 &&
   destinationAt !== 0 &&
   message.data[destinationAt] === 0xfe &&

@@ -3,7 +3,7 @@
 import type { KernelChange } from '../../core/kernel/route.ts'
 import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
-import { type Interner, linkOf } from './interner.ts'
+import { type AddressInterner, linkOf } from './interner.ts'
 import { readLink } from './link-message.ts'
 import { type NetlinkMessage, walkMessages } from './message.ts'
 import type { KernelNotification } from './monitor-queue.ts'
@@ -18,7 +18,7 @@ interface Notified {
 }
 
 interface NotificationDeps {
-  readonly interner: Interner
+  readonly interner: AddressInterner
   readonly filter: ScopeFilter
   /** The protocol number of the agent's addresses. */
   readonly protocol: number

@@ -4,7 +4,7 @@
  */
 
 import type { Clock } from '../../ports/clock.ts'
-import type { LinkFacts, LinkMirror } from '../../ports/links.ts'
+import type { LinkCache, LinkFacts } from '../../ports/links.ts'
 import { readLink, writeLinkQuery } from './link-message.ts'
 import { dumpLinks } from './reader.ts'
 import type { RequestSocket } from './socket.ts'
@@ -36,17 +36,17 @@ export interface PortQuery {
   readonly expectedMacs: readonly string[]
 }
 
-export interface PortReaderDeps extends LinkMirror {
+export interface BridgePortReaderDeps extends LinkCache {
   readonly clock: Pick<Clock, 'now'>
 }
 
-export class PortReader {
+export class BridgePortReader {
   readonly #socket: RequestSocket
-  readonly #deps: PortReaderDeps
+  readonly #deps: BridgePortReaderDeps
   #macs = new Map<number, string>()
   #readAt = Number.NEGATIVE_INFINITY
 
-  constructor(socket: RequestSocket, deps: PortReaderDeps) {
+  constructor(socket: RequestSocket, deps: BridgePortReaderDeps) {
     this.#socket = socket
     this.#deps = deps
   }

@@ -14,18 +14,18 @@ import { formatIpRoute } from '../../core/kernel/route-text.ts'
 import type { LinkFacts } from '../../ports/links.ts'
 import { readAddress } from './address-message.ts'
 import { dumpObjects, dumpRequest } from './dump.ts'
-import type { Interner } from './interner.ts'
+import type { AddressInterner } from './interner.ts'
 import { readLink, writeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage } from './message.ts'
 import {
-  type NeighbourFacts,
+  type DecodedNeighbourMessage,
   type NeighbourTable,
   proxyHeaderFlag,
   readNeighbour,
 } from './neighbour-message.ts'
 import {
-  type LearnedRoute,
   type RouteQuery,
+  type RouterAdvertisedRoute,
   readLearnedRoute,
   readLookup,
   readRoute,
@@ -62,13 +62,17 @@ const nowhere: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined
 export class KernelReader {
   readonly #socket: RequestSocket
   readonly #filter: ScopeFilter
-  readonly #interner: Interner
+  readonly #interner: AddressInterner
   readonly #protocol: number
   readonly #names = new Map<number, string>()
 
   constructor(
     socket: RequestSocket,
-    { filter, interner, protocol }: { filter: ScopeFilter; interner: Interner; protocol: number },
+    {
+      filter,
+      interner,
+      protocol,
+    }: { filter: ScopeFilter; interner: AddressInterner; protocol: number },
   ) {
     this.#socket = socket
     this.#filter = filter
@@ -110,12 +114,12 @@ export class KernelReader {
     })
   }
 
-  neighbours(table: NeighbourTable): Promise<NeighbourFacts[]> {
+  neighbours(table: NeighbourTable): Promise<DecodedNeighbourMessage[]> {
     return dumpNeighbours(this.#socket, table)
   }
 
   /** Returns IPv6 routes from router advertisements in any table. */
-  learned(): Promise<LearnedRoute[]> {
+  learned(): Promise<RouterAdvertisedRoute[]> {
     return dumpObjects(
       this.#socket,
       dumpRequest(rt.messageType.getRoute, 6, 0, 0),
@@ -124,7 +128,7 @@ export class KernelReader {
   }
 
   /** Returns the proxy NDP entries of all links. */
-  proxied(): Promise<NeighbourFacts[]> {
+  proxied(): Promise<DecodedNeighbourMessage[]> {
     const proxies = dumpRequest(rt.messageType.getNeighbour, 6, 0, proxyHeaderFlag)
     return dumpObjects(this.#socket, proxies, (message) => readNeighbour(message, 6))
   }
@@ -238,7 +242,7 @@ export const dumpLinks = (socket: RequestSocket): Promise<LinkFacts[]> =>
 export const dumpNeighbours = (
   socket: RequestSocket,
   table: NeighbourTable,
-): Promise<NeighbourFacts[]> =>
+): Promise<DecodedNeighbourMessage[]> =>
   dumpObjects(socket, dumpRequest(rt.messageType.getNeighbour, table, 0, 0), (message) => {
     const facts = readNeighbour(message, table)
     return facts && (facts.state & rt.neighbourState.permanent) === 0 ? facts : undefined

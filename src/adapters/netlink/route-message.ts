@@ -9,7 +9,7 @@ const routeHeaderBytes = 12
 const nextHopHeaderBytes = 8
 
 /** A decoded route message. Addresses are given by their position in `message.data`. */
-export interface RouteFacts {
+export interface DecodedRouteMessage {
   readonly message: NetlinkMessage
   readonly removed: boolean
   readonly family: 4 | 6
@@ -42,7 +42,7 @@ export interface RouteFacts {
  * Decodes a route message. Returns undefined for other messages, and for routes that cannot conflict with ours: cloned,
  * local, broadcast, TOS-specific and source-specific routes.
  */
-export function readRoute(message: NetlinkMessage): RouteFacts | undefined {
+export function readRoute(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute && message.type !== rt.messageType.delRoute)
     return undefined
   const { view } = message
@@ -57,7 +57,7 @@ export function readRoute(message: NetlinkMessage): RouteFacts | undefined {
 }
 
 /** Decodes the response to a route lookup. Unlike `readRoute`, it accepts cloned routes and every route type. */
-export function readLookup(message: NetlinkMessage): RouteFacts | undefined {
+export function readLookup(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.headerBytes
   if (at + routeHeaderBytes > message.end) return undefined
@@ -65,10 +65,10 @@ export function readLookup(message: NetlinkMessage): RouteFacts | undefined {
   return family && readFacts(message, family)
 }
 
-function readFacts(message: NetlinkMessage, family: 4 | 6): RouteFacts {
+function readFacts(message: NetlinkMessage, family: 4 | 6): DecodedRouteMessage {
   const { view } = message
   const at = message.start + rt.headerBytes
-  const facts: { -readonly [Key in keyof RouteFacts]: RouteFacts[Key] } = {
+  const facts: { -readonly [Key in keyof DecodedRouteMessage]: DecodedRouteMessage[Key] } = {
     message,
     removed: message.type === rt.messageType.delRoute,
     family,
@@ -140,7 +140,7 @@ function readFacts(message: NetlinkMessage, family: 4 | 6): RouteFacts {
 }
 
 /** A route from a router advertisement. */
-export interface LearnedRoute {
+export interface RouterAdvertisedRoute {
   readonly ifindex: number
   /** The fields that identify the route for its removal, as received. */
   readonly header: Uint8Array
@@ -151,7 +151,7 @@ export interface LearnedRoute {
  * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
  * IPv6 routes have only if it was set by hand.
  */
-export function readLearnedRoute(message: NetlinkMessage): LearnedRoute | undefined {
+export function readLearnedRoute(message: NetlinkMessage): RouterAdvertisedRoute | undefined {
   const facts = readRoute(message)
   if (facts?.family !== 6) return undefined
   const { view, data } = message
@@ -180,7 +180,7 @@ const identifying: ReadonlySet<number> = new Set([
 
 export function writeLearnedRemoval(
   writer: MessageWriter,
-  { header, attributes }: LearnedRoute,
+  { header, attributes }: RouterAdvertisedRoute,
 ): void {
   writer.begin(rt.messageType.delRoute)
   writer.u8(...header)
@@ -188,7 +188,7 @@ export function writeLearnedRemoval(
 }
 
 /** Returns the positions of the gateways of a route with several next hops (struct rtnexthop). */
-export function gatewayOffsets({ message, multipath }: RouteFacts): number[] {
+export function gatewayOffsets({ message, multipath }: DecodedRouteMessage): number[] {
   const { view } = message
   const found: number[] = []
   for (let at = multipath?.from ?? 0; at + nextHopHeaderBytes <= (multipath?.end ?? 0); ) {

@@ -2,23 +2,27 @@
 
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { KernelScope } from '../../ports/kernel.ts'
-import type { RouteFacts } from './route-message.ts'
+import type { DecodedRouteMessage } from './route-message.ts'
 
 /** A prefix as plain data, which can be sent to the monitor process. */
-export interface BytePrefix {
+export interface SerializedPrefix {
   readonly family: 4 | 6
   readonly length: number
   /** The full address: 4 bytes for IPv4, 16 for IPv6. */
   readonly bytes: readonly number[]
 }
 
-export interface ByteScope {
+export interface SerializedKernelScope {
   readonly table: number
   readonly protocol: number
-  readonly interest: readonly BytePrefix[]
+  readonly interest: readonly SerializedPrefix[]
 }
 
-export const byteScope = ({ table, protocol, interest }: KernelScope): ByteScope => ({
+export const serializeKernelScope = ({
+  table,
+  protocol,
+  interest,
+}: KernelScope): SerializedKernelScope => ({
   table,
   protocol,
   interest: interest.map(bytePrefix),
@@ -28,7 +32,7 @@ export const byteScope = ({ table, protocol, interest }: KernelScope): ByteScope
 const watchedMax = 4_096
 
 export class ScopeFilter {
-  readonly #scope: ByteScope
+  readonly #scope: SerializedKernelScope
   /**
    * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
    */
@@ -36,7 +40,7 @@ export class ScopeFilter {
   /** Prefixes outside the scope at which an alien route blocked a write. */
   readonly #watched = new Set<string>()
 
-  constructor(scope: ByteScope) {
+  constructor(scope: SerializedKernelScope) {
     this.#scope = scope
   }
 
@@ -44,7 +48,7 @@ export class ScopeFilter {
     this.#tables = tables
   }
 
-  admits(facts: RouteFacts): boolean {
+  admits(facts: DecodedRouteMessage): boolean {
     if (this.isOwned(facts)) return true
     const isLedTo = facts.table === this.#scope.table || (this.#tables?.has(facts.table) ?? true)
     if (!isLedTo) return false
@@ -56,12 +60,12 @@ export class ScopeFilter {
     return this.#watched.size > 0 && this.#watched.has(watchKeyOf(facts))
   }
 
-  isOwned(facts: RouteFacts): boolean {
+  isOwned(facts: DecodedRouteMessage): boolean {
     return facts.protocol === this.#scope.protocol && facts.table === this.#scope.table
   }
 
   /** Returns the route's table if it is not the agent's. */
-  otherTable({ table }: RouteFacts): number | undefined {
+  otherTable({ table }: DecodedRouteMessage): number | undefined {
     return table === this.#scope.table ? undefined : table
   }
 
@@ -79,20 +83,20 @@ export class ScopeFilter {
   }
 }
 
-export function watchKey(prefix: Prefix): string {
+export function watchedPrefixKey(prefix: Prefix): string {
   return textOf(Buffer.from(bytesOf(prefix)), prefix.length)
 }
 
-export function prefixOfWatchKey(key: string): BytePrefix {
+export function prefixOfWatchKey(key: string): SerializedPrefix {
   const [address = '', length] = key.split('/')
   const bytes = Buffer.from(address, 'hex')
   return { family: bytes.length === 4 ? 4 : 6, length: Number(length), bytes: [...bytes] }
 }
 
-export const watchKeyFrom = ({ bytes, length }: BytePrefix): string =>
+export const watchKeyFrom = ({ bytes, length }: SerializedPrefix): string =>
   textOf(Buffer.from(bytes), length)
 
-function watchKeyOf({ message, family, length, destinationAt }: RouteFacts): string {
+function watchKeyOf({ message, family, length, destinationAt }: DecodedRouteMessage): string {
   const bytes = family === 4 ? 4 : 16
   const address = destinationAt === 0 ? Buffer.alloc(bytes) : message.data
   return textOf(address.subarray(destinationAt, destinationAt + bytes), length)
@@ -101,7 +105,7 @@ function watchKeyOf({ message, family, length, destinationAt }: RouteFacts): str
 const textOf = (address: Buffer, length: number): string => `${address.toString('hex')}/${length}`
 
 /** Whether the prefix at offset `at` of `data` lies inside `outer` or equals it. */
-function isInside(outer: BytePrefix, data: Buffer, at: number, length: number): boolean {
+function isInside(outer: SerializedPrefix, data: Buffer, at: number, length: number): boolean {
   if (length < outer.length) return false
   if (at === 0) return outer.length === 0
   const whole = outer.length >> 3
@@ -114,7 +118,7 @@ function isInside(outer: BytePrefix, data: Buffer, at: number, length: number): 
   return difference >> (8 - rest) === 0
 }
 
-const bytePrefix = (prefix: Prefix): BytePrefix => ({
+const bytePrefix = (prefix: Prefix): SerializedPrefix => ({
   family: prefix.family,
   length: prefix.length,
   bytes: bytesOf(prefix),

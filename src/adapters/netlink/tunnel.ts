@@ -6,7 +6,7 @@
 import { type Address, addressBits, includesAddress } from '../../core/ip/address.ts'
 import type { TunnelState } from '../../core/kernel/resources.ts'
 import type { Link } from '../../core/kernel/route.ts'
-import { tunnelDevice } from '../../core/text/device-names.ts'
+import { tunnelDeviceName } from '../../core/text/device-names.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { LinkEditor } from './link-editor.ts'
 
@@ -14,7 +14,7 @@ export async function configureTunnel(
   editor: LinkEditor,
   wanted: TunnelState | undefined,
 ): Promise<string | undefined> {
-  const name = tunnelDevice(editor.protocol)
+  const name = tunnelDeviceName(editor.protocol)
   try {
     let links = await editor.links()
     const found = links.find((link) => link.name === name)

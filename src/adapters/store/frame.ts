@@ -11,9 +11,9 @@ import type { EntryWithTtl } from '../../core/sync-message.ts'
 import { decodeEntry, decodeEntryWithLifetime, packEntryWithLifetime } from '../../wire/codec.ts'
 import { packWithHeader, unpack } from '../../wire/packing.ts'
 import {
-  canonicalAddress,
-  canonicalPrefix,
   expectBytes,
+  expectCanonicalAddress,
+  expectCanonicalPrefix,
   expectList,
   expectMap,
   expectNatural,
@@ -125,7 +125,7 @@ export function decodeOwnState(contents: unknown): OwnNodeState {
     entry: fields.entry === null ? undefined : entryFrom(fields.entry),
     incarnation: expectNatural(fields.incarnation, 'incarnation'),
     announced: expectList(fields.announced, recordLimits.extras, 'announced', (text) =>
-      canonicalPrefix(text, 'an announced prefix'),
+      expectCanonicalPrefix(text, 'an announced prefix'),
     ),
     gateways: expectList(fields.gateways ?? [], gatewaysMax, 'gateways', gatewayFrom),
     ...credentialsFrom(fields),
@@ -182,7 +182,7 @@ function gatewayFrom(value: unknown): LinkAddress {
   const [link, address, length] = expectList(value, 3, 'a gateway', (part) => part)
   return {
     link: expectString(link, nameMax, 'a link'),
-    address: canonicalAddress(address, 'a gateway'),
+    address: expectCanonicalAddress(address, 'a gateway'),
     length: expectNatural(length, 'a prefix length'),
   }
 }

@@ -18,7 +18,10 @@ import { contentError, StoreError, unwritableError } from './store-error.ts'
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
  * creates it and all get the same. `random` returns 32 bytes for a new key. Rejects with a StoreError.
  */
-export async function openIdentity(directory: string, random: () => Uint8Array): Promise<KeyPair> {
+export async function loadOrCreateIdentity(
+  directory: string,
+  random: () => Uint8Array,
+): Promise<KeyPair> {
   const place: FileLocation = { directory, name: 'identity' }
   // List the state before reading the identity. A concurrent process writes its identity first, so this order never
   // sees its state without its identity.

@@ -15,7 +15,7 @@ import { parsePrefix } from '../../core/ip/prefix.ts'
 import { unreachable } from '../../core/step/invariant.ts'
 import { temporaryPathOf } from './durable-file.ts'
 import {
-  detailKinds,
+  leaseDetailKinds,
   type SerializedLeaseDetails,
   serializeLeaseDetails,
   withStoredDetails,
@@ -166,7 +166,7 @@ export class LeaseDatabase {
         return
       case 'forget':
         this.#forget.run(change.address.text)
-        for (const kind of detailKinds) this.#deleteMeta.run(keyOf(kind, change))
+        for (const kind of leaseDetailKinds) this.#deleteMeta.run(keyOf(kind, change))
         return
       default:
         return unreachable(change)
@@ -175,7 +175,7 @@ export class LeaseDatabase {
 
   #storeDetails(lease: Lease): void {
     const texts = serializeLeaseDetails(lease)
-    for (const kind of detailKinds) {
+    for (const kind of leaseDetailKinds) {
       const text = texts[kind]
       if (text) this.#setMeta.run(keyOf(kind, lease), text)
       else this.#deleteMeta.run(keyOf(kind, lease))

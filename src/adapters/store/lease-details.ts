@@ -4,7 +4,7 @@
  */
 
 import type { Lease, LeaseDetails } from '../../core/addresses/lease.ts'
-import { type DnsNaming, jobNaming, toDnsNaming } from '../../core/addresses/naming.ts'
+import { type DnsNames, nomadJobDnsNames, toDnsNames } from '../../core/addresses/naming.ts'
 import {
   nomadWorkload,
   parseComposeName,
@@ -15,10 +15,10 @@ import { isEqual } from '../../core/step/equal.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 
 /** The kinds of `meta` entries. An entry's key is its kind, a space, and the lease's address. */
-export const detailKinds = ['names', 'details'] as const
+export const leaseDetailKinds = ['names', 'details'] as const
 
 export type SerializedLeaseDetails = Readonly<
-  Record<(typeof detailKinds)[number], string | undefined>
+  Record<(typeof leaseDetailKinds)[number], string | undefined>
 >
 
 /**
@@ -45,7 +45,7 @@ export function withStoredDetails(
 ): Lease {
   const start = `${lease.sinceMs} `
   const [, project, ...rest] = names.split(' ')
-  const naming = names.startsWith(start) ? toDnsNaming(rest, project) : undefined
+  const naming = names.startsWith(start) ? toDnsNames(rest, project) : undefined
   const stored: LeaseDetails = details.startsWith(start)
     ? parseObjectOrEmpty(details.slice(start.length))
     : {}
@@ -82,10 +82,10 @@ function jobOf({ name, naming, attachment: { ifname } }: Lease): Workload | unde
     const group = parts.slice(at + 1).join('/')
     return nomadWorkload({ namespace, job, group })
   })
-  return readings.findLast((each) => isEqual(jobNaming(each), naming))
+  return readings.findLast((each) => isEqual(nomadJobDnsNames(each), naming))
 }
 
-function containerOf({ names: [name = '', ...others], project }: DnsNaming): Workload {
+function containerOf({ names: [name = '', ...others], project }: DnsNames): Workload {
   const aliases = others.map((each) => (project ? each.slice(0, -project.length - 1) : each))
   return workloadOf({ name, aliases, project, ...(project && parseComposeName(name, aliases)) })
 }

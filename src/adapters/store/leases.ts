@@ -19,7 +19,7 @@ const resourceLimits = { maxOldGenerationSizeMb: 256, maxYoungGenerationSizeMb: 
 
 const closeMs = 2_000
 
-export interface OpenedLeases {
+export interface OpenedLeaseStore {
   /** The stored leases, or an error message with advice if they cannot be read. */
   readonly stored: StoredLeases | string
   readonly store: LeaseStore
@@ -32,11 +32,11 @@ export interface OpenedLeases {
  * Opens the lease store. `mustExist` is true if leases were granted before, in which case a missing file means data
  * loss.
  */
-export async function openLeases(
+export async function openLeaseStore(
   directory: string,
   owner: NodeId,
   mustExist: boolean,
-): Promise<OpenedLeases> {
+): Promise<OpenedLeaseStore> {
   const setup: LeaseDatabaseOptions = { file: join(directory, 'leases'), owner, mustExist }
   const thread = new LeaseThread(setup)
   // Without a file there is nothing to read, so delay starting the worker, which takes 20 MB.

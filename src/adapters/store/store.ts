@@ -30,7 +30,7 @@ import { listsDirectory, readLists, writeLists } from './list-files.ts'
 import { contentError } from './store-error.ts'
 
 /**
- * Opens the store of the node `self`. Call `openIdentity` first, which creates the directory. Rejects with a
+ * Opens the store of the node `self`. Call `loadOrCreateIdentity` first, which creates the directory. Rejects with a
  * StoreError.
  */
 export async function openStore(directory: string, self: NodeId): Promise<Store> {

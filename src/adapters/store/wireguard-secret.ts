@@ -7,11 +7,11 @@ import { StoreError } from './store-error.ts'
 const name = 'wireguard-secret'
 
 /** Reads the secret, and creates it if it does not exist. Rejects with a StoreError. */
-export async function openWireguardSecret(directory: string): Promise<Uint8Array> {
+export async function loadOrCreateWireguardSecret(directory: string): Promise<Uint8Array> {
   const stored = await readWireguardSecret(directory)
   if (stored) return stored
   await createStateFile({ directory, name }, Buffer.from(`${randomBytes(32).toString('hex')}\n`))
-  return openWireguardSecret(directory)
+  return loadOrCreateWireguardSecret(directory)
 }
 
 /** Reads the secret, or returns undefined if it does not exist. Rejects with a StoreError. */

@@ -22,7 +22,7 @@ export interface BurstLimiter {
  * When the window ends, `summarise` reports how many notes were suppressed. Memory is bounded, because there is one
  * window per code and only logged notes add subjects.
  */
-export function limitBursts(
+export function createBurstLimiter(
   clock: Clock,
   summarise: (summary: SuppressedSummary) => void,
 ): BurstLimiter {

@@ -9,7 +9,7 @@ import type { Note } from '../../core/note.ts'
 import { toPrintable } from '../../core/text/printable.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Telemetry } from '../../ports/telemetry.ts'
-import { limitBursts } from './bursts.ts'
+import { createBurstLimiter } from './bursts.ts'
 import { type LogOutput, logOutputTo } from './log-output.ts'
 
 type Fields = Readonly<Record<string, unknown>>
@@ -34,7 +34,7 @@ export interface LogOptions {
   readonly fd?: number
 }
 
-export function logTelemetry({ level, format, clock, describe, fd = 2 }: LogOptions): Log {
+export function createLogger({ level, format, clock, describe, fd = 2 }: LogOptions): Log {
   const outlet = logOutputTo(fd)
   const forPeople = format === 'pretty' || (format === 'auto' && isatty(fd))
   const logger = pino(
@@ -57,7 +57,7 @@ export function logTelemetry({ level, format, clock, describe, fd = 2 }: LogOpti
     logger.warn({ lost: lost - reportedLost }, text)
     if (outlet.lost === lost) reportedLost = lost
   }
-  const bursts = limitBursts(clock, ({ code, level: at, suppressed, windowMs }) =>
+  const bursts = createBurstLimiter(clock, ({ code, level: at, suppressed, windowMs }) =>
     write(at, `${suppressed} more of ${code} in ${windowMs / 1_000} s`, { code, suppressed }),
   )
   return {

@@ -11,7 +11,7 @@ import type { AgentCompletionKind } from './grammar.ts'
 /** The timeout is short, because the user has pressed Tab and is waiting. */
 const completionTimeoutMs = 1_000
 
-export async function complete(
+export async function printCompletions(
   what: AgentCompletionKind,
   line: readonly string[],
 ): Promise<number> {

@@ -15,7 +15,7 @@ const scripts = { bash: bashScript, zsh: zshScript, fish: fishScript } as const
 
 export type Shell = keyof typeof scripts
 
-export function completion(runner: CommandRunner, shell: Shell): number {
+export function printCompletionScript(runner: CommandRunner, shell: Shell): number {
   process.stdout.write(completionScript(runner, shell))
   return exitCode.fine
 }

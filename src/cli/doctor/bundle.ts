@@ -13,7 +13,7 @@ import { ApiError, withApiClient } from '../../api/client.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import { queryTimeoutMs } from '../session.ts'
-import { eventJson } from '../watch.ts'
+import { formatEventAsJson } from '../watch.ts'
 import { type Anonymize, createAnonymizer } from './anonymize.ts'
 import type { CheckVerdict, DoctorFacts, GatewayProbe, ReportLine } from './check.ts'
 import { collectSensitiveNames } from './names.ts'
@@ -74,7 +74,7 @@ export async function writeBundle(options: BundleOptions): Promise<string | unde
         formatReport(options.report.lines, facts.reachability).join('\n'),
       ),
     },
-    lines: { 'events.jsonl': events.map((event) => JSON.parse(eventJson(event))) },
+    lines: { 'events.jsonl': events.map((event) => JSON.parse(formatEventAsJson(event))) },
   }
   await addHost(contents, facts, missing)
   contents.texts['missing.txt'] = missing.join('\n')

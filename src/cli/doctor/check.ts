@@ -55,7 +55,7 @@ export interface DoctorCheck<Known extends DoctorFacts = DoctorFacts> {
 export interface FeatureChecks {
   readonly checks?: readonly DoctorCheck[]
   gather?(facts: DoctorFacts): Promise<object>
-  needs?(setup: DoctorSettings): readonly ModuleRequirement[]
+  requiredModules?(setup: DoctorSettings): readonly ModuleRequirement[]
 }
 
 export type CheckFindings = CheckFinding | readonly CheckFinding[]

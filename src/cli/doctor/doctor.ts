@@ -1,6 +1,6 @@
 /** Implements `starling doctor`, which checks the host and its view of the cluster, and prints fixes. */
 
-import { writtenSetting } from '../../config/config.ts'
+import { stringifySetting } from '../../config/config.ts'
 import { takeOption } from '../../config/flags.ts'
 import { loadConfigOrReport } from '../config.ts'
 import { type CliFeatures, loadFeatureChecks } from '../feature.ts'
@@ -29,7 +29,7 @@ export async function doctor(args: readonly string[], features: CliFeatures): Pr
   const packer = bundle === undefined ? undefined : await import('./bundle.ts')
   const taken = bundle === undefined ? undefined : packer?.checkBundlePath(bundle)
   if (taken) return reportFailure(wanted, 'bundle-unwritable', taken)
-  const settings = loaded.settings.map(writtenSetting)
+  const settings = loaded.settings.map(stringifySetting)
   const facts = await gatherFacts(
     loaded.config.socket,
     parseDoctorSettings(settings),

@@ -85,7 +85,7 @@ export async function gatherFacts(
     agent: answering,
     absence: typeof agent === 'string' ? agent : '',
     ownSoftware: version,
-    featureNeeds: featureChecks.flatMap(({ needs }) => needs?.(setup) ?? []),
+    featureNeeds: featureChecks.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
     netAdmin,
     kernel,
     state,

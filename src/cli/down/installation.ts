@@ -11,7 +11,7 @@ import type { Environment } from '../../config/environment.ts'
 import { readKeysFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
 import { keyChangesFileOf } from '../../config/key-changes.ts'
-import { configFileVariable, flagOf } from '../../config/names.ts'
+import { configFileVariable, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { formatConfigProblem } from '../../config/source.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
@@ -85,7 +85,7 @@ export async function findInstallation(
   const places = schema.keysWhere(({ isPlace }) => isPlace)
   const words = places.flatMap((key) => {
     const [value] = settings.find((each) => each.key === key)?.values ?? []
-    return value === undefined ? [] : `${flagOf(key)}=${value}`
+    return value === undefined ? [] : `${flagNameOf(key)}=${value}`
   })
   const running = Object.entries(load(words, {})).filter(([key]) => places.includes(key))
   return { ...written, status, config: { ...written.config, ...Object.fromEntries(running) } }
@@ -102,7 +102,7 @@ function refuseShared(second: Config, first: Config): void {
   if (shared.length === 0) return
   throw new CommandError(
     'usage',
-    `nothing was changed, because no agent answers on ${second.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagOf).join(', ')}, or leave out --socket`,
+    `nothing was changed, because no agent answers on ${second.socket}, and its settings would be those of this host's usual agent: give its own ${shared.map(flagNameOf).join(', ')}, or leave out --socket`,
   )
 }
 

@@ -7,7 +7,7 @@ import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import {
   firewallName,
   isOwnBridge,
-  tunnelDevice,
+  tunnelDeviceName,
   wireguardDevice,
 } from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
@@ -50,7 +50,7 @@ export async function removeFromKernel(
   for (const ifname of names) {
     if (ifname === bridge && isBridgeKept)
       steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
-    else if ([bridge, tunnelDevice(protocol), wireguardDevice(protocol)].includes(ifname))
+    else if ([bridge, tunnelDeviceName(protocol), wireguardDevice(protocol)].includes(ifname))
       await steps.perform('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
   const name = firewallName(protocol)

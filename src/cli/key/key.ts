@@ -34,7 +34,7 @@ export interface RotateOptions extends KeyOptions {
   readonly without?: readonly string[]
 }
 
-export async function rotate(options: RotateOptions): Promise<number> {
+export async function rotateKey(options: RotateOptions): Promise<number> {
   const steps = StepReporter.of(options)
   const change = await withKeyFile(options, async (file) => {
     const { status } = file
@@ -95,7 +95,7 @@ export async function switchKey(word: string, options: KeyOptions): Promise<numb
   return exitCode.fine
 }
 
-export async function show(options: CommonOptions): Promise<number> {
+export async function showKeySwitchCommand(options: CommonOptions): Promise<number> {
   const change = (await findKeyFile(options)).changes.at(-1)
   if (!change)
     throw new CommandError(

@@ -3,14 +3,14 @@
 import { readFile } from 'node:fs/promises'
 import { editSettings, type SettingEdits } from '../../config/edit.ts'
 import { decodeSettingsFile, readYaml } from '../../config/file.ts'
-import { didYouMean, flagOf } from '../../config/names.ts'
+import { didYouMean, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import { type LoadedConfig, splitRawValues } from '../../config/source.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import { CommandError } from '../session.ts'
 import type { SettingsFile } from '../settings-file.ts'
 
-export interface SetPlan extends LoadedConfig {
+export interface SettingsChangePlan extends LoadedConfig {
   /** The file's current contents. */
   readonly before: Buffer
   /** The new text. Undefined if the file already has these values. */
@@ -48,7 +48,7 @@ export function parseEdits(
 
 /** Looks up a setting by its key or by its flag name, such as `open-forward`. */
 const keyNamed = ({ keys }: SettingsSchema, name: string): string | undefined =>
-  keys.find((key) => key === name || flagOf(key) === `--${name}`)
+  keys.find((key) => key === name || flagNameOf(key) === `--${name}`)
 
 function unknownSetting({ keys }: SettingsSchema, name: string): CommandError {
   const fix = didYouMean(name, keys) ?? 'starling config lists them all'
@@ -56,7 +56,10 @@ function unknownSetting({ keys }: SettingsSchema, name: string): CommandError {
 }
 
 /** Applies the edits in memory and validates the result. Throws a CommandError if it is invalid. */
-export async function planEdits(file: SettingsFile, requested: SettingEdits): Promise<SetPlan> {
+export async function planEdits(
+  file: SettingsFile,
+  requested: SettingEdits,
+): Promise<SettingsChangePlan> {
   const { schema, path } = file
   const before = await readFile(path).catch((thrown) => {
     throw new CommandError(

@@ -1,7 +1,7 @@
 /** Implements `starling set`, which changes the settings file and restarts the agent. */
 
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { writtenSetting } from '../../config/config.ts'
+import { stringifySetting } from '../../config/config.ts'
 import type { SettingEdits } from '../../config/edit.ts'
 import { schemaOf } from '../../config/schema.ts'
 import { isSubnet } from '../../core/ip/pool.ts'
@@ -27,7 +27,7 @@ import {
   restartCommand,
   restartService,
 } from '../up/service.ts'
-import { parseEdits, planEdits, type SetPlan } from './plan.ts'
+import { parseEdits, planEdits, type SettingsChangePlan } from './plan.ts'
 
 export interface SetOptions extends CommonOptions {
   readonly unset?: readonly string[]
@@ -36,7 +36,10 @@ export interface SetOptions extends CommonOptions {
   readonly timeout: number
 }
 
-export async function set(assignments: readonly string[], options: SetOptions): Promise<number> {
+export async function changeSettings(
+  assignments: readonly string[],
+  options: SetOptions,
+): Promise<number> {
   const steps = StepReporter.of(options)
   const edits = parseEdits(schemaOf(options.features), { assignments, unset: options.unset ?? [] })
   const run = () => change(edits, options, steps)
@@ -102,7 +105,7 @@ async function change(
 }
 
 function assignmentText(
-  { schema }: SetPlan,
+  { schema }: SettingsChangePlan,
   key: string,
   values: readonly string[] | undefined,
 ): string {
@@ -114,10 +117,14 @@ function assignmentText(
  * Whether the running agent already uses the edited values. The file alone does not prove it, because an earlier run
  * may have been interrupted before the restart.
  */
-function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: SettingEdits): boolean {
+function runsWith(
+  { running }: SettingsFile,
+  { settings }: SettingsChangePlan,
+  edits: SettingEdits,
+): boolean {
   return settings
     .filter(({ key }) => edits.has(key) || key === 'staged')
-    .map(writtenSetting)
+    .map(stringifySetting)
     .every(
       ({ key, values }) =>
         running?.find((each) => each.key === key)?.values.join() === values.join(),
@@ -128,7 +135,7 @@ function runsWith({ running }: SettingsFile, { settings }: SetPlan, edits: Setti
  * Throws if the new pools exclude a subnet that is in use. The agent would start, but the containers in that subnet
  * would lose connectivity.
  */
-async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<void> {
+async function refuseLostSubnets({ config }: SettingsChangePlan, socket: string): Promise<void> {
   const status = await withApiClient(socket, fetchStatus)
   if (status instanceof ApiError) return
   for (const { prefix: text, used } of status.subnets) {
@@ -142,7 +149,10 @@ async function refuseLostSubnets({ config }: SetPlan, socket: string): Promise<v
 }
 
 /** Restores the old file and restarts the agent. Returns an error that describes the rollback. */
-async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<CommandError> {
+async function restore(
+  { path }: SettingsFile,
+  { before }: SettingsChangePlan,
+): Promise<CommandError> {
   const cause = await lastLogError(performance.timeOrigin)
   await rewriteFile(path, before)
   const isBack = await restartService().then(
@@ -157,7 +167,7 @@ async function restore({ path }: SettingsFile, { before }: SetPlan): Promise<Com
 }
 
 async function outdatedRuntimes(
-  { config }: SetPlan,
+  { config }: SettingsChangePlan,
   { features }: CommonOptions,
 ): Promise<DetectedRuntime[]> {
   const found: DetectedRuntime[] = []

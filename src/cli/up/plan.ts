@@ -8,16 +8,16 @@ import {
   type ConfigResult,
   isExplicitlySet,
   loadConfig,
-  writtenSetting,
+  stringifySetting,
 } from '../../config/config.ts'
-import { hasSmallSubnets, zipPools } from '../../config/derived.ts'
+import { hasSmallSubnets, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
 import { essentialSettingKeys, keyChangesKey } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
-import { configFileVariable, flagOf, variableOf } from '../../config/names.ts'
+import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import {
   type ConfigProblem,
@@ -109,7 +109,7 @@ export function planSettings(request: UpRequest): UpPlan {
 /** Fills in the implied value of flags given without one: for example, `--encrypt` becomes `--encrypt=required`. */
 const withBareValues = ({ schema, args }: UpRequest): string[] =>
   args.map((word, at) => {
-    const key = schema.keysWhere(({ bare }) => bare).find((each) => flagOf(each) === word)
+    const key = schema.keysWhere(({ bare }) => bare).find((each) => flagNameOf(each) === word)
     return key && (args[at + 1] ?? '-').startsWith('-')
       ? `${word}=${schema.fieldOf(key).bare}`
       : word
@@ -215,7 +215,9 @@ export function effectiveValues(
 ): readonly string[] {
   if (key === 'clusterKey' || key === 'joinToken') return [config[key] ?? []].flat()
   if (key === 'clusterKeyAccept') return config.clusterKeysAccepted
-  return settings.filter((each) => each.key === key).flatMap((each) => writtenSetting(each).values)
+  return settings
+    .filter((each) => each.key === key)
+    .flatMap((each) => stringifySetting(each).values)
 }
 
 function refuseChanges(
@@ -275,7 +277,10 @@ function effectOf(
   if (key !== 'prefixLength') return texts
   // Pools without a length of their own get the default.
   const rest = config.pools.slice(texts.length).map(({ prefix }) => prefix)
-  return [...texts, ...zipPools(rest, []).map(({ subnetLength }) => `${subnetLength}`)]
+  return [
+    ...texts,
+    ...pairPoolsWithSubnetLengths(rest, []).map(({ subnetLength }) => `${subnetLength}`),
+  ]
 }
 
 /**
@@ -285,7 +290,7 @@ function effectOf(
 export function commandToSet({ settings, path }: UpPlan, key: string, value: string): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
   if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
-  const start = `${variableOf(key)}=`
+  const start = `${environmentVariableOf(key)}=`
   return `sed -i -e '$a ${start}${value}' -e '/^${start}/d' ${serviceEnvironmentFile} && systemctl restart starling`
 }
 
@@ -304,7 +309,7 @@ const tryLoad = (
 ): ConfigResult =>
   loadConfig({
     schema,
-    args: [...values].map(([key, all]) => `${flagOf(key)}=${all.join()}`),
+    args: [...values].map(([key, all]) => `${flagNameOf(key)}=${all.join()}`),
     env,
     storedPools: readStoredPools,
   })

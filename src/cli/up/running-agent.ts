@@ -3,7 +3,7 @@
 import { statSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiError, withApiClient } from '../../api/client.ts'
-import { writtenSetting } from '../../config/config.ts'
+import { stringifySetting } from '../../config/config.ts'
 import type { ProblemCode } from '../../core/note.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { summarizeStatus } from '../../messages/status/verdict.ts'
@@ -33,7 +33,7 @@ export async function runsAsPlanned({ schema, config, settings, files }: UpPlan)
     )
   const running = new Map(answer.settings.map(({ key, values }) => [key, values.join()]))
   const differing = settings
-    .map(writtenSetting)
+    .map(stringifySetting)
     .filter(
       ({ key }) =>
         key === 'port' ||

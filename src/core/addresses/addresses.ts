@@ -6,12 +6,12 @@ import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordIn } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { Ipam } from './ipam.ts'
-import { KeptAddresses, type KeptAddressesDeps } from './kept.ts'
+import { KeptAddressTracker, type KeptAddressTrackerDeps } from './kept.ts'
 import { LeaseLeakDetector } from './leaks.ts'
 import type { StoredLeases } from './lease.ts'
 import { UnleasedAddressScanner } from './unleased.ts'
 
-interface ContainerAddressesDeps extends Omit<KeptAddressesDeps, 'ipam'> {
+interface ContainerAddressesDeps extends Omit<KeptAddressTrackerDeps, 'ipam'> {
   readonly identity: IdentityGuard
   readonly store: OwnStateStore
 }
@@ -20,7 +20,7 @@ export class ContainerAddresses {
   readonly ipam: Ipam
   readonly leaks: LeaseLeakDetector
   readonly unleased: UnleasedAddressScanner
-  readonly keeping: KeptAddresses
+  readonly keeping: KeptAddressTracker
   readonly #context: Context
   readonly #deps: ContainerAddressesDeps
 
@@ -31,7 +31,11 @@ export class ContainerAddresses {
     this.ipam = ipam
     this.leaks = new LeaseLeakDetector(context, ipam)
     this.unleased = new UnleasedAddressScanner(context, ipam)
-    this.keeping = new KeptAddresses(context, { ...deps, ipam }, recordIn(deps.store.stored.entry))
+    this.keeping = new KeptAddressTracker(
+      context,
+      { ...deps, ipam },
+      recordIn(deps.store.stored.entry),
+    )
   }
 
   /**

@@ -11,14 +11,14 @@ import type { IpamView } from '../view.ts'
 import { AddressAllocator, addressesWithin, noSubnetRefusal } from './allocator.ts'
 import type { TakenAddress } from './free-addresses.ts'
 import {
+  type AddressInUse,
   type Attachment,
   attachmentKey,
   type ContainerLeases,
-  type FormerHolder,
-  type HeldAddress,
   type Lease,
   type LeaseDetails,
   type LeaseRequest,
+  type PreviousAddressHolder,
   placeholderAttachment,
   type ReleasedAddress,
   type StoredLeases,
@@ -48,7 +48,7 @@ const retryMs = 10_000
 type FindFormerHolder = (
   address: Address,
   rest: ReleasedAddress | undefined,
-) => FormerHolder | undefined
+) => PreviousAddressHolder | undefined
 
 export class Ipam {
   readonly allocator: AddressAllocator
@@ -166,7 +166,7 @@ export class Ipam {
    * Recovers from lost leases by creating a lease for each address in `held`, which lists all addresses in use.
    * Addresses that cannot be granted are skipped.
    */
-  adopt(id: number, held: readonly HeldAddress[]): void {
+  adopt(id: number, held: readonly AddressInUse[]): void {
     if (this.allocator.serving.length === 0)
       return this.#writes.answer(id, noSubnetRefusal(undefined))
     if (this.#writes.isSlow) return this.#writes.answer(id, slowDiskRefusal)

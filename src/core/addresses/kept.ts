@@ -31,14 +31,14 @@ import type { Lease } from './lease.ts'
 /** Delay before publishing changes to `awarded` that other hosts need only for neighbour discovery. */
 const deferredPublishMs = 5_000
 
-export interface KeptLease {
+export interface LostSubnetLease {
   readonly lease: Lease
   /** The node that won the address, if containers on two nodes have it. Undefined if this node keeps the address. */
   readonly lostTo: NodeId | undefined
 }
 
 interface Kept {
-  readonly leases: readonly KeptLease[]
+  readonly leases: readonly LostSubnetLease[]
   /** The addresses of these leases, as published in this node's record. */
   readonly lists: readonly AddressList[]
 }
@@ -49,7 +49,7 @@ interface Owned {
   readonly owner: NodeId
 }
 
-export interface KeptAddressesDeps {
+export interface KeptAddressTrackerDeps {
   readonly cluster: ClusterState
   readonly ipam: Ipam
   readonly claimant: SubnetClaimant
@@ -57,9 +57,9 @@ export interface KeptAddressesDeps {
   readonly publisher: Pick<RecordPublisher, 'publishCalmlyIn'>
 }
 
-export class KeptAddresses {
+export class KeptAddressTracker {
   readonly #context: Context
-  readonly #deps: KeptAddressesDeps
+  readonly #deps: KeptAddressTrackerDeps
   /**
    * The kept addresses in this node's record before the restart. They are published again while the leases are
    * unreadable.
@@ -76,7 +76,7 @@ export class KeptAddresses {
 
   constructor(
     context: Context,
-    deps: KeptAddressesDeps,
+    deps: KeptAddressTrackerDeps,
     former: Pick<NodeRecord, 'kept' | 'awarded'> | undefined,
   ) {
     this.#context = context
@@ -85,7 +85,7 @@ export class KeptAddresses {
     this.#awarded = former?.awarded ?? []
   }
 
-  get leases(): readonly KeptLease[] {
+  get leases(): readonly LostSubnetLease[] {
     return this.#kept.leases
   }
 
@@ -329,10 +329,10 @@ export class KeptAddresses {
   }
 }
 
-const isSame = (leases: readonly Lease[], before: readonly KeptLease[]): boolean =>
+const isSame = (leases: readonly Lease[], before: readonly LostSubnetLease[]): boolean =>
   leases.length === before.length && leases.every((lease, at) => lease === before[at]?.lease)
 
-const isLost = ({ lostTo }: KeptLease): boolean => lostTo !== undefined
+const isLost = ({ lostTo }: LostSubnetLease): boolean => lostTo !== undefined
 
 function listsOf(leases: readonly Lease[]): AddressList[] {
   const subnets = new Map(leases.map(({ subnet }) => [subnet.text, subnet]))

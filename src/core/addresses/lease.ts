@@ -3,7 +3,7 @@
 import type { Address, Family } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import { memoized } from '../step/memoized.ts'
-import type { DnsNaming } from './naming.ts'
+import type { DnsNames } from './naming.ts'
 import type { Workload } from './workload.ts'
 
 export type LeaseSource = 'cni' | 'docker' | 'grpc' | 'manual'
@@ -48,20 +48,20 @@ export interface Lease {
   /** MAC address of the container's interface. Empty if unknown. */
   readonly mac: string
   /** The container's DNS names. */
-  readonly naming?: DnsNaming | undefined
+  readonly naming?: DnsNames | undefined
   /** Absent until the runtime has described the container. */
   readonly workload?: Workload
   /** The bridge port on which the network policy feature found the container. */
   readonly port?: BridgePort
   /** The previous holder of the address. Cleared once network policy finds that other hosts know of the release. */
-  readonly former?: FormerHolder | undefined
+  readonly former?: PreviousAddressHolder | undefined
 }
 
 /** The leases of one container, in ascending order. */
 export type ContainerLeases = readonly [Lease, ...Lease[]]
 
 /** The previous holder of an address. Other hosts may still mistake the current holder for that container. */
-export interface FormerHolder {
+export interface PreviousAddressHolder {
   /** Containers with the same identity get the same access on other hosts. */
   readonly identity: string
   readonly releasedAtMs: number
@@ -90,12 +90,12 @@ export interface LeaseRequest {
   readonly within?: Prefix
   readonly witness: NamespaceIdentity
   readonly mac: string
-  readonly naming?: DnsNaming | undefined
+  readonly naming?: DnsNames | undefined
   readonly workload?: Workload
 }
 
 /** An address that a running container was found to have. */
-export type HeldAddress = Pick<Lease, 'attachment' | 'address' | 'name' | 'witness' | 'mac'>
+export type AddressInUse = Pick<Lease, 'attachment' | 'address' | 'name' | 'witness' | 'mac'>
 
 /** A released address. Its last lease is remembered until it is granted again. */
 export interface ReleasedAddress {

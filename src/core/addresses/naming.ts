@@ -15,7 +15,7 @@ export const nameserver: Readonly<Record<Family, Address>> = {
 }
 
 /** A container's DNS names, relative to `clusterDomain`. */
-export interface DnsNaming {
+export interface DnsNames {
   /** Never empty. Reverse lookups return the first name. */
   readonly names: readonly string[]
   /** The domain that is searched first for the container's queries. Empty if the container belongs to no project. */
@@ -28,32 +28,32 @@ const labelLengthMax = 63
 export const nameLengthMax = 200
 
 /** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */
-export function toDnsNaming(texts: readonly string[], project = ''): DnsNaming | undefined {
+export function toDnsNames(texts: readonly string[], project = ''): DnsNames | undefined {
   const names = [...new Set(texts.map(dnsName))].filter(isDnsName).slice(0, dnsNamesMax)
   return names.length === 0 ? undefined : { names, project: dnsName(project) }
 }
 
 /** Returns a container's DNS names. Aliases, which include the Compose service name, are scoped to the project. */
-export function containerNaming({
+export function containerDnsNames({
   name = '',
   aliases = [],
   project = '',
-}: Workload): DnsNaming | undefined {
+}: Workload): DnsNames | undefined {
   const usable = aliases.filter((alias) => dnsName(alias) !== '')
-  return toDnsNaming([name, ...usable.map((alias) => `${alias}.${project}`)], project)
+  return toDnsNames([name, ...usable.map((alias) => `${alias}.${project}`)], project)
 }
 
 /**
  * Returns the DNS names of a Nomad workload. Each launch of a job gets separate names, so that its task groups resolve
  * each other and not the groups of another launch.
  */
-export function jobNaming({
+export function nomadJobDnsNames({
   name = '',
   namespace = '',
   service = '',
-}: Workload): DnsNaming | undefined {
+}: Workload): DnsNames | undefined {
   const job = `${name}.${namespace}`
-  return toDnsNaming([`${service}.${job}`, job], job)
+  return toDnsNames([`${service}.${job}`, job], job)
 }
 
 export const isDnsName = (text: string): boolean =>

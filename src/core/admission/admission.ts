@@ -42,7 +42,7 @@ export interface AdmissionDeps {
   expelled(): void
 }
 
-export class Admission {
+export class AdmissionControl {
   readonly trust: TrustStore
   readonly #context: Context
   readonly #deps: AdmissionDeps

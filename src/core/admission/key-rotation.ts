@@ -19,9 +19,9 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import {
-  type AwaitedNode,
   type ClusterKey,
   type Keyring,
+  type NodePendingRotation,
   type Rotation,
   rosterTag,
 } from './keyring.ts'
@@ -53,7 +53,7 @@ export class KeyRotation {
   /** The rotations whose rosters decide who is admitted. */
   #enforced: readonly Rotation[] = []
   /** The nodes on the latest rotation's roster that have not switched to the new key, indexed by tag. */
-  #awaited = new Map<string, AwaitedNode>()
+  #awaited = new Map<string, NodePendingRotation>()
   /** The nodes whose records lack the proof of the new key. */
   readonly #unswitched = new Set<NodeId>()
   /** The nodes that have a newer key than this one. */
@@ -215,7 +215,7 @@ export class KeyRotation {
   }
 
   /** The awaited nodes that have no record. */
-  get #absent(): AwaitedNode[] {
+  get #absent(): NodePendingRotation[] {
     if (!this.#keyring) return []
     const { key } = this.#keyring
     const present = new Set([...this.#unswitched].map((node) => rosterTag(key, node)))
@@ -317,9 +317,13 @@ export class KeyRotation {
   }
 }
 
-const unseen = (tag: string): AwaitedNode => ({ tag, id: `unseen-${tag}`, name: `unseen-${tag}` })
+const unseen = (tag: string): NodePendingRotation => ({
+  tag,
+  id: `unseen-${tag}`,
+  name: `unseen-${tag}`,
+})
 
-const byTag = (nodes: readonly AwaitedNode[]): Map<string, AwaitedNode> =>
+const byTag = (nodes: readonly NodePendingRotation[]): Map<string, NodePendingRotation> =>
   new Map(nodes.map((node) => [node.tag, node]))
 
 const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>

@@ -34,10 +34,10 @@ export interface RotationProgress {
   /** The id of the newest key that every node has had. Older keys no longer work. */
   readonly sharedKeyId: string
   /** The nodes that have not switched. */
-  readonly awaited: readonly AwaitedNode[]
+  readonly awaited: readonly NodePendingRotation[]
 }
 
-export interface AwaitedNode {
+export interface NodePendingRotation {
   readonly tag: string
   /** The argument for `starling evict`: the node's id, or `unseen-TAG` if this node never had its record. */
   readonly id: string

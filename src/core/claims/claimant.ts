@@ -18,7 +18,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
-import { computeExclusions, excludedShare, rankAmongLosers } from './subnets.ts'
+import { computeExclusions, excludedFractionOfPool, rankAmongLosers } from './subnets.ts'
 
 interface OwnClaim {
   readonly claim: Claim
@@ -373,7 +373,7 @@ export class SubnetClaimant {
     const chosen = this.#claims.get(family)?.claim.prefix
     const names = chosen ? this.#choice.excluders(pool, chosen) : []
     const shown = names.slice(0, 3).join(', ') + (names.length > 3 ? ' …' : '')
-    const isCovered = excludedShare(this.#exclusions, pool) >= 1
+    const isCovered = excludedFractionOfPool(this.#exclusions, pool) >= 1
     const other = this.#context.config.pools.find(({ prefix }) => prefix.family !== family)
     this.#context.report(
       `claim/${family}`,

@@ -9,7 +9,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { earliestValidClockMs } from './ownership.ts'
-import { excludedShare } from './subnets.ts'
+import { excludedFractionOfPool } from './subnets.ts'
 
 /**
  * How long a duplicate identity stays reported after it was last seen. Two agents with one identity detect each other,
@@ -80,7 +80,7 @@ export class MembershipReporter {
     const theirs = poolsText(record.pools)
     const ours = poolsText(pools)
     const denied =
-      exclusions.length > 0 && pools.find((pool) => excludedShare(exclusions, pool) >= 1)
+      exclusions.length > 0 && pools.find((pool) => excludedFractionOfPool(exclusions, pool) >= 1)
     const via = this.#peers.addressOf(node)
     const hops = copies.length > 0 ? [...nextHops, ...copies] : this.#twins.get(node)?.hops
     this.#context.report(

@@ -8,7 +8,7 @@ import type { HostInventory } from '../liveness/inventory.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import type { ClusterState } from './cluster.ts'
-import { computeExclusions, exclusionTrie, findFreeSubnet, respectedExclusions } from './subnets.ts'
+import { computeExclusions, effectiveExclusions, exclusionTrie, findFreeSubnet } from './subnets.ts'
 
 export interface SubnetChooserDeps {
   readonly cluster: ClusterState
@@ -86,7 +86,7 @@ export class SubnetChooser {
   excluders(pool: Pool, subnet: Prefix): string[] {
     return this.#excludingOthers
       .filter(({ exclusions }) =>
-        respectedExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
+        effectiveExclusions(exclusions, pool).some((each) => overlaps(each, subnet)),
       )
       .map(({ name }) => name)
   }
@@ -128,7 +128,7 @@ export class SubnetChooser {
     return this.#excludingOthers.flatMap(({ exclusions, kept }) => {
       // Also avoid subnets that the node has lost but in which its containers still have addresses.
       const inUse = kept.map(({ prefix }) => prefix)
-      return [exclusions, inUse].flatMap((each) => respectedExclusions(each, pool, shareMax))
+      return [exclusions, inUse].flatMap((each) => effectiveExclusions(each, pool, shareMax))
     })
   }
 

@@ -52,25 +52,25 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
 }
 
 /** Returns a node's exclusions in the pool, or none if they cover all of it or more than `shareMax`. */
-export function respectedExclusions(
+export function effectiveExclusions(
   exclusions: readonly Prefix[],
   pool: Pool,
   shareMax = 1,
 ): readonly Prefix[] {
-  const share = excludedShare(exclusions, pool)
+  const share = excludedFractionOfPool(exclusions, pool)
   return share >= 1 || share > shareMax
     ? []
     : exclusions.filter((exclusion) => overlaps(exclusion, pool.prefix))
 }
 
-/** Applies `respectedExclusions` to several pools. */
-export const respectedExclusionsInPools = (
+/** Applies `effectiveExclusions` to several pools. */
+export const effectiveExclusionsInPools = (
   pools: readonly Pool[],
   exclusions: readonly Prefix[],
-): readonly Prefix[] => [...new Set(pools.flatMap((pool) => respectedExclusions(exclusions, pool)))]
+): readonly Prefix[] => [...new Set(pools.flatMap((pool) => effectiveExclusions(exclusions, pool)))]
 
 /** Returns the share of the pool's subnets that the prefixes touch: 1 or more for all of them. */
-export function excludedShare(prefixes: readonly Prefix[], pool: Pool): number {
+export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool): number {
   const shares = prefixes
     .filter((each) => overlaps(each, pool.prefix))
     .map(({ length }) => 2 ** (pool.prefix.length - Math.min(length, pool.subnetLength)))
@@ -131,7 +131,7 @@ export function poolUsage(
   claims: Iterable<Prefix>,
   exclusions: readonly (readonly Prefix[])[],
 ): PoolUsage {
-  const all = exclusions.flatMap((each) => respectedExclusions(each, pool))
+  const all = exclusions.flatMap((each) => effectiveExclusions(each, pool))
   const disjoint = computeExclusions(pool, all, [])
   const trie = exclusionTrie(disjoint)
   let excluded = 0n

@@ -1,6 +1,6 @@
 /** Codes about encryption, NAT and relays. */
 
-import type { NoEncryptionReason, PathSubject } from '../paths/findings.ts'
+import type { NoEncryptionReason, PathProblemSubject } from '../paths/findings.ts'
 import type { PathSilenceReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { moduleFixForError } from '../text/kernel-modules.ts'
@@ -44,7 +44,7 @@ type EncryptedSilence = Readonly<
     endpoints: readonly string[]
     /** This host's address as seen by the other agent, if it differs from `publicAddress`. */
     seenAt?: string
-  } & PathSubject
+  } & PathProblemSubject
 >
 
 export const encryptionCodes = {

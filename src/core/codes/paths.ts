@@ -2,7 +2,12 @@
 
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
-import type { NatFinding, NoTunnelReason, OffLinkNextHop, PathSubject } from '../paths/findings.ts'
+import type {
+  NatFinding,
+  NoTunnelReason,
+  OffLinkNextHop,
+  PathProblemSubject,
+} from '../paths/findings.ts'
 import type { PathSilenceReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
@@ -34,13 +39,18 @@ type PathSilence = Readonly<
     lack?: NoTunnelReason
     /** The MTU of the underlay, if it is too small for a tunnel. */
     mtu?: number
-  } & PathSubject &
+  } & PathProblemSubject &
     Partial<NatFinding>
 >
 
 export const pathCodes = {
   'path-changed': defineEvent<
-    { endpoint: string; mtu: number; wrapped?: EncapsulationReason; relay?: string } & PathSubject
+    {
+      endpoint: string
+      mtu: number
+      wrapped?: EncapsulationReason
+      relay?: string
+    } & PathProblemSubject
   >({
     meaning: 'Probes made the agent move the traffic to a host to another path, or change its MTU.',
     examples: [
@@ -68,7 +78,9 @@ export const pathCodes = {
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
   /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
-  'path-mtu': defineProblem<{ measured: number; mtu: number; isSetting: boolean } & PathSubject>({
+  'path-mtu': defineProblem<
+    { measured: number; mtu: number; isSetting: boolean } & PathProblemSubject
+  >({
     meaning:
       'The route allows larger packets than the path carries, so connections open and then stall.',
     examples: [
@@ -85,7 +97,7 @@ export const pathCodes = {
     check: '`tracepath` to the other host',
     fix: 'Remove the setting `mtu`, or raise the MTU of the network.',
   }),
-  'probes-blocked': defineProblem<{ error: string } & PathSubject>({
+  'probes-blocked': defineProblem<{ error: string } & PathProblemSubject>({
     meaning:
       "This host's output rules drop the agent's probes, or another program has their UDP port. Nobody knows whether packets pass.",
     examples: [{ ...subject, error: 'send EPERM 172.16.8.1:7871' }],

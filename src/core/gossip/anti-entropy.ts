@@ -7,7 +7,7 @@
  * completed exchange puts a joining node in sync. anti-entropy-messages.ts describes the messages.
  */
 
-import type { Admission } from '../admission/admission.ts'
+import type { AdmissionControl } from '../admission/admission.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { SubnetClaimant } from '../claims/claimant.ts'
 import type { Peers } from '../records/peers.ts'
@@ -44,7 +44,7 @@ const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 export interface AntiEntropyDeps {
   readonly records: RecordMap
   readonly peers: Peers
-  readonly admission: Admission
+  readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly receiver: EntryReceiver
   readonly joining: ClusterJoiner

@@ -3,7 +3,7 @@
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import { seedMatchesMultiaddr } from '../codes/causes.ts'
 import type { InSyncReason } from '../codes/nodes.ts'
-import type { DiscoveredHost, ListedHost, ProblemReport } from '../event.ts'
+import type { DiscoveredHost, InventoryHost, ProblemReport } from '../event.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { HostInventory } from '../liveness/inventory.ts'
 import type { Peers } from '../records/peers.ts'
@@ -90,7 +90,7 @@ export class ClusterJoiner {
     this.#enterIfFirst()
   }
 
-  hostsListed(hosts: readonly ListedHost[]): void {
+  hostsListed(hosts: readonly InventoryHost[]): void {
     this.#deps.inventory.listed(hosts)
     this.#enterIfFirst()
     this.#review()

@@ -3,7 +3,7 @@
  * need them.
  */
 
-import type { Admission } from '../admission/admission.ts'
+import type { AdmissionControl } from '../admission/admission.ts'
 import type { TrustFault } from '../admission/credential.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { MembershipReporter } from '../claims/membership-reporter.ts'
@@ -49,7 +49,7 @@ export interface EntryReceiverDeps {
   readonly records: RecordMap
   readonly peers: Peers
   readonly lists: Pick<ListReplication, 'isFlooding'>
-  readonly admission: Admission
+  readonly admission: AdmissionControl
   readonly rotation: KeyRotation
   readonly endings: Evictions
   readonly liveness: LivenessTracker

@@ -5,8 +5,8 @@ import { isSubnet } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
   type ActivityTableState,
-  activitySeconds,
   activityTable,
+  activityWindowSeconds,
   type PrefixActivity,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
@@ -24,7 +24,7 @@ import type { Router } from './router.ts'
  */
 const nodesMin = 5
 /** The polling interval is shorter than the kernel's timeout for activity entries, so no packet is missed. */
-const readMs = (activitySeconds - 1) * 1_000
+const readMs = (activityWindowSeconds - 1) * 1_000
 /** Delay before traffic tracking starts, because startup has more urgent work than running nft. */
 const startMs = 10_000
 /** Minimum interval between table updates for announced prefixes. Changes of subnets need no update. */
@@ -37,7 +37,7 @@ interface PathActivityDeps {
   readonly recheck: Timer
 }
 
-export class PathActivity {
+export class PathActivityMonitor {
   readonly resource: KernelResource<ActivityTableState | undefined>
   readonly #context: Context
   readonly #deps: PathActivityDeps

@@ -5,7 +5,7 @@ import type { HostInterfaces } from '../kernel/networks.ts'
 import type { TableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import type { InboundSurvey } from './firewall-survey.ts'
+import type { InboundFirewallCheck } from './firewall-survey.ts'
 import type { HostKernel } from './kernel.ts'
 import type { KernelResource } from './reconciler.ts'
 
@@ -14,7 +14,7 @@ export type InterfacesView = Readonly<
   Pick<HostInterfaces, 'link' | 'nameOf' | 'has' | 'addresses' | 'routableAddresses'>
 >
 
-export class FeatureKernel {
+export class FeatureKernelAccess {
   readonly interfaces: InterfacesView
   readonly #context: Context
   readonly #kernel: HostKernel
@@ -80,7 +80,7 @@ export class FeatureKernel {
   }
 
   /** Starts checking whether the host's firewall lets containers reach a server of the feature. */
-  surveyInboundTraffic(survey: InboundSurvey): void {
+  surveyInboundTraffic(survey: InboundFirewallCheck): void {
     this.#kernel.resources.survey.inbound = survey
   }
 

@@ -8,8 +8,8 @@ import type {
   FirewallSurveyFindings,
   FirewallSurveyRequest,
   InboundTraffic,
-  OuterPackets,
   ResourceOutcome,
+  TunnelUdpTraffic,
 } from '../kernel/resources.ts'
 import type { Problem } from '../note.ts'
 import type { Context } from '../step/context.ts'
@@ -22,7 +22,7 @@ import type { Router } from './router.ts'
 /** How long `--open-forward` has to unblock dropped traffic before the problem is reported. */
 const openingMs = 3_000
 
-export interface InboundSurvey {
+export interface InboundFirewallCheck {
   flows(): readonly InboundTraffic[]
   reportBlockage(blockage: FirewallSurveyFindings['inboundBlockage']): void
 }
@@ -32,7 +32,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   readonly spacingMs = 250
   readonly recheckMs = 10_000
   /** Set by a feature that runs a server on this host for containers to use. */
-  inbound: InboundSurvey | undefined
+  inbound: InboundFirewallCheck | undefined
   /** True if the firewall also applies to traffic between this host's own containers. */
   isBridgeFiltered = false
   readonly #context: Context
@@ -40,7 +40,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   readonly #follow: ReturnType<typeof createThrottledCache<FirewallSurveyRequest | undefined>>
   #wasDesired = false
   #blockedSince: Millis | undefined
-  #untracked: readonly OuterPackets[] = []
+  #untracked: readonly TunnelUdpTraffic[] = []
 
   constructor(context: Context, router: Router, recheck: Timer) {
     this.#context = context
@@ -59,10 +59,12 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     if (!router.knowsPaths) return 'undecided'
     const revision =
       router.reachableRevision + router.paths.revision + router.paths.encryptedRevision
-    const { forwardingInterfaces: passages } = router
+    const { forwardingInterfaces } = router
     const inbound = this.inbound?.flows() ?? []
-    const own = [passages, inbound]
-    const survey = this.#follow({ own, revision }, () => this.#surveyOf(passages, inbound))
+    const own = [forwardingInterfaces, inbound]
+    const survey = this.#follow({ own, revision }, () =>
+      this.#surveyOf(forwardingInterfaces, inbound),
+    )
     this.#wasDesired ||= survey !== undefined
     // This resource writes nothing, so there are no leftovers of an earlier run to remove.
     return this.#wasDesired ? survey : 'undecided'
@@ -93,7 +95,7 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
   }
 
   #surveyOf(
-    passages: readonly string[],
+    forwardingInterfaces: readonly string[],
     inbound: readonly InboundTraffic[],
   ): FirewallSurveyRequest | undefined {
     const { self, bridge, pools, tunnel, encryption, wireguardDevice } = this.#context.config
@@ -111,8 +113,10 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
       name === wireguardDevice
         ? paths.encrypted.size > 0
         : kinds.has(name === tunnel?.device ? 'vxlan' : 'direct')
-    const links = passages.filter((name) => bridge !== '' && name !== bridge && carries(name))
-    if (this.isBridgeFiltered && passages.includes(bridge)) links.push(bridge)
+    const links = forwardingInterfaces.filter(
+      (name) => bridge !== '' && name !== bridge && carries(name),
+    )
+    if (this.isBridgeFiltered && forwardingInterfaces.includes(bridge)) links.push(bridge)
     const relay =
       [...paths.encrypted].some(({ record }) => record.wireguard?.relays.includes(self)) &&
       wireguardDevice

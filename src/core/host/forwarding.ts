@@ -8,7 +8,7 @@ import type { KernelResource } from './reconciler.ts'
 
 const globalSettings = { 4: 'net.ipv4.ip_forward', 6: 'net.ipv6.conf.all.forwarding' } as const
 
-export class ForwardingSwitch implements KernelResource<ForwardingState> {
+export class IpForwardingResource implements KernelResource<ForwardingState> {
   readonly backoff = { minMs: 1_000, maxMs: 8_000 }
   /** The interfaces that routed traffic passes through. Undefined until this host has traffic to forward. */
   links: readonly string[] | undefined

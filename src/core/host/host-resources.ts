@@ -11,7 +11,7 @@ import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { PathActivity } from './activity.ts'
+import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
   forwardOpeningResource,
@@ -20,7 +20,7 @@ import {
   tunnelGuardResource,
 } from './firewall.ts'
 import { FirewallSurvey } from './firewall-survey.ts'
-import { ForwardingSwitch } from './forwarding.ts'
+import { IpForwardingResource } from './forwarding.ts'
 import { killSwitchResource } from './kill-switch.ts'
 import { checkProbeReadiness } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
@@ -43,12 +43,12 @@ export interface HostResourcesDeps extends RouterDeps {
 
 export class HostResources {
   readonly survey: FirewallSurvey
-  readonly activity: PathActivity
+  readonly activity: PathActivityMonitor
   readonly bridge: BridgeResource
   readonly reconciler: Reconciler
   readonly #context: Context
   readonly #deps: HostResourcesDeps
-  readonly #forwarding: ForwardingSwitch
+  readonly #forwarding: IpForwardingResource
   #served: readonly Prefix[] = []
   /** Subnets that this node has lost, but in which its containers still have addresses. */
   #kept: readonly Prefix[] = []
@@ -65,7 +65,7 @@ export class HostResources {
       recheck,
       isHeld: () => this.withholdsAddresses,
     })
-    this.#forwarding = new ForwardingSwitch(context)
+    this.#forwarding = new IpForwardingResource(context)
     this.survey = new FirewallSurvey(context, router, recheck)
     const shared = {
       ...deps,
@@ -77,7 +77,7 @@ export class HostResources {
       extras: () => deps.own.extras,
       mayHaveContainers: () => this.#mayHaveContainers,
     }
-    this.activity = new PathActivity(context, shared)
+    this.activity = new PathActivityMonitor(context, shared)
     // A feature's table is removed from the kernel unless the feature is enabled and replaces this resource.
     const featureTables = (context.config.tables ?? []).map((table) => [
       table.name,

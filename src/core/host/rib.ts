@@ -23,7 +23,7 @@ import { diagnoseOffLink } from '../paths/diagnosis.ts'
 import type { OffLinkNextHop } from '../paths/findings.ts'
 import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
 import type { PathTable } from '../paths/paths.ts'
-import type { NodeId, NodeRecord, Underlay } from '../records/record.ts'
+import type { NodeId, NodeRecord, UnderlayInfo } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 
 /** The parts of the route policy that depend on this host. */
@@ -134,8 +134,10 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * True if the outcome can change even though the records and interfaces have not. A refusal depends on other routes,
  * and a path across NAT depends on connections.
  */
-export const isRouteVolatile = ({ outcome }: SelectedRoute, here: Underlay | undefined): boolean =>
-  !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
+export const isRouteVolatile = (
+  { outcome }: SelectedRoute,
+  here: UnderlayInfo | undefined,
+): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
 
 interface Reached {
   readonly hop: AnnouncedNextHop

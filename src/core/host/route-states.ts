@@ -32,7 +32,7 @@ export interface NodeLookupDeps {
   readonly peers: Peers
 }
 
-export class RouteStates {
+export class RouteStateTracker {
   readonly #context: Context
   readonly #router: RouteStatesDeps
   readonly #deps: NodeLookupDeps

@@ -10,12 +10,12 @@ import { isHostGone } from '../liveness/failure-reports.ts'
 import { announcedNextHops, type NextHopCache } from '../paths/next-hops.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
-import type { Underlay } from '../records/record.ts'
+import type { UnderlayInfo } from '../records/record.ts'
 import { Backlog } from '../step/backlog.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import { isRoutePermitted, Rib, type RouterMode, WantedFib } from './rib.ts'
-import { type NodeLookupDeps, RouteStates } from './route-states.ts'
+import { type NodeLookupDeps, RouteStateTracker } from './route-states.ts'
 import { RouteChangePlanner } from './route-writer.ts'
 import type { StalenessTracker } from './staleness.ts'
 import { RouteUsageChecks } from './usage-checks.ts'
@@ -35,7 +35,7 @@ export class Router {
   readonly nextHops: NextHopCache
   readonly wanted: WantedFib
   readonly writer: RouteChangePlanner
-  readonly states: RouteStates
+  readonly states: RouteStateTracker
   /** Increases whenever a prefix is evaluated. */
   selections = 0
   /** The uplink's interface index. Undefined until the kernel has reported it. */
@@ -94,7 +94,7 @@ export class Router {
       wanted: this.wanted,
       kernel: this.kernel,
     })
-    this.states = new RouteStates(context, this, deps)
+    this.states = new RouteStateTracker(context, this, deps)
   }
 
   /** True if no work is pending: every route is either correct or known to be impossible to install. */
@@ -106,7 +106,7 @@ export class Router {
    * Sets the uplink and the local tunnel endpoints. Link-local next hops are assumed to be on the uplink unless their
    * node also has an IPv4 next hop.
    */
-  relocate(ifindex: number, here: Underlay): void {
+  relocate(ifindex: number, here: UnderlayInfo): void {
     this.uplink = ifindex
     this.nextHops.uplink = ifindex
     if (isEqual(here, this.paths.here)) return

@@ -11,13 +11,13 @@ import {
   firewallResource,
   relayDeviceOf,
 } from './firewall.ts'
-import type { ForwardingSwitch } from './forwarding.ts'
+import type { IpForwardingResource } from './forwarding.ts'
 import type { KernelResource } from './reconciler.ts'
 
 export function transitResource(
   context: Context,
   { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
-  forwarding: ForwardingSwitch,
+  forwarding: IpForwardingResource,
 ): KernelResource<TransitPolicy> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)

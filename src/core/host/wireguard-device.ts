@@ -10,7 +10,7 @@ import { type Path, trialAddressOf } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
 import type { PathTable } from '../paths/paths.ts'
 import type { OwnRecord } from '../records/own-record.ts'
-import type { Underlay } from '../records/record.ts'
+import type { UnderlayInfo } from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
@@ -102,7 +102,7 @@ export function peerKeyOf(
 function peersOf(
   { paths, announced }: Router,
   handshakes: WireguardHandshakeMonitor,
-  here: Underlay,
+  here: UnderlayInfo,
 ): WireguardPeer[] {
   // Outer packets must not be routed into the device.
   const isOutside = (address: Address) =>

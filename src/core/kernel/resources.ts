@@ -9,7 +9,7 @@ import type { TableDefinition } from './tables/table.ts'
 export interface DesiredResources {
   readonly bridge: BridgeState
   readonly forwarding: ForwardingState
-  readonly opening: ForwardOpening | undefined
+  readonly opening: ForwardAcceptRules | undefined
   readonly survey: FirewallSurveyRequest | undefined
   readonly transit: TransitPolicy
   readonly tunnel: TunnelState | undefined
@@ -150,7 +150,7 @@ export interface FirewallSurveyRequest {
   readonly links: readonly string[]
   /** The WireGuard device, if this host relays traffic for other nodes. */
   readonly relay?: string
-  readonly outer: readonly OuterPackets[]
+  readonly outer: readonly TunnelUdpTraffic[]
   readonly inbound?: readonly InboundTraffic[]
 }
 
@@ -163,7 +163,7 @@ export interface InboundTraffic {
 }
 
 /** The UDP packets of a tunnel. */
-export interface OuterPackets {
+export interface TunnelUdpTraffic {
   readonly port: number
   readonly family: 4 | 6
 }
@@ -171,7 +171,7 @@ export interface OuterPackets {
 export interface FirewallSurveyFindings {
   readonly blockage: FirewallBlockage | undefined
   /** The outer packets that the host's rules are known to pass without connection tracking. */
-  readonly untracked: readonly OuterPackets[]
+  readonly untracked: readonly TunnelUdpTraffic[]
   readonly inboundBlockage?: Required<Pick<FirewallBlockage, 'family' | 'bridge' | 'rule'>>
 }
 
@@ -187,7 +187,7 @@ export interface FirewallBlockage {
 }
 
 /** Lets packets to and from the bridge pass although other programs' rules would drop them. */
-export interface ForwardOpening {
+export interface ForwardAcceptRules {
   /** Packets that enter and leave by this device pass too. */
   readonly relay?: string
   readonly bridge: string

@@ -198,7 +198,7 @@ export interface RouteUsageResult {
     | { readonly type: 'none'; readonly error: string }
 }
 
-export interface ForwardingAnswer {
+export interface ForwardingCheckResult {
   /** Settings that had to be switched on, such as `net.ipv4.ip_forward`. */
   readonly restored: readonly string[]
   /** Explains what cannot be switched on. Absent on success. */
@@ -212,7 +212,7 @@ export interface NeighbourQuery {
 }
 
 /** The results of ARP or NDP probes. An address with an unknown result is in neither list. */
-export interface NeighbourAnswers {
+export interface NeighbourProbeResults {
   readonly silent: readonly Address[]
   readonly answering: readonly Address[]
 }

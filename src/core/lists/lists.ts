@@ -24,11 +24,11 @@ import type { Timer } from '../step/timer.ts'
 import type { ListMessage } from '../sync-message.ts'
 import { ListCache } from './list-cache.ts'
 import { hasList, type ListKind } from './list-kind.ts'
-import type { OwnList } from './own-list.ts'
-import { OwnLists } from './own-lists.ts'
+import type { PublishedList } from './own-list.ts'
+import { ListPublisher } from './own-lists.ts'
 import { ListPacing, publishSpacingMsMax, recordCost } from './pacing.ts'
 import { PageExchange } from './page-exchange.ts'
-import { changedSize, emptyList, type PagedList } from './pages.ts'
+import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { ListReplicas, type MissingList } from './replicas.ts'
 
 export interface ListChange {
@@ -73,7 +73,7 @@ export class ListReplication {
   readonly #deps: ListsDeps
   readonly #kinds = new Map<string, ListKind>()
   readonly #pacing: ListPacing
-  readonly #own: OwnLists
+  readonly #own: ListPublisher
   readonly #replicas: ListReplicas
   readonly #exchange: PageExchange
   readonly #cache: ListCache
@@ -94,7 +94,7 @@ export class ListReplication {
     this.#timer = context.timer('lists', () => context.wake('lists'))
     this.#pacing = new ListPacing(context.rng)
     const published = () => this.#cache.changed(self)
-    this.#own = new OwnLists(context, restored, { records, pacing: this.#pacing, published })
+    this.#own = new ListPublisher(context, restored, { records, pacing: this.#pacing, published })
     let isRestored = false
     const changed = (node: NodeId, name: string) => {
       if (isRestored) this.#replicaChanged(node, name)
@@ -130,7 +130,7 @@ export class ListReplication {
   }
 
   /** Returns this node's list. The first call for a kind must come while the agent is created. */
-  own(kind: ListKind): OwnList {
+  own(kind: ListKind): PublishedList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)
   }
@@ -166,7 +166,7 @@ export class ListReplication {
     return this.#pacing.isExcessive(node)
   }
 
-  readonly seal: OwnLists['seal'] = (record) => this.#own.seal(record)
+  readonly seal: ListPublisher['seal'] = (record) => this.#own.seal(record)
 
   /** Drops the stored lists that are outdated, or whose records were not restored. */
   start(): void {
@@ -274,7 +274,7 @@ export class ListReplication {
       if (after.size > 0) shown.set(node, after)
       else shown.delete(node)
       if (after.root === before.root) continue
-      size += changedSize(before, after)
+      size += sizeOfChangedPages(before, after)
       listener({ node, before, after })
     }
   }

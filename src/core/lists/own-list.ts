@@ -31,7 +31,7 @@ interface Recent {
   readonly at: Millis
 }
 
-export class OwnList {
+export class PublishedList {
   readonly kind: ListKind
   readonly #hash: StringHasher
   readonly #changed: (urgency: ListChangeUrgency) => void

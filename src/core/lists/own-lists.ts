@@ -13,7 +13,7 @@ import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import { headWithoutDelta, type ListKind } from './list-kind.ts'
-import { OwnList } from './own-list.ts'
+import { PublishedList } from './own-list.ts'
 import { type ListChangeUrgency, type ListPacing, recordCost } from './pacing.ts'
 import { applyLineChange, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
 import { listHeadOf } from './replicas.ts'
@@ -21,25 +21,25 @@ import { listHeadOf } from './replicas.ts'
 /** Changes are batched for this long, because one container often causes several in a row. */
 const gatherMs = 10
 
-export interface OwnListsDeps {
+export interface ListPublisherDeps {
   readonly records: RecordMap
   readonly pacing: ListPacing
   /** Called when a record with changed lists has been signed. */
   published(): void
 }
 
-export class OwnLists {
+export class ListPublisher {
   readonly #context: Context
-  readonly #deps: OwnListsDeps
+  readonly #deps: ListPublisherDeps
   readonly #timer: Timer
   /** The most important first. */
-  readonly #lists: OwnList[] = []
+  readonly #lists: PublishedList[] = []
   /** The nodes that run an older agent without support for pages. */
   readonly #older = new Set<NodeId>()
   readonly #former: { record: NodeRecord | undefined; lists: ReadonlyMap<string, PagedList> }
   #hasTexts = false
 
-  constructor(context: Context, { own, lists = [] }: StoredState, deps: OwnListsDeps) {
+  constructor(context: Context, { own, lists = [] }: StoredState, deps: ListPublisherDeps) {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('own-lists', () => this.#requestRecord())
@@ -51,10 +51,10 @@ export class OwnLists {
     return this.#lists.map(({ kind, published }) => [kind.name, published])
   }
 
-  open(kind: ListKind): OwnList {
+  open(kind: ListKind): PublishedList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
-    const list = new OwnList(kind, this.#restored(kind), {
+    const list = new PublishedList(kind, this.#restored(kind), {
       hash: this.#context.config.hash,
       changed: (urgency) => this.#changed(urgency),
     })
@@ -106,7 +106,7 @@ export class OwnLists {
     return entry
   }
 
-  #reportTexts(withText: readonly OwnList[]): void {
+  #reportTexts(withText: readonly PublishedList[]): void {
     for (const list of this.#lists) {
       const before = list.leftOutOfText
       if (withText.includes(list)) list.leftOutOfText = list.text.leftOut

@@ -160,7 +160,7 @@ export class PageExchange {
     const { now } = this.#context
     const { answering } = this.#partnerOf(peer)
     if (answering.owe(0, now) > 0) return
-    const answer = answerPages(request, this.#deps.whole)
+    const answer = answerPageRequest(request, this.#deps.whole)
     answering.owe(bytesIn(answer), now)
     this.#context.send(peer, answer)
   }
@@ -207,7 +207,7 @@ export class PageExchange {
 }
 
 /** Returns as many of the pages that differ as fit into one message. */
-export function answerPages(
+export function answerPageRequest(
   { id, lists: wanted }: Request,
   whole: PageExchangeDeps['whole'],
 ): Answer {

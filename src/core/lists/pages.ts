@@ -117,7 +117,7 @@ export function changedPages(before: PagedList, after: PagedList): number[] {
 }
 
 /** Returns the size of the changed pages, in characters. */
-export const changedSize = (before: PagedList, after: PagedList): number =>
+export const sizeOfChangedPages = (before: PagedList, after: PagedList): number =>
   changedPages(before, after).reduce(
     (sum, index) =>
       sum + Math.max(before.pages[index]?.length ?? 0, after.pages[index]?.length ?? 0),

@@ -14,13 +14,13 @@ import type { Millis } from '../step/rng.ts'
 import { headWithoutDelta, type ListKind } from './list-kind.ts'
 import {
   applyLineChange,
-  changedSize,
   emptyList,
   type ListPage,
   linesOf,
   type PagedList,
   replaceLines,
   replacePages,
+  sizeOfChangedPages,
 } from './pages.ts'
 
 /**
@@ -190,7 +190,7 @@ export class ListReplicas {
     const known = byName.get(name)
     if (usable === head && list !== before) {
       const touched = touchedShare * (known ? this.draftOf(known) : before).size
-      applied.owe(Math.max(touched, changedSize(before, list ?? before)), now)
+      applied.owe(Math.max(touched, sizeOfChangedPages(before, list ?? before)), now)
     }
     if (list && this.#take(node, name, list)) return
     if (known && this.#completeDraft(known, usable)) return
@@ -223,7 +223,7 @@ export class ListReplicas {
     if (!list) return false
     const { node, name } = missing
     const lists = this.#listsOf(node)
-    const fetched = changedSize(lists.replicas.get(name)?.list ?? emptyList, list)
+    const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
     // Only verified pages count, so that no peer can use up another node's allowance.
     lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
     this.#drafts.delete(missing)

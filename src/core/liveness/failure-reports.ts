@@ -29,15 +29,15 @@ export interface LivenessReport {
 /** How many reports count as proof. A single reporter may itself be cut off. */
 const quorum = 2
 
-export type SiteFacts = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>
+export type NatSitesView = Pick<NatSites, 'canDial' | 'isHidden' | 'openCount'>
 
 export class FailureReports {
-  readonly #sites: SiteFacts
+  readonly #sites: NatSitesView
   readonly #incarnationOf: (node: NodeId) => number | undefined
   readonly #about = new Map<NodeId, Map<NodeId, FailureReport>>()
   readonly #by = new Map<NodeId, readonly FailureReport[]>()
 
-  constructor(incarnationOf: (node: NodeId) => number | undefined, sites: SiteFacts) {
+  constructor(incarnationOf: (node: NodeId) => number | undefined, sites: NatSitesView) {
     this.#sites = sites
     this.#incarnationOf = incarnationOf
   }

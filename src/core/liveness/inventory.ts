@@ -1,6 +1,6 @@
 /** The hosts that an orchestrator lists. They are only hints: membership and routes come from signed records. */
 
-import type { DiscoveredHost, ListedHost } from '../event.ts'
+import type { DiscoveredHost, InventoryHost } from '../event.ts'
 import { isSubnet, type Pool } from '../ip/pool.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { NodeId } from '../records/record.ts'
@@ -16,7 +16,7 @@ export class HostInventory {
   /** Called when the orchestrator has deleted hosts. */
   readonly #deleted: () => void
   /** The hosts, keyed and sorted by name. Undefined until the first list arrives. */
-  #hosts: ReadonlyMap<string, ListedHost> | undefined
+  #hosts: ReadonlyMap<string, InventoryHost> | undefined
   #addresses: ReadonlySet<string> = new Set()
   #subnets: ReadonlySet<string> = new Set()
   /**
@@ -31,7 +31,7 @@ export class HostInventory {
     this.#deleted = deleted
   }
 
-  listed(hosts: readonly ListedHost[]): void {
+  listed(hosts: readonly InventoryHost[]): void {
     const sorted = hosts.toSorted((a, b) => (a.name < b.name ? -1 : 1))
     const byName = new Map(sorted.map((host) => [host.name, host]))
     const deletedAt = new Map<NodeId, Millis>()
@@ -88,12 +88,12 @@ export class HostInventory {
     return this.#first([...hosts.slice(before.length), ...before])
   }
 
-  #others(wanted: ListedHost['state']): ListedHost[] {
+  #others(wanted: InventoryHost['state']): InventoryHost[] {
     const hosts = [...(this.#hosts?.values() ?? [])]
     return hosts.filter(({ name, state }) => state === wanted && name !== this.#context.config.name)
   }
 
-  #first(hosts: readonly ListedHost[]): DiscoveredHost[] {
+  #first(hosts: readonly InventoryHost[]): DiscoveredHost[] {
     const { port } = this.#context.config
     const addresses = hosts.flatMap((host) => host.addresses.slice(0, 1))
     return addresses.slice(0, seedsMax).map((address) => ({ address, port, isListed: true }))

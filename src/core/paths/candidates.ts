@@ -9,7 +9,7 @@ import {
 } from '../ip/address.ts'
 import { containsAddress, type Prefix } from '../ip/prefix.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { NodeId, Underlay } from '../records/record.ts'
+import type { NodeId, UnderlayInfo } from '../records/record.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import type { NoTunnelReason } from './findings.ts'
 
@@ -42,7 +42,7 @@ export const mtuMin = { 4: 576, 6: 1_280 } as const
 /** The upper limit on a path's MTU, because a probe must fit into one UDP datagram. */
 const mtuMax = 65_000
 
-export function directCandidate(nextHop: Address, link: Link, there: Underlay): PathCandidate {
+export function directCandidate(nextHop: Address, link: Link, there: UnderlayInfo): PathCandidate {
   const mtu = Math.min(link.mtu, Math.max(mtuMin[nextHop.family], uplinkMtu(there)))
   return { kind: 'direct', id: 'direct', nextHop, ifindex: link.ifindex, mtu }
 }
@@ -50,7 +50,7 @@ export function directCandidate(nextHop: Address, link: Link, there: Underlay): 
 /** Returns the tunnels that can carry packets of this family, or the reason for having none. */
 export function tunnelCandidates(
   family: Family,
-  { here, there }: Record<'here' | 'there', Underlay>,
+  { here, there }: Record<'here' | 'there', UnderlayInfo>,
 ): PathCandidate[] | NoTunnelReason {
   if (!here.tunnel) return 'off'
   if (!there.tunnel) return 'not-offered'
@@ -80,13 +80,13 @@ export function tunnelCandidates(
   return fitting.length > 0 ? fitting : 'mtu'
 }
 
-export interface EncryptedFacts {
+export interface EncryptedCandidateInputs {
   readonly ifindex: number
   /** True if the other host's next hop is in a directly connected network. */
   readonly isOnLink: boolean
   /** The address at which we reached the peer, if it differs from the address in the peer's record. */
   readonly dialledAt?: Address | undefined
-  placeOf(node: NodeId): Underlay | undefined
+  placeOf(node: NodeId): UnderlayInfo | undefined
 }
 
 /**
@@ -95,8 +95,8 @@ export interface EncryptedFacts {
  */
 export function encryptedCandidates(
   family: Family,
-  { here, there }: Record<'here' | 'there', Underlay>,
-  facts: EncryptedFacts,
+  { here, there }: Record<'here' | 'there', UnderlayInfo>,
+  facts: EncryptedCandidateInputs,
 ): EncryptedCandidate[] | 'no-relay' | 'no-address' {
   // Outer packets may be fragmented, so even an uplink with a small MTU carries the family's minimum.
   const mtu = Math.max(mtuMin[family], uplinkMtu(here, there) - wireguardOverhead)
@@ -112,22 +112,25 @@ export function encryptedCandidates(
   }
   const ends = directEnds({ here, there }, facts)
   const direct = ends && ({ kind: 'wireguard', id: 'wireguard', mtu, ifindex, ...ends } as const)
-  if (!here.nat && !there.nat && shareFamily(here, there)) return direct ? [direct] : 'no-address'
+  if (!here.nat && !there.nat && haveCommonFamily(here, there))
+    return direct ? [direct] : 'no-address'
   const joinsBoth = (node: NodeId) => {
     const relay = placeOf(node)
-    return relay && [here, there].every((end) => end.origin !== node && shareFamily(end, relay))
+    return (
+      relay && [here, there].every((end) => end.origin !== node && haveCommonFamily(end, relay))
+    )
   }
   const all = [...(direct ? [direct] : []), ...through(commonRelays(here, there).filter(joinsBoth))]
   return all.length > 0 ? all : 'no-address'
 }
 
 function directEnds(
-  { here, there }: Record<'here' | 'there', Underlay>,
-  { isOnLink, dialledAt }: EncryptedFacts,
+  { here, there }: Record<'here' | 'there', UnderlayInfo>,
+  { isOnLink, dialledAt }: EncryptedCandidateInputs,
 ): { readonly far: Address; readonly endpoints: readonly Address[] } | undefined {
   const isApart = areSeparatedByNat(here, there)
   if (isApart && there.nat)
-    return shareFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
+    return haveCommonFamily(here, there) ? { far: there.nat.outside, endpoints: [] } : undefined
   const ours = endpointsOf(here)
   const isNear = (one: Address) =>
     Number(isOnLink && !isApart && includesAddress(there.nextHops, one))
@@ -141,19 +144,19 @@ function directEnds(
   return far && { far, endpoints }
 }
 
-export function familiesOf(host: Underlay): Set<Family> {
+export function familiesOf(host: UnderlayInfo): Set<Family> {
   const outside = host.nat ? [host.nat.outside] : []
   return new Set([...endpointsOf(host), ...outside].map(({ family }) => family))
 }
 
-export const shareFamily = (a: Underlay, b: Underlay): boolean =>
+export const haveCommonFamily = (a: UnderlayInfo, b: UnderlayInfo): boolean =>
   [...familiesOf(a)].some((family) => familiesOf(b).has(family))
 
 /**
  * Returns the relays that both hosts accept, best first. A public host without a list accepts the other host's relays.
  * The result depends only on the records, so it holds even while one agent is stopped.
  */
-export function commonRelays(...hosts: readonly [Underlay, Underlay]): readonly NodeId[] {
+export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): readonly NodeId[] {
   const lists = hosts.flatMap(({ nat, wireguard }) =>
     nat || wireguard?.relays.length ? [wireguard?.relays ?? []] : [],
   )
@@ -175,7 +178,10 @@ export const isEncrypted = (
 ): candidate is EncryptedCandidate => candidate?.kind === 'wireguard' || candidate?.kind === 'relay'
 
 /** The addresses at which a tunnel can reach the host, best first. */
-export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'paths'>): Address[] {
+export function endpointsOf({
+  nextHops,
+  paths,
+}: Pick<UnderlayInfo, 'nextHops' | 'paths'>): Address[] {
   const { publicAddresses = [], alternates = [] } = paths ?? {}
   const mapped = publicAddresses.filter((one) => nextHopFor(one, { nextHops }))
   return [...mapped, ...nextHops.toSorted(compareAddresses), ...alternates].filter(
@@ -187,13 +193,13 @@ export function endpointsOf({ nextHops, paths }: Pick<Underlay, 'nextHops' | 'pa
  * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
  * agent.
  */
-export const containsEndpoint = (prefix: Prefix, host: Underlay): boolean =>
+export const containsEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
   (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) =>
     containsAddress(prefix, one),
   )
 
 /** The smallest MTU of these hosts' uplinks. */
-export const uplinkMtu = (...hosts: readonly Underlay[]): number =>
+export const uplinkMtu = (...hosts: readonly UnderlayInfo[]): number =>
   Math.min(mtuMax, ...hosts.map(({ paths }) => paths?.mtu || mtuMax))
 
 export function isTargetOf(candidate: PathCandidate, target: RouteTarget | undefined): boolean {
@@ -206,5 +212,5 @@ export function isTargetOf(candidate: PathCandidate, target: RouteTarget | undef
 /** Returns the local next hop that 1:1 NAT maps to the given public address. */
 const nextHopFor = (
   { family }: Address,
-  { nextHops }: Pick<Underlay, 'nextHops'>,
+  { nextHops }: Pick<UnderlayInfo, 'nextHops'>,
 ): Address | undefined => nextHops.find((hop) => hop.family === family && !isLinkLocal(hop))

@@ -5,7 +5,7 @@ import { type Address, isPrivate } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { isNodeDown, type Liveness } from '../liveness/failure-reports.ts'
 import type { Note, Problem } from '../note.ts'
-import type { Underlay } from '../records/record.ts'
+import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import { endpointsOf, isEncrypted, mtuMin, uplinkMtu } from './candidates.ts'
@@ -15,7 +15,7 @@ import type { Path } from './path.ts'
 /** Explains a path that needs a tunnel and has none that works. */
 export function diagnoseOffLink(
   path: Path,
-  here: Underlay | undefined,
+  here: UnderlayInfo | undefined,
 ): Omit<OffLinkNextHop, 'nextHop'> | undefined {
   const { current, lack, state, nat, record } = path
   const port = here?.tunnel?.port ?? 0
@@ -30,7 +30,7 @@ export function diagnoseOffLink(
 /** Returns the problems that `diagnoseOffLink` does not cover. */
 export function findPathProblem(
   path: Path,
-  here: Underlay | undefined,
+  here: UnderlayInfo | undefined,
   records: RecordMap,
 ): Problem | undefined {
   const { state, silence, nat, lack, record, measuredMtu, mtu } = path
@@ -67,7 +67,7 @@ export function findPathProblem(
 /** Returns the problem that prevents any encrypted path to the node. One problem covers both address families. */
 export function findEncryptionProblem(
   { refusal: why, node, record: { name } }: Path,
-  here: Underlay | undefined,
+  here: UnderlayInfo | undefined,
 ): Problem | undefined {
   if (why !== 'no-relay') return why && { code: 'encryption-refused', node, name, why }
   return { code: 'relay-missing', node, name, outside: here?.nat?.outside.text ?? '' }
@@ -88,7 +88,7 @@ export function pathChangedNote(path: Path, records: RecordMap): Note {
 
 /** Detects NAT by finding a host that is seen at an address missing from its record. This host is checked first. */
 export function detectNat(
-  hosts: Record<NatFinding['nat'], Underlay | undefined>,
+  hosts: Record<NatFinding['nat'], UnderlayInfo | undefined>,
   seen: Record<NatFinding['nat'], Address | undefined>,
 ): NatFinding | undefined {
   // A private address does not prove NAT, because it may belong to another interface of the remote host.
@@ -145,7 +145,7 @@ function wrappedOf({ current, wrapReason }: Path): EncapsulationReason | undefin
 const relayOf = ({ current }: Path, records: RecordMap): string =>
   current?.kind === 'relay' ? records.nameOf(current.relay) : ''
 
-const hiddenOf = (here: Underlay | undefined, there: Underlay): NatFinding => ({
+const hiddenOf = (here: UnderlayInfo | undefined, there: UnderlayInfo): NatFinding => ({
   nat: here?.nat ? 'here' : 'there',
   seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
 })

@@ -5,7 +5,7 @@ import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId } from '../records/record.ts'
 import type { PathSilenceReason } from './probe.ts'
 
-export interface PathSubject {
+export interface PathProblemSubject {
   readonly node: NodeId
   readonly name: string
   /** The node's subnet. */

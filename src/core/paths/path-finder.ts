@@ -10,7 +10,7 @@ import type { LivenessTracker } from '../liveness/liveness.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import type { Peers } from '../records/peers.ts'
-import { hasUnderlayChanged, type NodeId, recordIn, type Underlay } from '../records/record.ts'
+import { hasUnderlayChanged, type NodeId, recordIn, type UnderlayInfo } from '../records/record.ts'
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { PathCandidate } from './candidates.ts'
@@ -43,7 +43,7 @@ interface Routes {
   installed(prefix: Prefix): RouteTarget | undefined
   rerouted(prefix: Prefix): void
   reselect(prefixes: Iterable<Prefix>): void
-  relocate(ifindex: number, here: Underlay): void
+  relocate(ifindex: number, here: UnderlayInfo): void
 }
 
 export class PathFinder {

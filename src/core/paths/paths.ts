@@ -15,14 +15,19 @@ import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
 import type { TunnelGuard } from '../kernel/tables/guard.ts'
 import type { Peers } from '../records/peers.ts'
-import { hasSameUnderlay, type NodeId, type NodeRecord, type Underlay } from '../records/record.ts'
+import {
+  hasSameUnderlay,
+  type NodeId,
+  type NodeRecord,
+  type UnderlayInfo,
+} from '../records/record.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
   containsEndpoint,
   endpointsOf,
+  haveCommonFamily,
   isEncrypted,
-  shareFamily,
   tunnelOverhead,
 } from './candidates.ts'
 import type { AnnouncedNextHop, NextHopCache } from './next-hops.ts'
@@ -52,7 +57,7 @@ export interface PathDestination {
 
 export class PathTable {
   /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
-  here: Underlay | undefined
+  here: UnderlayInfo | undefined
   /** The subnets whose gateways the bridge has. */
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
@@ -89,7 +94,7 @@ export class PathTable {
 
   /** The prefixes of the paths for which either end lists this relay. */
   prefixesThrough(relay: NodeId): Prefix[] {
-    const lists = (host: Underlay | undefined) => host?.wireguard?.relays.includes(relay)
+    const lists = (host: UnderlayInfo | undefined) => host?.wireguard?.relays.includes(relay)
     const paths = [...this.#paths[4].values(), ...this.#paths[6].values()].filter(
       ({ record }) => lists(record) || lists(this.here),
     )
@@ -373,12 +378,12 @@ function consequencesOf(path: Path) {
   }
 }
 
-const isIndirect = ({ record, prefixes }: Path, here: Underlay | undefined): boolean =>
+const isIndirect = ({ record, prefixes }: Path, here: UnderlayInfo | undefined): boolean =>
   prefixes.size > 0 &&
   !!here?.wireguard &&
   !!record.wireguard &&
   !record.nat &&
-  !shareFamily(here, record)
+  !haveCommonFamily(here, record)
 
 const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))

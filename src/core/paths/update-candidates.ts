@@ -4,7 +4,7 @@ import type { CoreConfig } from '../config.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { EncapsulationReason, RouteTarget } from '../kernel/route.ts'
 import type { Peers } from '../records/peers.ts'
-import type { NodeId, Underlay } from '../records/record.ts'
+import type { NodeId, UnderlayInfo } from '../records/record.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import {
   directCandidate,
@@ -18,22 +18,22 @@ import type { NoEncryptionReason } from './findings.ts'
 import type { AnnouncedNextHop, NextHopReachability } from './next-hops.ts'
 import type { Path } from './path.ts'
 
-export interface PathFacts {
+export interface PathCandidateInputs {
   readonly config: CoreConfig
   readonly host: HostInterfaces
   readonly peers: Peers
   /** Undefined until the kernel has reported which interface is the uplink. */
-  readonly here: Underlay | undefined
+  readonly here: UnderlayInfo | undefined
   readonly hop: AnnouncedNextHop
   readonly reach: NextHopReachability
   /** The target of the owned route that the kernel has. */
   readonly installed: RouteTarget | undefined
   /** The relay that probing chose for this path, in this run or the previous run. */
   readonly detour: NodeId | undefined
-  placeOf(node: NodeId): Underlay | undefined
+  placeOf(node: NodeId): UnderlayInfo | undefined
 }
 
-export function updatePathCandidates(path: Path, facts: PathFacts): void {
+export function updatePathCandidates(path: Path, facts: PathCandidateInputs): void {
   const { config, installed } = facts
   const isNew = !path.current
   const ours = facts.here?.wireguard ?? config.encryption?.offer
@@ -51,7 +51,7 @@ export function updatePathCandidates(path: Path, facts: PathFacts): void {
   if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
 }
 
-function reviewEncrypted(path: Path, facts: PathFacts): void {
+function reviewEncrypted(path: Path, facts: PathCandidateInputs): void {
   const { config, peers, here, reach, detour } = facts
   path.isUndecided = !here || reach === 'unknown'
   if (!here || path.isUndecided) return
@@ -73,8 +73,8 @@ function reviewEncrypted(path: Path, facts: PathFacts): void {
 
 function encryptedOf(
   { family, record: there, dialledAt }: Path,
-  here: Underlay,
-  { config, host, reach, placeOf }: PathFacts,
+  here: UnderlayInfo,
+  { config, host, reach, placeOf }: PathCandidateInputs,
 ): PathCandidate[] | NoEncryptionReason | 'no-address' {
   if (!config.encryption) return 'required-there'
   if (!there.wireguard) return 'required-here'
@@ -92,7 +92,7 @@ function encryptedOf(
   )
 }
 
-function reviewPlain(path: Path, facts: PathFacts): void {
+function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   const { config, host, here, hop, reach, installed } = facts
   const { family, record: there, current } = path
   const link =
@@ -126,11 +126,11 @@ function reviewPlain(path: Path, facts: PathFacts): void {
 /** True if the host's next hop is another site's private address. */
 function isAtOtherSite(
   { record, lack, state, current }: Path,
-  { here, peers }: PathFacts,
+  { here, peers }: PathCandidateInputs,
 ): boolean {
   if (!here || !areSeparatedByNat(here, record) || peers.isAtNextHop(record)) return false
   if (state === 'works' && !isEncrypted(current)) return false
-  const isTranslated = ({ nat, paths }: Underlay) => !!nat || !!paths?.publicAddresses.length
+  const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
   // The host that appears public may be a LAN neighbour that has not yet learned that it is behind NAT too.
   return peers.has(record.origin) || lack === 'behind-nat'
@@ -147,7 +147,7 @@ const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
 
 function wrapReasonOf(
   { family, record }: Path,
-  { config, hop, reach }: PathFacts,
+  { config, hop, reach }: PathCandidateInputs,
 ): EncapsulationReason {
   if (reach === 'off-link') return 'behind-router'
   if (hop.address.family !== family) return 'other-family'

@@ -11,9 +11,9 @@ import type { Uplink } from '../kernel/uplink.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import {
+  type ClusterKeyProofs,
   type Entry,
   type EntryBody,
-  type KeyProofs,
   multiaddrOf,
   type NatLocation,
   type NodeRecord,
@@ -21,7 +21,7 @@ import {
   recordLimits,
   type StagedSetting,
   type TunnelOffer,
-  type Underlay,
+  type UnderlayInfo,
   type WireguardOffer,
 } from './record.ts'
 
@@ -64,7 +64,7 @@ export class OwnRecord {
   nat: NatLocation | undefined
   /** The published WireGuard settings that can change while the agent runs. */
   wireguard: Pick<WireguardOffer, 'relays' | 'isUserspace' | 'isRequired'>
-  keys: KeyProofs | undefined
+  keys: ClusterKeyProofs | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
   /** The incarnation of the last refutation. A record with a higher incarnation must come from a running clone. */
@@ -95,7 +95,7 @@ export class OwnRecord {
     return this.#uplink
   }
 
-  get underlay(): Underlay {
+  get underlay(): UnderlayInfo {
     const { self, tunnel, encryption, bridge, port, publicAddresses = [] } = this.#config
     const { nextHops, alternates = [], mtu = 0 } = this.#uplink
     return {

@@ -106,12 +106,12 @@ export interface NatLocation {
 }
 
 /** A WireGuard public key, with proof that this node has the private key. Both are in base64. */
-export interface ProvenKey {
+export interface PublicKeyWithProof {
   readonly publicKey: string
   readonly proof: string
 }
 
-export interface WireguardOffer extends ProvenKey {
+export interface WireguardOffer extends PublicKeyWithProof {
   readonly port: number
   /** The host exchanges no plaintext. */
   readonly isRequired: boolean
@@ -124,7 +124,7 @@ export interface WireguardOffer extends ProvenKey {
 }
 
 /** Shows which cluster keys a node has. */
-export interface KeyProofs {
+export interface ClusterKeyProofs {
   /** The serial of the node's last rotation, or 0. */
   readonly serial: number
   /** One MAC of the node's id for each key that the node accepts, newest first. */
@@ -195,7 +195,7 @@ export interface NodeRecord {
   /** Absent if the host does not encrypt. */
   readonly wireguard?: WireguardOffer
   /** Absent without a cluster key, and in records of agents that cannot rotate it. */
-  readonly keys?: KeyProofs
+  readonly keys?: ClusterKeyProofs
   /** The settings that are waiting for other nodes before they take full effect, if any. */
   readonly staged?: readonly StagedSetting[]
   /** Absent in records of older agents that do not support paged lists. */
@@ -234,7 +234,7 @@ export interface Entry<B extends EntryBody = EntryBody> {
 }
 
 /** The fields of a record that describe its host's place in the underlay. */
-export type Underlay = Pick<
+export type UnderlayInfo = Pick<
   NodeRecord,
   'origin' | 'nextHops' | 'tunnel' | 'paths' | 'nat' | 'wireguard'
 >

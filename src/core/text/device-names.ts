@@ -1,6 +1,6 @@
 /** Names the agent's VXLAN and WireGuard devices, and its firewall tables. Agents with different route protocols can share a host. */
 
-export const tunnelDevice = (protocol: number): string => `starling-x${suffixOf(protocol)}`
+export const tunnelDeviceName = (protocol: number): string => `starling-x${suffixOf(protocol)}`
 
 export const wireguardDevice = (protocol: number): string => `starling-w${suffixOf(protocol)}`
 

@@ -1,10 +1,10 @@
 /** The shared message for an nft that crashes because it is too old for the sets on the host. */
 
-export const nftCrash = {
+export const nftCrashMessage = {
   cause:
     'nft crashes, as versions before 1.1.2 do once a later one has made a set or map, for example in a container',
   fix: "upgrade the host's nftables, run the agent from starling's image, or delete that set or rule with the nft that made it",
 } as const
 
 export const nftCrashFix = (error: string): string | undefined =>
-  error.includes(nftCrash.cause) ? nftCrash.fix : undefined
+  error.includes(nftCrashMessage.cause) ? nftCrashMessage.fix : undefined

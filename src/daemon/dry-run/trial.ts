@@ -20,7 +20,7 @@ import { keyPairFromSeed } from '../../wire/signature.ts'
 import {
   type CoreDeps,
   coreConfig,
-  discoveryOf,
+  createDiscovery,
   netlinkOptions,
   transportOptions,
 } from '../wiring.ts'
@@ -85,7 +85,7 @@ export async function runTrial(
     }),
     keys.id,
   )
-  const discovery = asks ? discoveryOf(deps, { ...options, port: undefined }) : undefined
+  const discovery = asks ? createDiscovery(deps, { ...options, port: undefined }) : undefined
   const deliver = (event: Event): void => loop.push(event)
   const runner = new EffectRunner({
     clock: systemClock,

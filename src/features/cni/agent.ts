@@ -1,13 +1,13 @@
 /** Starts the CNI feature: serves calls from the plugin, and maintains the network's conflist file. */
 
 import { dirname, join } from 'node:path'
-import { hostContainers } from '../../adapters/host/containers.ts'
+import { hostContainerInspector } from '../../adapters/host/containers.ts'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { CniSettings } from './feature.ts'
 import { maintainCniNetwork } from './kept-network.ts'
 import { listenForCni } from './listener.ts'
-import { followPodman } from './podman-states.ts'
+import { pollPodmanStates } from './podman-states.ts'
 import { cniSocketPathFor, nonDefaultCniSocket } from './socket-path.ts'
 
 export async function start(context: DaemonContext<CniSettings>): Promise<RunningFeature> {
@@ -16,7 +16,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
     ...context,
     listen: (server) => listenOnSocket(server, cniSocketPathFor(socket), '--socket', 0o600),
     queue: join(dirname(socket), 'del'),
-    containers: hostContainers,
+    containers: hostContainerInspector,
     dns: context.offers.dns,
     startGate: context.offers.startGate,
   })
@@ -27,7 +27,7 @@ export async function start(context: DaemonContext<CniSettings>): Promise<Runnin
   }
   const all = [
     listener,
-    followPodman(context),
+    pollPodmanStates(context),
     ...(places ? [maintainCniNetwork({ ...context, places })] : []),
   ]
   return { close: async () => void (await Promise.all(all.map((each) => each.close()))) }

@@ -18,8 +18,8 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ContainerInspector } from '../../ports/containers.ts'
-import type { DnsServer, StartGate } from '../offers.ts'
-import { DelQueue } from './del-queue.ts'
+import type { ContainerStartGate, DnsServer } from '../offers.ts'
+import { CniDelQueue } from './del-queue.ts'
 import type { PluginConnection, PluginResponse } from './plugin-connection.ts'
 import { withPodmanLabels } from './podman-labels.ts'
 import {
@@ -63,7 +63,7 @@ export interface CniCallHandlerDeps {
   readonly operator: AgentControl
   readonly containers: ContainerInspector
   readonly dns?: Pick<DnsServer, 'settingsFor'> | undefined
-  readonly startGate?: StartGate | undefined
+  readonly startGate?: ContainerStartGate | undefined
   readonly clock: Clock
   readonly now: () => HostTime
   /** The directory in which the plugin stores DELs that no agent answered. */
@@ -72,7 +72,7 @@ export interface CniCallHandlerDeps {
 
 export class CniCallHandler {
   readonly #deps: CniCallHandlerDeps
-  readonly #queue: DelQueue
+  readonly #queue: CniDelQueue
   readonly #turns = new KeyedMutex()
   /** The ADDs in progress, by attachment key. */
   readonly #adding = new Map<string, Set<PendingAdd>>()
@@ -83,7 +83,7 @@ export class CniCallHandler {
 
   constructor(deps: CniCallHandlerDeps) {
     this.#deps = deps
-    this.#queue = new DelQueue(deps.queue, (body) => this.#runQueuedDel(body))
+    this.#queue = new CniDelQueue(deps.queue, (body) => this.#runQueuedDel(body))
   }
 
   /** Retries pending rollbacks and executes the queued DELs. Rejects if the queue directory cannot be read. */

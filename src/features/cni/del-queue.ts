@@ -7,7 +7,7 @@ import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import { callBytesMax } from './wire/call.ts'
 
-export class DelQueue {
+export class CniDelQueue {
   readonly #directory: string
   readonly #execute: (body: Buffer) => Promise<string | undefined>
   readonly #executeAll = coalesceRuns(() => this.#all())

@@ -3,7 +3,7 @@
  * for the lock that podman holds during the call.
  */
 
-import { containerNaming } from '../../core/addresses/naming.ts'
+import { containerDnsNames } from '../../core/addresses/naming.ts'
 import { starlingLabels, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { asStrings, type JsonObject, objectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { mayBeServiceBackend } from '../offers.ts'
@@ -63,7 +63,7 @@ export function detailsFromPodman(config: JsonObject, given: Workload): Details 
   const state = 'id' in config && mayBeServiceBackend(workload) ? 'starting' : undefined
   return {
     workload: workloadOf({ ...workload, state }),
-    naming: containerNaming(workload),
+    naming: containerDnsNames(workload),
   }
 }
 

@@ -32,7 +32,7 @@ const states = new Map<unknown, ContainerState | 'running'>([
   ...[4, 6, 7, 8].map((number) => [number, 'stopping'] as const),
 ])
 
-export function followPodman({
+export function pollPodmanStates({
   operator,
   clock,
   effects,

@@ -9,11 +9,11 @@ import type { Discovery, DiscoveryEvent, DiscoveryOptions } from '../../ports/di
 import { isLinkLocalText, type MulticastLink, multicastLinkOn } from './link.ts'
 import { DiscoveredNeighbours } from './neighbours.ts'
 import {
-  clusterNames,
   decodePacket,
   encodeQuery,
   encodeResponse,
-  instanceName,
+  mdnsServiceNames,
+  randomInstanceName,
   ttlMs,
 } from './packet.ts'
 import { type MulticastSocket, openSocket } from './socket.ts'
@@ -44,7 +44,7 @@ export class MdnsDiscovery implements Discovery {
   readonly #options: MdnsOptions
   /** Caches the names derived from the keys, so that they are not hashed again for each packet. */
   #named: { readonly keys: readonly Uint8Array[]; readonly names: readonly string[] } | undefined
-  readonly #instance = instanceName()
+  readonly #instance = randomInstanceName()
   readonly #neighbours = new DiscoveredNeighbours()
   readonly #packets = { since: Number.NEGATIVE_INFINITY, count: 0 }
   #deliver: ((event: DiscoveryEvent) => void) | undefined
@@ -71,7 +71,7 @@ export class MdnsDiscovery implements Discovery {
     const before = this.#named
     if (before?.keys.length === keys.length && keys.every((key, at) => key === before.keys[at]))
       return before.names
-    this.#named = { keys, names: clusterNames(this.#options.cluster, keys) }
+    this.#named = { keys, names: mdnsServiceNames(this.#options.cluster, keys) }
     return this.#named.names
   }
 

@@ -82,7 +82,7 @@ const service = '_starling._tcp.local'
  * Returns one name per key or, without keys, one that depends only on the cluster's name. The hash reveals neither the
  * cluster nor a key of 256 random bits.
  */
-export function clusterNames(cluster: string, keys: readonly Uint8Array[]): readonly string[] {
+export function mdnsServiceNames(cluster: string, keys: readonly Uint8Array[]): readonly string[] {
   const hashes = (keys.length > 0 ? keys : [new Uint8Array()]).map((key) =>
     createHmac('sha256', key).update(`starling discovery 1\n${cluster}`).digest('hex').slice(0, 32),
   )
@@ -90,4 +90,4 @@ export function clusterNames(cluster: string, keys: readonly Uint8Array[]): read
 }
 
 /** Returns a random instance name, which only serves to recognize this agent's own packets. */
-export const instanceName = (): string => `${randomBytes(8).toString('hex')}.${service}`
+export const randomInstanceName = (): string => `${randomBytes(8).toString('hex')}.${service}`

@@ -3,12 +3,12 @@
 import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
-import { dockerdInstance } from './dockerd.ts'
+import { readDockerdInstanceId } from './dockerd.ts'
 import type { FindSilentAddresses } from './driver.ts'
 import { createDockerClient } from './engine.ts'
 import type { DockerSettings } from './feature.ts'
 import { listenForDocker } from './listener.ts'
-import { DockerWatch } from './watch.ts'
+import { DockerEventWatcher } from './watch.ts'
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
@@ -17,12 +17,12 @@ export async function start(context: DaemonContext<DockerSettings>): Promise<Run
   const watch =
     dockerSocket === undefined
       ? undefined
-      : new DockerWatch({
+      : new DockerEventWatcher({
           ...context,
           stateDir,
           silent,
           engine: createDockerClient(`unix://${dockerSocket}`),
-          instance: dockerdInstance,
+          instance: readDockerdInstanceId,
           driver: basename(dockerPlugin, '.sock'),
         })
   if (watch) context.offers.docker = watch

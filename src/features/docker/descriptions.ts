@@ -1,7 +1,7 @@
 /** Queries Docker for the names, labels and state of containers, and stores them in the containers' leases. */
 
 import { isPlaceholderLease, type Lease } from '../../core/addresses/lease.ts'
-import { containerNaming } from '../../core/addresses/naming.ts'
+import { containerDnsNames } from '../../core/addresses/naming.ts'
 import { type Label, type Workload, workloadOf } from '../../core/addresses/workload.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import type { Millis } from '../../core/step/rng.ts'
@@ -220,7 +220,7 @@ export class ContainerDescriber {
         startedAt: container.startedAt,
       }
       const workload = mayBeServiceBackend(facts) ? workloadOf({ ...facts, ...run }) : facts
-      const details = { workload, naming: containerNaming(workload) }
+      const details = { workload, naming: containerDnsNames(workload) }
       for (const { attachment, address } of this.#leasesOf(endpoint)) {
         await operator.command({ type: 'describe', attachment, address, details })
         described(address.text)

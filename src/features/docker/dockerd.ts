@@ -6,7 +6,7 @@ import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { decodeText } from '../../wire/files/text.ts'
 
-export const daemonJson = '/etc/docker/daemon.json'
+export const daemonJsonPath = '/etc/docker/daemon.json'
 
 /** The file that stores the name of the Docker network, so that the agent can detect the network's removal. */
 export const networkNameFile = (stateDir: string): string => join(stateDir, 'docker-network')
@@ -18,7 +18,7 @@ export const labelOriginsFile = (stateDir: string): string => join(stateDir, 'do
  * Identifies the running dockerd by the inode of its libnetwork socket, or returns an empty string if none is running.
  * The API socket is no use here, because it exists even while dockerd is stopped.
  */
-export async function dockerdInstance(): Promise<string> {
+export async function readDockerdInstanceId(): Promise<string> {
   const sockets = await readFile('/proc/net/unix', 'latin1').catch(() => '')
   return / 00010000 .* (\d+) \S*\/libnetwork\/\w+\.sock$/m.exec(sockets)?.[1] ?? ''
 }
@@ -47,7 +47,7 @@ export async function rootlessSocket(): Promise<string | undefined> {
  * Checking the search domain also catches a resolver at a former subnet's gateway.
  */
 export async function findGlobalDnsKeys(gateways: readonly string[]): Promise<string> {
-  const settings = parseObjectOrEmpty(await readFile(daemonJson).then(decodeText, () => '{}'))
+  const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
   const addresses = [nameserver[4].text, nameserver[6].text, ...gateways]

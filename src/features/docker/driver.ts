@@ -1,7 +1,7 @@
 /** Implements Docker's remote IPAM protocol. Requests from Docker are checked like any other input. */
 
 import type { Attachment, Lease, LeaseRequest } from '../../core/addresses/lease.ts'
-import { toDnsNaming } from '../../core/addresses/naming.ts'
+import { toDnsNames } from '../../core/addresses/naming.ts'
 import type { CommandResult } from '../../core/effect.ts'
 import { type Address, type Family, parseAddress } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
@@ -11,7 +11,7 @@ import type { AgentControl } from '../../ports/agent-control.ts'
 import { type Clock, pollUntil } from '../../ports/clock.ts'
 import { asObject, type JsonObject } from '../../wire/files/foreign-json.ts'
 import { parseJson } from '../../wire/files/json.ts'
-import type { StartGate } from '../offers.ts'
+import type { ContainerStartGate } from '../offers.ts'
 
 /** Probes addresses on the bridge, and returns those that do not respond. */
 export type FindSilentAddresses = (
@@ -26,7 +26,7 @@ export interface DriverDeps {
   readonly silent: FindSilentAddresses
   readonly clock: Clock
   readonly closing: AbortSignal
-  readonly startGate?: StartGate | undefined
+  readonly startGate?: ContainerStartGate | undefined
 }
 
 /** Creates the request handlers, keyed by the method name in the URL path. */
@@ -132,7 +132,7 @@ class Driver {
     const lease = await this.#allocate(requested, {
       attachment,
       name,
-      naming: toDnsNaming([name]),
+      naming: toDnsNames([name]),
       families: [prefix.family],
       mac,
     })

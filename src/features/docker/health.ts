@@ -4,7 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { daemonJson, findGlobalDnsKeys, networkNameFile } from './dockerd.ts'
+import { daemonJsonPath, findGlobalDnsKeys, networkNameFile } from './dockerd.ts'
 import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
 export interface DockerHealthDeps {
@@ -17,7 +17,7 @@ export interface DockerHealthDeps {
 
 type Reporter = ReturnType<typeof problemReporter>
 
-export class DockerHealth {
+export class DockerHealthMonitor {
   readonly #deps: DockerHealthDeps
   readonly #reportDown: Reporter
   readonly #reportDns: Reporter
@@ -38,7 +38,7 @@ export class DockerHealth {
     })
     this.#reportDns = problemReporter(reportProblem, {
       code: 'docker-dns-global',
-      subject: daemonJson,
+      subject: daemonJsonPath,
     })
   }
 

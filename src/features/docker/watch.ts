@@ -13,7 +13,7 @@ import type { ContainerIndex } from './container-index.ts'
 import { ContainerDescriber, mayBeDockerLease } from './descriptions.ts'
 import type { FindSilentAddresses } from './driver.ts'
 import type { DockerEngine, DockerEvent } from './engine.ts'
-import { DockerHealth } from './health.ts'
+import { DockerHealthMonitor } from './health.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
 
 export interface DockerWatchDeps
@@ -41,11 +41,11 @@ const describeTimeoutMs = 10_000
  * Follows Docker's events. Any new connection would make systemd start a dockerd that the operator has stopped, so this
  * class connects only while dockerd is known to run, and sends no queries when containers exit.
  */
-export class DockerWatch implements ClosableListener, DockerContainers {
+export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #deps: DockerWatchDeps
   readonly #descriptions: ContainerDescriber
   readonly #index: ContainerIndex
-  readonly #health: DockerHealth
+  readonly #health: DockerHealthMonitor
   readonly #reportProblem: (thrown: unknown) => void
   readonly #unsubscribe: () => void
   readonly #checking: ReturnType<typeof runRepeatedly>
@@ -70,7 +70,7 @@ export class DockerWatch implements ClosableListener, DockerContainers {
       described: (address) => this.#unnamed.delete(address),
     })
     this.#index = this.#descriptions.index
-    this.#health = new DockerHealth(deps)
+    this.#health = new DockerHealthMonitor(deps)
     // Without DNS, names are only used for display, so missing names are not a problem.
     this.#reportProblem = problemReporter(operator.view().names ? reportProblem : () => undefined, {
       code: 'docker-names-missing',

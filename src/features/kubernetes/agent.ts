@@ -23,7 +23,7 @@ const coalesceMs = 100
 
 export { fetchSharedSettings as prepare } from './shared-settings.ts'
 
-export const core = { hasInventory: true }
+export const coreConfigOverrides = { hasInventory: true }
 
 export async function start(context: DaemonContext): Promise<RunningFeature> {
   const { config, clock, deliver, reportProblem } = context

@@ -1,7 +1,7 @@
 /** Keeps the list of the cluster's Nodes, with only the facts that the agent needs. */
 
 import type { Node } from 'kubernetes-types/core/v1.d.ts'
-import type { ListedHost } from '../../core/event.ts'
+import type { InventoryHost } from '../../core/event.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { parsePrefix } from '../../core/ip/prefix.ts'
 import { shortenNodeName } from '../../core/records/node-name.ts'
@@ -14,7 +14,7 @@ import {
   type ResourceKind,
 } from './reflector.ts'
 
-export interface KubernetesNode extends ListedHost {
+export interface KubernetesNode extends InventoryHost {
   readonly fullName: string
   readonly podsMax: number
   /** True if the Node's agent has set the `networkIsUp` condition. */
@@ -60,9 +60,9 @@ export class KubernetesNodes {
    * The cluster's hosts. Includes Nodes lost in an etcd restore, because the agent evicts any host that drops off this
    * list.
    */
-  get hosts(): ListedHost[] {
+  get hosts(): InventoryHost[] {
     const lost = [...this.#lost].map(
-      (name): ListedHost => ({
+      (name): InventoryHost => ({
         name: shortenNodeName(name),
         addresses: [],
         subnets: [],

@@ -8,9 +8,9 @@ import { probeTcp } from '../../adapters/host/probe.ts'
 import { DurableFile, pathOf, readIfPresent } from '../../adapters/store/durable-file.ts'
 import { readIdentity } from '../../adapters/store/identity.ts'
 import { readStoredState } from '../../adapters/store/store.ts'
-import { type Log, logTelemetry } from '../../adapters/telemetry/log.ts'
+import { createLogger, type Log } from '../../adapters/telemetry/log.ts'
 import { isExplicitlySet, kubernetesSettingsFile, loadConfig } from '../../config/config.ts'
-import { type Config, zipPools } from '../../config/derived.ts'
+import { type Config, pairPoolsWithSubnetLengths } from '../../config/derived.ts'
 import { formatSettingsFile, readSettingsFile } from '../../config/file.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
 import type { LoadedConfig } from '../../config/source.ts'
@@ -58,7 +58,7 @@ export async function fetchSharedSettings(
   loaded: LoadedConfig,
   stop: AbortSignal,
 ): Promise<AgentExit | undefined> {
-  const log = logTelemetry({ ...loaded.config.log, clock: systemClock, describe: describeBaseNote })
+  const log = createLogger({ ...loaded.config.log, clock: systemClock, describe: describeBaseNote })
   try {
     if (new KubernetesClient(stop).host === '') {
       log.error(
@@ -187,7 +187,7 @@ async function choosePools(
   const lengths = isExplicitlySet(loaded, 'prefixLength')
     ? config.pools.map((pool) => pool.subnetLength)
     : []
-  const pools = zipPools(network, lengths).map((pool, at) =>
+  const pools = pairPoolsWithSubnetLengths(network, lengths).map((pool, at) =>
     at < lengths.length ? pool : sizeSubnetsForPods(pool, nodes),
   )
   const chosen = poolSettings(pools)

@@ -10,7 +10,7 @@ import {
   counter,
   gauge,
   type Metric,
-  type Sample,
+  type MetricSample,
   type ScrapeData,
   samplesByLabel,
 } from './metric.ts'
@@ -147,7 +147,7 @@ export const clusterMetrics: readonly Metric[] = [
 /** 12 hex digits are 48 bits, which a double represents exactly. */
 const digestDigits = 12
 
-function problems(scrape: ScrapeData): Sample[] {
+function problems(scrape: ScrapeData): MetricSample[] {
   const samples = new Map<string, { labels: Record<string, string>; value: number }>()
   for (const problem of scrape.problems) {
     const { code } = problem
@@ -159,7 +159,7 @@ function problems(scrape: ScrapeData): Sample[] {
   return [...samples.values()]
 }
 
-function poolSubnets({ own, claims, nodes }: ScrapeData): Sample[] {
+function poolSubnets({ own, claims, nodes }: ScrapeData): MetricSample[] {
   const prefixes = claims.map(({ claim }) => claim.prefix)
   const exclusions = nodes.map(({ record }) => record.exclusions)
   return own.pools.flatMap((pool) =>

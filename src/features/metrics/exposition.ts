@@ -2,7 +2,7 @@
 
 import Registry from 'prom-client/lib/registry.js'
 import type { DurationHistogram } from '../../ports/durations.ts'
-import type { Metric, MetricValue, Sample, ScrapeData } from './metric.ts'
+import type { Metric, MetricSample, MetricValue, ScrapeData } from './metric.ts'
 
 export async function formatMetrics(
   metrics: readonly Metric[],
@@ -40,7 +40,7 @@ function prefersOpenMetrics(accept: string): boolean {
   return quality > 0 && quality >= qualityOf('text/plain')
 }
 
-type Value = Sample & { readonly metricName?: string }
+type Value = MetricSample & { readonly metricName?: string }
 
 function valuesOf(name: string, reading: MetricValue): readonly Value[] {
   if (typeof reading === 'number') return [{ labels: {}, value: reading }]

@@ -11,8 +11,8 @@ import {
   gauge,
   histogram,
   type Metric,
+  type MetricSample,
   type NoteCode,
-  type Sample,
   type ScrapeData,
   samplesByLabel,
 } from './metric.ts'
@@ -148,7 +148,7 @@ const isOwned = ({ kernel }: RouteView) => kernel?.owned
 
 const familyOfRoute = ({ prefix }: RouteView) => familyLabelOf(prefix.family)
 
-const ofSubnets = ({ ipam }: ScrapeData, count: (subnet: SubnetView) => number): Sample[] =>
+const ofSubnets = ({ ipam }: ScrapeData, count: (subnet: SubnetView) => number): MetricSample[] =>
   ipam.subnets.map((subnet) => ({
     labels: { family: familyLabelOf(subnet.prefix.family) },
     value: count(subnet),

@@ -17,7 +17,7 @@ export interface Metric extends Omit<FeatureMetric, 'type' | 'read'> {
 /** A number, a number for each set of labels, or a histogram. */
 export type MetricValue = number | readonly MetricSample[] | DurationHistogram
 
-export type { MetricSample as Sample }
+export type { MetricSample }
 
 /** The data for one scrape. Each part of the agent's view is read only once. */
 export interface ScrapeData

@@ -1,11 +1,15 @@
 /** Metrics about communication with other nodes and about the process itself. */
 
 import { performance } from 'node:perf_hooks'
-import { emptyTrafficCounters, type MessageCounter, type SyncKind } from '../../ports/traffic.ts'
-import { counter, gauge, type Metric, type Sample, type ScrapeData } from './metric.ts'
+import {
+  emptyTrafficCounters,
+  type MessageCounter,
+  type SyncMessageKind,
+} from '../../ports/traffic.ts'
+import { counter, gauge, type Metric, type MetricSample, type ScrapeData } from './metric.ts'
 
 const directions = ['sent', 'received'] as const
-const words = Object.keys(emptyTrafficCounters().sync.sent) as SyncKind[]
+const words = Object.keys(emptyTrafficCounters().sync.sent) as SyncMessageKind[]
 const verdicts = ['accept', 'ignore', 'reject'] as const
 
 export const trafficMetrics: readonly Metric[] = [
@@ -60,13 +64,13 @@ export const trafficMetrics: readonly Metric[] = [
   }),
 ]
 
-const gossip = ({ traffic }: ScrapeData, unit: keyof MessageCounter): Sample[] =>
+const gossip = ({ traffic }: ScrapeData, unit: keyof MessageCounter): MetricSample[] =>
   directions.map((direction) => ({
     labels: { direction },
     value: traffic.gossip[direction][unit],
   }))
 
-const sync = ({ traffic }: ScrapeData, unit: keyof MessageCounter): Sample[] =>
+const sync = ({ traffic }: ScrapeData, unit: keyof MessageCounter): MetricSample[] =>
   directions.flatMap((direction) =>
     Object.entries(traffic.sync[direction]).map(([type, flow]) => ({
       labels: { direction, type },

@@ -8,7 +8,7 @@ import {
   frameForTcp,
   headerBytes,
   isQuery,
-  questionEnd,
+  questionEndOffset,
   rcode,
   rcodeOf,
   readTcpMessages,
@@ -51,7 +51,7 @@ function isResponseTo(query: Buffer, response: Buffer): boolean {
 
 /** Returns the question section for comparison. Only the name is lower-cased, because the type and class are binary. */
 function questionIn(message: Buffer): string {
-  const question = message.toString('latin1', headerBytes, questionEnd(message) ?? 0)
+  const question = message.toString('latin1', headerBytes, questionEndOffset(message) ?? 0)
   return question.slice(0, -4).toLowerCase() + question.slice(-4)
 }
 

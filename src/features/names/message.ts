@@ -59,7 +59,7 @@ export const isQuery = (bytes: Buffer): boolean =>
 export const rcodeOf = (bytes: Buffer): number => bytes.readUInt8(3) & 0xf
 
 /** Returns where the first question ends, or undefined if it is malformed. */
-export function questionEnd(bytes: Buffer): number | undefined {
+export function questionEndOffset(bytes: Buffer): number | undefined {
   let at = headerBytes
   for (let length = bytes[at]; length !== 0; length = bytes[at]) {
     if (length === undefined || length > labelBytesMax) return undefined
@@ -75,7 +75,7 @@ export function decodeQuery(bytes: Buffer): DnsQuery | Buffer {
   const refuse = (code: number) =>
     packet.encode({ type: 'response', id, flags: (flags & opcodeMask) | code })
   if (flags & opcodeMask) return refuse(rcode.notImp)
-  const end = questionEnd(bytes)
+  const end = questionEndOffset(bytes)
   // Check the record counts first, because the library allocates as many records as the header claims.
   const isPlain =
     bytes.readUInt16BE(4) === 1 && bytes.readUInt32BE(6) === 0 && bytes.readUInt16BE(10) <= 2

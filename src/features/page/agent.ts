@@ -4,7 +4,7 @@ import { queryClusterHealth } from '../../api/cluster-health.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import type { PageSettings } from './feature.ts'
 import { servePage } from './server.ts'
-import { followSnapshots } from './snapshot.ts'
+import { createSnapshotSource } from './snapshot.ts'
 
 export async function listen(
   context: DaemonContext<PageSettings>,
@@ -13,7 +13,7 @@ export async function listen(
   const { uiListen: at, web } = config
   if (!at) return undefined
   const page = await servePage({
-    ...(await followSnapshots(context)),
+    ...(await createSnapshotSource(context)),
     clock,
     recent,
     watch: operator.watch,

@@ -1,11 +1,11 @@
 /** The messages that the agent sends to the browser. */
 
 import type * as api from '../../wire/proto/starling.ts'
-import type { CellRange, PoolMessage } from './pool-map.ts'
+import type { CellRange, PoolMapLayout } from './pool-map.ts'
 
 export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly bootedAtMs: number
-  readonly pools: readonly PoolMessage[]
+  readonly pools: readonly PoolMapLayout[]
   /** The full length of each list, which may be longer than what is sent. */
   readonly totals: Readonly<Record<Exclude<keyof SnapshotLists, 'names'>, number>>
   readonly problemsTotal: number
@@ -15,10 +15,10 @@ export interface SnapshotHeader extends Omit<api.StatusResponse, 'uptimeMs'> {
   readonly hasMoreNames: boolean
 }
 
-export type PlacedClaim = api.ClaimMessage & CellRange
+export type ClaimWithCellRange = api.ClaimMessage & CellRange
 
 /** A part of a pool that is excluded because hosts use it for other networks. */
-export interface ExcludedMessage extends CellRange {
+export interface ExcludedPrefixMessage extends CellRange {
   readonly prefix: string
   /** The names of the first few nodes that exclude the prefix. */
   readonly by: readonly string[]
@@ -43,8 +43,8 @@ export interface ServiceRow {
 
 export type SnapshotLists = {
   readonly nodes: ReadonlyMap<string, api.PeerMessage>
-  readonly claims: ReadonlyMap<string, PlacedClaim>
-  readonly excluded: ReadonlyMap<string, ExcludedMessage>
+  readonly claims: ReadonlyMap<string, ClaimWithCellRange>
+  readonly excluded: ReadonlyMap<string, ExcludedPrefixMessage>
   readonly routes: ReadonlyMap<string, api.RouteMessage>
   readonly leases: ReadonlyMap<string, api.LeaseMessage>
   readonly names: ReadonlyMap<string, NamedContainerRow>

@@ -4,7 +4,7 @@ import { addressBits } from '../../core/ip/address.ts'
 import { type Pool, subnetCount } from '../../core/ip/pool.ts'
 import { contains, type Prefix, prefix as prefixOf } from '../../core/ip/prefix.ts'
 
-export interface PoolMessage {
+export interface PoolMapLayout {
   readonly prefix: string
   readonly family: 4 | 6
   /** The first address on the map, as a decimal string. */
@@ -26,7 +26,7 @@ export interface CellRange {
 }
 
 /** Lays out a pool's map. If the used part has more than 4096 subnets, each cell covers several. */
-export function poolMessage(pool: Pool, taken: readonly Prefix[]): PoolMessage {
+export function layOutPoolMap(pool: Pool, taken: readonly Prefix[]): PoolMapLayout {
   const { prefix, subnetLength } = pool
   const part = usedPart(pool, taken)
   const cellBits = Math.min(subnetLength - part.length, cellBitsMax)
@@ -51,7 +51,7 @@ function usedPart({ prefix, subnetLength }: Pool, taken: readonly Prefix[]): Pre
   return part
 }
 
-export function cellRangeOf(pools: readonly PoolMessage[], prefix: Prefix): CellRange {
+export function cellRangeOf(pools: readonly PoolMapLayout[], prefix: Prefix): CellRange {
   for (const [index, { family, first, cellBits, cellLength }] of pools.entries()) {
     if (family !== prefix.family) continue
     const size = BigInt(addressBits(family) - cellLength)

@@ -13,10 +13,10 @@ import { type Address, parseAddress } from '../../core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { toSafeJson } from './changes.ts'
-import { type PageSource, PageStream } from './stream.ts'
+import { type PageDataSource, PageEventStream } from './stream.ts'
 import { viewersMax } from './viewers.ts'
 
-export interface PageOptions extends PageSource {
+export interface PageOptions extends PageDataSource {
   readonly endpoint: WebEndpoint
   readonly explainAddress: (address: Address) => Promise<object>
   readonly explainPrefix: (prefix: Prefix) => object
@@ -28,7 +28,7 @@ export interface PageOptions extends PageSource {
 /** Rejects with a WebError if it cannot listen or the page is not built. */
 export async function servePage(options: PageOptions): Promise<ClosableListener> {
   const files = readPageFiles(options.directory)
-  const stream = new PageStream(options)
+  const stream = new PageEventStream(options)
   const explain = explainer(options)
   const health = healthSharer(options)
   try {
@@ -97,7 +97,7 @@ function sendFile(request: IncomingMessage, response: ServerResponse, file: Page
   response.end(request.method === 'HEAD' ? undefined : body)
 }
 
-function watch(stream: PageStream, request: IncomingMessage, response: ServerResponse): void {
+function watch(stream: PageEventStream, request: IncomingMessage, response: ServerResponse): void {
   response.writeHead(200, { 'content-type': 'text/event-stream; charset=utf-8' })
   if (request.method === 'HEAD') response.end()
   else if (stream.isFull) response.end(`event: refused\ndata: ${toSafeJson({ problem: full })}\n\n`)

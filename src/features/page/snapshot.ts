@@ -12,7 +12,7 @@ import {
   statusMessage,
 } from '../../api/views.ts'
 import { clusterDomain } from '../../core/addresses/naming.ts'
-import { respectedExclusionsInPools } from '../../core/claims/subnets.ts'
+import { effectiveExclusionsInPools } from '../../core/claims/subnets.ts'
 import type { Prefix } from '../../core/ip/prefix.ts'
 import type { AgentView, ClaimView, NodeView, RouteView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -21,13 +21,13 @@ import type { TimestampedNote } from '../../ports/telemetry.ts'
 import type * as api from '../../wire/proto/starling.ts'
 import type { NamesView, ServicesView } from '../offers.ts'
 import type {
-  ExcludedMessage,
+  ClaimWithCellRange,
+  ExcludedPrefixMessage,
   NamedContainerRow,
   PageSnapshot,
-  PlacedClaim,
   SnapshotEvent,
 } from './messages.ts'
-import { cellRangeOf, type PoolMessage, poolMessage } from './pool-map.ts'
+import { cellRangeOf, layOutPoolMap, type PoolMapLayout } from './pool-map.ts'
 import { RowCache, rowsMax } from './rows.ts'
 
 interface HostSide {
@@ -36,7 +36,7 @@ interface HostSide {
 }
 
 /** Creates snapshots for a running agent, and answers questions about prefixes and events. */
-export async function followSnapshots({
+export async function createSnapshotSource({
   operator: { view },
   inabilities,
   clock,
@@ -74,7 +74,7 @@ export function createSnapshotBuilder(
   describe: DescribeNote,
 ): (live: AgentView, host: HostSide) => PageSnapshot {
   const nodes = new RowCache<NodeView, api.PeerMessage>()
-  const claims = new RowCache<ClaimView, PlacedClaim>()
+  const claims = new RowCache<ClaimView, ClaimWithCellRange>()
   const routes = new RowCache<RouteView, api.RouteMessage>()
   let named = namedIn(undefined)
   let served = servedIn(undefined)
@@ -84,7 +84,7 @@ export function createSnapshotBuilder(
     const { own, phase, ipam, kept } = view
     const { links, inabilities } = host
     const taken = view.claims.map(({ claim }) => claim.prefix)
-    const pools = own.pools.map((pool) => poolMessage(pool, taken))
+    const pools = own.pools.map((pool) => layOutPoolMap(pool, taken))
     const leases = [...ipam.leases(), ...kept.map(({ lease }) => lease)]
     const excluded = exclusionsOf(view, pools)
     if (named.revision !== view.names?.revision) named = namedIn(view.names)
@@ -179,11 +179,11 @@ const differingFirst = (routes: readonly RouteView[]): readonly RouteView[] =>
  */
 function exclusionsOf(
   { nodes, own }: AgentView,
-  pools: readonly PoolMessage[],
-): Map<string, ExcludedMessage> {
-  const found = new Map<string, ExcludedMessage>()
+  pools: readonly PoolMapLayout[],
+): Map<string, ExcludedPrefixMessage> {
+  const found = new Map<string, ExcludedPrefixMessage>()
   for (const { record } of nodes) {
-    for (const prefix of respectedExclusionsInPools(own.pools, record.exclusions)) {
+    for (const prefix of effectiveExclusionsInPools(own.pools, record.exclusions)) {
       const { by = [], nodes: count = 0 } = found.get(prefix.text) ?? {}
       const names = [...by, record.name].slice(0, namesMax)
       found.set(prefix.text, {

@@ -14,9 +14,9 @@ import {
   serializeSnapshot,
   toSafeJson,
 } from './changes.ts'
-import { type ViewerStream, Viewers } from './viewers.ts'
+import { ConnectedViewers, type ViewerStream } from './viewers.ts'
 
-export interface PageSource {
+export interface PageDataSource {
   follow(): () => DiffableSnapshot
   /** Returns undefined if the event is not shown. */
   event(noted: TimestampedNote): object | undefined
@@ -33,9 +33,9 @@ export interface PageSource {
  * Streams server-sent events: `snapshot` has the full state, `change` a diff, `events` a batch of log events, and
  * `beat` is a heartbeat.
  */
-export class PageStream {
-  readonly #source: PageSource
-  readonly #viewers: Viewers
+export class PageEventStream {
+  readonly #source: PageDataSource
+  readonly #viewers: ConnectedViewers
   readonly #unwatch: () => void
   #news: object[] = []
   #missed = 0
@@ -45,9 +45,9 @@ export class PageStream {
   #beatAt = 0
   #cancel: () => void = () => undefined
 
-  constructor(source: PageSource) {
+  constructor(source: PageDataSource) {
     this.#source = source
-    this.#viewers = new Viewers(() => this.#rest())
+    this.#viewers = new ConnectedViewers(() => this.#rest())
     this.#unwatch = source.watch((note) => this.#noted(note))
   }
 

@@ -15,7 +15,7 @@ interface Viewer {
   hasTaken: boolean
 }
 
-export class Viewers {
+export class ConnectedViewers {
   readonly #viewers = new Map<ViewerStream, Viewer>()
   readonly #left: () => void
 

@@ -13,7 +13,7 @@ import { directions } from './core/connection-rules.ts'
 import { explainPolicy } from './core/explain.ts'
 import { policyTable } from './core/table.ts'
 import type { PolicySettings } from './feature.ts'
-import { followLinks } from './links.ts'
+import { watchBridgeLinks } from './links.ts'
 import { containerLister } from './list.ts'
 import { PolicyStartGate } from './start-gate.ts'
 
@@ -24,7 +24,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   const view = operator.view()
   const { policy } = view
   invariant(policy !== undefined, 'the part of a feature runs with its agent')
-  const links = followLinks(context)
+  const links = watchBridgeLinks(context)
   const conntrack = new ConntrackCleaner(config.pools, {
     warn: (message) => log.warn(message),
     idle: () => gate.recheck(),
@@ -39,7 +39,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
   })
   const kubernetes =
     config.isolate === 'policies'
-      ? (await import('./kubernetes.ts')).followKubernetes(context)
+      ? (await import('./kubernetes.ts')).watchPolicyObjects(context)
       : undefined
 
   const unsubscribe = context.effects.subscribe({

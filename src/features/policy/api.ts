@@ -13,11 +13,11 @@ export const proto = {
 
 declare module '../../ports/offers.ts' {
   interface FeatureOffers {
-    policy?: PolicyLists
+    policy?: ContainerPolicyLookup
   }
 }
 
-export interface PolicyLists {
+export interface ContainerPolicyLookup {
   /** Returns the policy of each container on this host. Never rejects. */
   containers(): Promise<readonly ContainerPolicyMessage[]>
   /** Returns the cluster's containers that match a name given by the user. */

@@ -6,7 +6,7 @@ import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
 import { hasList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
-import { membersField } from './core/fields.ts'
+import { legacyMemberListField } from './core/fields.ts'
 import { policyTable } from './core/table.ts'
 
 const settings = groupSettings('Host network', {
@@ -36,7 +36,7 @@ const checkWhileOff: DisabledFeatureCheck = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (hasList(record, membersField) ? record.name : []))
+    .flatMap((record) => (hasList(record, legacyMemberListField) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

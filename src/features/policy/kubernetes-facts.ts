@@ -21,11 +21,11 @@ import {
   type Selector,
 } from './core/objects.ts'
 
-export const namespaceFacts = ({ metadata }: core.Namespace): PackedPairs =>
+export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedPairs =>
   packPairs(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
-export function podReader(node: string): (pod: core.Pod) => Pod {
+export function createPodConverter(node: string): (pod: core.Pod) => Pod {
   // A small cache is enough to share profiles, because a workload's replicas are adjacent in a list.
   const profiles = new QuickLRU<string, PodProfile>({ maxSize: 4_096 })
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
@@ -71,7 +71,7 @@ function namedPorts(spec: core.PodSpec | undefined): (readonly [string, number])
     )
 }
 
-export function policyFacts({ metadata, spec }: networking.NetworkPolicy): NetworkPolicy {
+export function convertNetworkPolicy({ metadata, spec }: networking.NetworkPolicy): NetworkPolicy {
   const { namespace = '' } = metadata ?? {}
   const { ingress = [], egress = [], podSelector } = spec ?? {}
   const types = spec?.policyTypes?.length

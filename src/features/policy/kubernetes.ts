@@ -5,10 +5,14 @@ import { runRepeatedly } from '../../ports/clock.ts'
 import type { ClosableListener } from '../../ports/listener.ts'
 import { KubernetesClient } from '../kubernetes/api-server.ts'
 import { Reflector, type ResourceKind } from '../kubernetes/reflector.ts'
-import type { PolicyLists } from './api.ts'
+import type { ContainerPolicyLookup } from './api.ts'
 import { podAddressesOf } from './core/pod-index.ts'
-import type { ObjectChange } from './core/pods.ts'
-import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
+import type { KubernetesObjectChange } from './core/pods.ts'
+import {
+  convertNetworkPolicy,
+  createPodConverter,
+  extractNamespaceLabels,
+} from './kubernetes-facts.ts'
 
 /**
  * An initial list that takes longer than this is reported. A healthy server is faster, unless the cluster is very
@@ -16,18 +20,18 @@ import { namespaceFacts, podReader, policyFacts } from './kubernetes-facts.ts'
  */
 const listingMs = 5_000
 
-export function followKubernetes({
+export function watchPolicyObjects({
   config,
   clock,
   reportProblem,
   deliver,
-}: DaemonContext): ClosableListener & Pick<PolicyLists, 'find'> {
+}: DaemonContext): ClosableListener & Pick<ContainerPolicyLookup, 'find'> {
   const stop = new AbortController()
   const server = new KubernetesClient(stop.signal)
   const unlisted = new Set<string>()
   /** One function per resource kind, which returns all its current objects. */
-  const copies: (() => ObjectChange[])[] = []
-  let changes: ObjectChange[] = []
+  const copies: (() => KubernetesObjectChange[])[] = []
+  let changes: KubernetesObjectChange[] = []
   let isLate = false
   const reportUnlisted = () => {
     if (isLate && unlisted.size > 0) deliver({ type: 'lists-late', kinds: [...unlisted] })
@@ -38,7 +42,7 @@ export function followKubernetes({
   })
   const reflect = <T extends object, Facts>(
     kind: ResourceKind<T, Facts>,
-    changeOf: (key: string, after: Facts | undefined) => ObjectChange,
+    changeOf: (key: string, after: Facts | undefined) => KubernetesObjectChange,
   ): Reflector<T, Facts> => {
     const reflector: Reflector<T, Facts> = new Reflector(server, kind, {
       clock,
@@ -64,18 +68,18 @@ export function followKubernetes({
     return reflector
   }
   const pods = reflect(
-    { plural: 'Pods', path: '/api/v1/pods', factsOf: podReader(config.name) },
+    { plural: 'Pods', path: '/api/v1/pods', factsOf: createPodConverter(config.name) },
     (key, after) => ({ kind: 'pod', key, after }),
   )
   const namespaces = reflect(
-    { plural: 'namespaces', path: '/api/v1/namespaces', factsOf: namespaceFacts },
+    { plural: 'namespaces', path: '/api/v1/namespaces', factsOf: extractNamespaceLabels },
     (key, after) => ({ kind: 'namespace', key, after }),
   )
   const policies = reflect(
     {
       plural: 'NetworkPolicies',
       path: '/apis/networking.k8s.io/v1/networkpolicies',
-      factsOf: policyFacts,
+      factsOf: convertNetworkPolicy,
     },
     (key, after) => ({ kind: 'policy', key, after }),
   )

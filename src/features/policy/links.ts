@@ -5,7 +5,7 @@
 
 import { existsSync } from 'node:fs'
 import { solicitNeighbours } from '../../adapters/netlink/neighbours.ts'
-import { formatMac, PortReader } from '../../adapters/netlink/port-reader.ts'
+import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
 import { dumpNeighbours } from '../../adapters/netlink/reader.ts'
 import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
@@ -25,10 +25,10 @@ const portMs = 1_000
 /** How long to wait for neighbour replies. A container's kernel replies immediately. */
 const answerMs = 20
 
-export function followLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
+export function watchBridgeLinks(context: DaemonContext): { read(): void; close(): Promise<void> } {
   const { config, operator, clock, deliver, wallMs, kernel } = context
   const socket = new RequestSocket(65_536)
-  const reader = new PortReader(socket, { clock, knownLinks: kernel.knownLinks })
+  const reader = new BridgePortReader(socket, { clock, knownLinks: kernel.knownLinks })
   let cancel = (): void => {}
   let isClosed = false
   let askedAt = clock.now()
@@ -71,7 +71,7 @@ const lastSeen = new WeakMap<LinkFacts, ObservedPort>()
 
 interface LinkSources {
   readonly socket: RequestSocket
-  readonly reader: PortReader
+  readonly reader: BridgePortReader
   readonly name: string
 }
 

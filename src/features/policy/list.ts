@@ -4,14 +4,17 @@ import { runProgram } from '../../adapters/firewall/program.ts'
 import { families } from '../../core/kernel/tables/table.ts'
 import { compareStrings } from '../../core/text/order.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
-import type { PolicyLists } from './api.ts'
+import type { ContainerPolicyLookup } from './api.ts'
 import { type DirectionName, isolatedSetName } from './core/connection-rules.ts'
 import { describePeer, formatPorts, openDirection } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 import type { DirectionPolicyMessage } from './proto/starling.ts'
 
-export const containerLister = (policy: PolicyView, table: string): PolicyLists['containers'] =>
+export const containerLister = (
+  policy: PolicyView,
+  table: string,
+): ContainerPolicyLookup['containers'] =>
   coalesceRuns(async () => {
     const waiting = openDirection('isolation waits until all hosts can follow')
     const containers = policy.isStaged

@@ -18,7 +18,9 @@ export async function listen(context: DaemonContext): Promise<RunningFeature> {
   const view = operator.view()
   let running: Promise<RunningFeature> | undefined
   const load = (): void => {
-    running ??= import('./running.ts').then(({ startServiceAdapters: run }) => run(context))
+    running ??= import('./running.ts').then(({ startServiceAdapters }) =>
+      startServiceAdapters(context),
+    )
   }
   const unsubscribe = context.effects.subscribe({ 'load-services': load })
   // The stored state may already contain a service, and the core emits no effects before it has started.

@@ -42,7 +42,7 @@ export const calls: FeatureApi['calls'] = ({ operator, offers }) => ({
   },
 })
 
-export const changing = ['ForgetService'] as const
+export const mutatingCalls = ['ForgetService'] as const
 
 export const status: FeatureApi['status'] = ({ services }) => ({ services: services?.size ?? 0 })
 

@@ -4,7 +4,7 @@
  */
 
 import type { MessageWriter } from '../../adapters/netlink/message.ts'
-import { formatMac, PortReader } from '../../adapters/netlink/port-reader.ts'
+import { BridgePortReader, formatMac } from '../../adapters/netlink/port-reader.ts'
 import { linkAttribute, messageType } from '../../adapters/netlink/rtnetlink.ts'
 import type { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
@@ -17,7 +17,7 @@ const hairpinMode = 4
 
 export class ServiceBridgePorts {
   readonly #socket: RequestSocket
-  readonly #reader: PortReader
+  readonly #reader: BridgePortReader
   readonly #name: string
   readonly #leases: () => readonly Lease[]
   /** The ports on which hairpin mode has been enabled. */
@@ -30,7 +30,7 @@ export class ServiceBridgePorts {
 
   constructor(socket: RequestSocket, { config, operator, clock, kernel }: DaemonContext) {
     this.#socket = socket
-    this.#reader = new PortReader(socket, { clock, knownLinks: kernel.knownLinks })
+    this.#reader = new BridgePortReader(socket, { clock, knownLinks: kernel.knownLinks })
     this.#name = config.bridge
     this.#leases = () => operator.view().ipam.leases()
     const described = this.#leases().filter(

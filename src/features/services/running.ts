@@ -14,7 +14,7 @@ import type { ConntrackSweep } from './core/effects.ts'
 import { servicesPartFactory } from './core/services.ts'
 import { startLanReplyChecks } from './lan/answers.ts'
 import { runElections } from './lan/elections.ts'
-import { LanKernel } from './lan/kernel.ts'
+import { LanAddressKernelAdapter } from './lan/kernel.ts'
 import { checkPorts } from './port-checks.ts'
 
 const routineMs = 5_000
@@ -62,7 +62,7 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
   const closing = new AbortController()
   setMaxListeners(0, closing.signal)
   const checks = checkPorts(context, closing.signal)
-  const kernel = new LanKernel({ socket, clock, protocol: config.protocol })
+  const kernel = new LanAddressKernelAdapter({ socket, clock, protocol: config.protocol })
   const lan = runElections(context, { kernel, guarded })
   const answers = startLanReplyChecks(context, closing.signal)
   const unsubscribe = context.effects.subscribe({

@@ -30,7 +30,7 @@ import type { Firewall } from '../../../src/ports/firewall.ts'
 import type { ListenToNftables } from '../../../src/ports/nftables.ts'
 import { addressOf, prefixOf, realClock } from '../../cli/fake-agent.ts'
 import { ownTables } from '../../product.ts'
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 type HostFirewall = OwnTables & Partial<Pick<DesiredResources, 'opening'>>
 
@@ -110,7 +110,7 @@ async function tearDown(): Promise<void> {
   sh('nft flush ruleset')
 }
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   describe('the table', table)
   describe('the guard of the tunnel', guard)
   describe('the rule', rule)

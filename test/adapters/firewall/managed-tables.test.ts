@@ -15,7 +15,7 @@ import { NftablesListener } from '../../../src/adapters/netlink/nftables-listene
 import type { TableContents, TableDefinition } from '../../../src/core/kernel/tables/table.ts'
 import type { Firewall } from '../../../src/ports/firewall.ts'
 import { ownTables } from '../../product.ts'
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const table: TableDefinition<TableContents> = {
   name: 'test',
@@ -111,7 +111,7 @@ async function tearDown(): Promise<void> {
   nft('flush ruleset')
 }
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   assert.notEqual(nativeMonitorPath(), '', 'npm run build has compiled the monitor')
   execFileSync('ip', ['link', 'set', 'lo', 'up'])
   describe('with the native monitor', () => listening(nativeMonitorPath()))

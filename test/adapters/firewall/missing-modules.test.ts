@@ -5,9 +5,9 @@ import { test } from 'node:test'
 import { explainMissingModules } from '../../../src/adapters/firewall/missing-modules.ts'
 import { masqueradeTable } from '../../../src/core/kernel/tables/masquerade.ts'
 
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
-await inNamespace(import.meta.url)
+await rerunInNamespace(import.meta.url)
 
 const contents = () =>
   masqueradeTable.contents({ sources: [], inside: [], bridge: '', probePort: 7871 })

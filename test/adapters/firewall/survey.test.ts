@@ -6,7 +6,7 @@ import { parseIptablesChains } from '../../../src/adapters/firewall/iptables-cha
 import {
   findForwardBlockage,
   findInboundBlockage,
-  needsTracking,
+  needsConntrack,
 } from '../../../src/adapters/firewall/survey.ts'
 import { gatewayOf } from '../../../src/core/ip/pool.ts'
 import { prefixOf } from '../../cli/fake-agent.ts'
@@ -71,7 +71,7 @@ test('tracking is needed only if a rule for outer packets asks for it', () => {
     [false, `-p udp -m udp --dport 53 -m state --state NEW -j ACCEPT; -i eth0 ${port} -j ACCEPT`],
   ] as const) {
     for (const chain of ['INPUT', 'OUTPUT'])
-      assert.equal(needsTracking(dropping(chain, rules), 4, 4790), isNeeded, rules)
+      assert.equal(needsConntrack(dropping(chain, rules), 4, 4790), isNeeded, rules)
   }
 })
 

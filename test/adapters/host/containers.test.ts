@@ -7,18 +7,18 @@ import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { hostContainers } from '../../../src/adapters/host/containers.ts'
+import { hostContainerInspector } from '../../../src/adapters/host/containers.ts'
 import type {
   ContainerLivenessQuery,
   ContainerLivenessResult,
 } from '../../../src/core/addresses/lease.ts'
 import { parseAddress } from '../../../src/core/ip/address.ts'
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const module = new URL('../../../src/adapters/host/containers.ts', import.meta.url).pathname
 
 // The kernel gives the inode of an ended network namespace to the next one, which may belong to another test.
-if (await inNamespace(import.meta.url, '--pid')) describe('looking for containers', suite)
+if (await rerunInNamespace(import.meta.url, '--pid')) describe('looking for containers', suite)
 
 function suite(): void {
   let directory = ''
@@ -242,7 +242,7 @@ function questionOf(path: string): ContainerLivenessQuery {
 }
 
 async function inspect(question: ContainerLivenessQuery): Promise<ContainerLivenessResult> {
-  const [answer] = await hostContainers.inspect([question])
+  const [answer] = await hostContainerInspector.inspect([question])
   assert.ok(answer)
   return answer
 }
@@ -254,9 +254,9 @@ function inspectWithout(
   question: ContainerLivenessQuery,
 ): ContainerLivenessResult {
   const { path, inode } = question
-  const program = `import { hostContainers } from ${JSON.stringify(module)}
+  const program = `import { hostContainerInspector } from ${JSON.stringify(module)}
     const asked = ${JSON.stringify([{ path, inode }])}
-    console.log(JSON.stringify(await hostContainers.inspect(asked)))`
+    console.log(JSON.stringify(await hostContainerInspector.inspect(asked)))`
   const node = [process.execPath, '--input-type=module', '--eval', program]
   const [answer] = JSON.parse(run('setpriv', `--bounding-set=-${first},-${second}`, ...node))
   return answer

@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { readlinkSync } from 'node:fs'
 import { describe, it } from 'node:test'
 import type { AgentLimitation } from '../../../src/adapters/host/limitations.ts'
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 
 const module = new URL('../../../src/adapters/host/limitations.ts', import.meta.url).pathname
 
@@ -13,7 +13,7 @@ const contained = ['unshare', '--pid', '--fork', '--mount-proc']
 const ofCtr = '/proc/4711/ns/net'
 
 // Mounts over /proc are visible only in this namespace.
-if (await inNamespace(import.meta.url, '--mount')) describe('what an agent cannot do', suite)
+if (await rerunInNamespace(import.meta.url, '--mount')) describe('what an agent cannot do', suite)
 
 function suite(): void {
   it('is nothing if it can see every process', { skip: !isFirst() }, () => {

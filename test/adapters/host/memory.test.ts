@@ -2,19 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { memoryShortage } from '../../../src/adapters/host/memory.ts'
+import { checkMemoryLimit } from '../../../src/adapters/host/memory.ts'
 
 const mebibyte = 1024 * 1024
 
 test('a limit too low for an agent is reported, with the minimum', () => {
   assert.equal(
-    memoryShortage(64 * mebibyte),
+    checkMemoryLimit(64 * mebibyte),
     'the memory limit of 64 MiB is too low, the kernel would kill the agent: give it at least 128 MiB',
   )
 })
 
 test('a high limit and no limit are fine', () => {
   for (const limit of [128 * mebibyte, 2 ** 40, 0, 2 ** 63]) {
-    assert.equal(memoryShortage(limit), undefined, `${limit}`)
+    assert.equal(checkMemoryLimit(limit), undefined, `${limit}`)
   }
 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { HandshakeCredentials } from '../../../src/adapters/libp2p/certified.ts'
-import { ascendingKeys, startTestNode, waitForGossip } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode, waitForGossip } from './cluster.ts'
 
 const pass = new Uint8Array([1, 2, 3])
 
@@ -21,9 +21,9 @@ const credentials = (
   },
 })
 
-const [low, high] = ascendingKeys(2) as [
-  ReturnType<typeof ascendingKeys>[0],
-  ReturnType<typeof ascendingKeys>[0],
+const [low, high] = keyPairsInIdOrder(2) as [
+  ReturnType<typeof keyPairsInIdOrder>[0],
+  ReturnType<typeof keyPairsInIdOrder>[0],
 ]
 
 describe('a node that needs certificates', () => {

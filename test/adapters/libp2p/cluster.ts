@@ -21,7 +21,7 @@ export const deadlineMs = 30_000
 export const keysOf = (n: number): KeyPair => keyPairFromSeed(new Uint8Array(32).fill(n + 1))
 
 /** Returns key pairs with ascending node ids. The first node dials all others. */
-export const ascendingKeys = (count: number): KeyPair[] =>
+export const keyPairsInIdOrder = (count: number): KeyPair[] =>
   Array.from({ length: count }, (_, n) => keysOf(n)).sort((a, b) => (a.id < b.id ? -1 : 1))
 
 export class TestNode {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, startTestNode, waitForGossip } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode, waitForGossip } from './cluster.ts'
 
 test('a node finds another through its seed, and each is told once', async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   const [atA, atB] = await Promise.all([a.connected(b), b.connected(a)])
@@ -15,7 +15,7 @@ test('a node finds another through its seed, and each is told once', async (t) =
 })
 
 test('the lower of two wanted peers dials, whichever asks', async (t) => {
-  const [low, middle, high] = ascendingKeys(3)
+  const [low, middle, high] = keyPairsInIdOrder(3)
   const b = await startTestNode(t, middle!)
   const a = await startTestNode(t, low!, { seeds: [`127.0.0.1:${b.port}`] })
   const c = await startTestNode(t, high!, { seeds: [`127.0.0.1:${b.port}`] })
@@ -29,7 +29,7 @@ test('the lower of two wanted peers dials, whichever asks', async (t) => {
 })
 
 test('a wanted peer must have the wanted identity', async (t) => {
-  const [low, middle, high] = ascendingKeys(3)
+  const [low, middle, high] = keyPairsInIdOrder(3)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, middle!)
   const c = await startTestNode(t, high!)
@@ -45,7 +45,7 @@ test('a wanted peer must have the wanted identity', async (t) => {
 })
 
 test("two nodes that are each other's seeds and start together connect once", async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const ports = [await freePort(), await freePort()]
   const [a, b] = await Promise.all([
     startTestNode(t, low!, { port: ports[0]!, seeds: [`127.0.0.1:${ports[1]}`] }),
@@ -60,7 +60,7 @@ test("two nodes that are each other's seeds and start together connect once", as
 
 test("a seed's name that stands for many hosts connects to all of them", async (t) => {
   const port = await freePort()
-  const [low, middle, high] = ascendingKeys(3)
+  const [low, middle, high] = keyPairsInIdOrder(3)
   const a = await startTestNode(t, low!, { port, listen: ['127.0.0.2'] })
   const b = await startTestNode(t, middle!, { port, listen: ['127.0.0.3'] })
   const c = await startTestNode(t, high!, {
@@ -72,7 +72,7 @@ test("a seed's name that stands for many hosts connects to all of them", async (
 })
 
 test('a peer that stops and returns on its port is redialled', async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!)
   a.transport.connect([b.wanted])
@@ -87,7 +87,7 @@ test('a peer that stops and returns on its port is redialled', async (t) => {
 })
 
 test('a seed that stops and returns on its port is redialled by the higher node too', async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   await b.connected(a)
@@ -98,7 +98,7 @@ test('a seed that stops and returns on its port is redialled by the higher node 
 })
 
 test('a seed that is known as a member is left to its watchers once another peer is connected', async (t) => {
-  const [own, seedKeys, otherKeys] = ascendingKeys(3)
+  const [own, seedKeys, otherKeys] = keyPairsInIdOrder(3)
   const port = await freePort()
   const other = await startTestNode(t, otherKeys!)
   const a = await startTestNode(t, own!, {
@@ -112,7 +112,7 @@ test('a seed that is known as a member is left to its watchers once another peer
 })
 
 test('sixteen nodes on one address form a full mesh that gossip reaches', async (t) => {
-  const keys = ascendingKeys(16)
+  const keys = keyPairsInIdOrder(16)
   const first = await startTestNode(t, keys[0]!)
   const nodes = [first]
   for (const pair of keys.slice(1)) {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DialNetworks } from '../../../src/adapters/libp2p/dial-networks.ts'
+import { DialAllowlist } from '../../../src/adapters/libp2p/dial-networks.ts'
 import { prefixOf } from '../../core/fixtures.ts'
 
 test('private, shared and link-local addresses are dialled, public and loopback ones are not', () => {
-  const networks = new DialNetworks(undefined)
+  const networks = new DialAllowlist(undefined)
   for (const ip of [
     '10.1.2.3',
     '172.31.0.1',
@@ -19,7 +19,7 @@ test('private, shared and link-local addresses are dialled, public and loopback 
 })
 
 test('addresses near a seed are dialled, distant ones are not', () => {
-  const networks = new DialNetworks(undefined)
+  const networks = new DialAllowlist(undefined)
   networks.seedAt('203.0.113.5')
   networks.seedAt('2001:db8:0:1::5')
   assert.ok(networks.allows('203.0.113.255') && networks.allows('2001:db8:0:1:9::9'))
@@ -27,7 +27,7 @@ test('addresses near a seed are dialled, distant ones are not', () => {
 })
 
 test('a configured value replaces the defaults', () => {
-  const networks = new DialNetworks([prefixOf('203.0.113.0/24')])
+  const networks = new DialAllowlist([prefixOf('203.0.113.0/24')])
   networks.seedAt('10.0.0.1')
   assert.ok(networks.allows('203.0.113.9'))
   assert.equal(networks.allows('10.0.0.1'), false)

@@ -5,8 +5,8 @@ import { Socket } from 'node:net'
 import { test } from 'node:test'
 import type { MultiaddrConnection } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { PeerAccounts, peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
-import { addressKey, ConnectionGate, gateLimits } from '../../../src/adapters/libp2p/gate.ts'
+import { PeerRateLimiters, peerRateLimits } from '../../../src/adapters/libp2p/accounts.ts'
+import { ConnectionGate, gateLimits, rateLimitKeyOf } from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodeOf, recordOf } from '../../core/fixtures.ts'
@@ -34,7 +34,7 @@ function world(known: readonly string[] = [], phase = { joins: false }) {
   const clock = new FakeClock()
   const knows = (node: NodeId) => known.includes(node)
   const reports: ProblemReport[] = []
-  const accounts = new PeerAccounts({
+  const accounts = new PeerRateLimiters({
     clock,
     knows,
     joins: () => phase.joins,
@@ -214,7 +214,7 @@ test('certificates and revocations count towards the limit on entries', async ()
 })
 
 test('addresses of one IPv6 host count together, IPv4 addresses separately', () => {
-  const key = (text: string) => addressKey(multiaddr(text))
+  const key = (text: string) => rateLimitKeyOf(multiaddr(text))
   assert.equal(key('/ip6/fd00::1/tcp/1'), key('/ip6/fd00:0:0:0:9:8:7:6/tcp/2'))
   assert.notEqual(key('/ip6/fd00::1/tcp/1'), key('/ip6/fd00:0:0:1::1/tcp/1'))
   assert.notEqual(key('/ip4/10.0.1.1/tcp/1'), key('/ip4/10.0.1.2/tcp/1'))

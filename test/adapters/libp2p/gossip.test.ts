@@ -1,11 +1,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/wire/body.ts'
-import { ascendingKeys, keysOf, startTestNode, type TestNode, waitForGossip } from './cluster.ts'
+import {
+  keyPairsInIdOrder,
+  keysOf,
+  startTestNode,
+  type TestNode,
+  waitForGossip,
+} from './cluster.ts'
 import { connectRoguePeer } from './stranger.ts'
 
 async function line(t: import('node:test').TestContext): Promise<[TestNode, TestNode, TestNode]> {
-  const [first, second, third] = ascendingKeys(3)
+  const [first, second, third] = keyPairsInIdOrder(3)
   const a = await startTestNode(t, first!)
   const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
   const c = await startTestNode(t, third!, { seeds: [`127.0.0.1:${b.port}`] })
@@ -118,7 +124,7 @@ test('publishing without connections is silent', async (t) => {
 })
 
 test('sent and received messages are counted, whatever happens to them', async (t) => {
-  const [first, second] = ascendingKeys(2)
+  const [first, second] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, first!)
   const b = await startTestNode(t, second!, { seeds: [`127.0.0.1:${a.port}`] })
   await waitForGossip(a, b)

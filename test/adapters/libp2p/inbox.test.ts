@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
+import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { decodeMessage, encodeMessage, splitDelta } from '../../../src/wire/codec.ts'
 import { nodesInOrder, recordOf } from '../../core/fixtures.ts'
@@ -12,7 +12,7 @@ import { ManualClock } from '../../runtime/manual-clock.ts'
 const clock = new ManualClock()
 
 function readAtOnce(count: number, bytes: number): number[] {
-  const inbox = new Inbox(clock)
+  const inbox = new InboundMessageQueue(clock)
   const read: number[] = []
   for (let at = 0; at < count; at += 1) inbox.gossiped('peer' as NodeId, bytes, () => read.push(at))
   return read

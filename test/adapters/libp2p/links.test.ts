@@ -5,8 +5,8 @@ import type { Connection, Stream } from '@libp2p/interface'
 import { lpStream, streamPair } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
 import { until } from '../../../simulations/lab/poll.ts'
-import { PeerAccounts } from '../../../src/adapters/libp2p/accounts.ts'
-import { Inbox } from '../../../src/adapters/libp2p/inbox.ts'
+import { PeerRateLimiters } from '../../../src/adapters/libp2p/accounts.ts'
+import { InboundMessageQueue } from '../../../src/adapters/libp2p/inbox.ts'
 import { PeerLinks } from '../../../src/adapters/libp2p/links.ts'
 import { encodeHeartbeat } from '../../../src/adapters/libp2p/sync-stream.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -30,14 +30,14 @@ function world(gossips = () => true) {
   const clock = new FakeClock()
   const seen: string[] = []
   const lost: number[] = []
-  const accounts = new PeerAccounts({
+  const accounts = new PeerRateLimiters({
     clock,
     knows: () => true,
     joins: () => false,
     nodesMax: 4_096,
     report: () => undefined,
   })
-  const inbox = new Inbox(clock)
+  const inbox = new InboundMessageQueue(clock)
   const links = new PeerLinks({
     inbox,
     joins: () => false,

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { prefixOf } from '../../core/fixtures.ts'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, startTestNode } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode } from './cluster.ts'
 
-const [first, second] = ascendingKeys(2) as [never, never]
+const [first, second] = keyPairsInIdOrder(2) as [never, never]
 const address = '127.0.0.1'
 
 describe('a neighbour', () => {

@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ascendingKeys, keysOf, startTestNode } from './cluster.ts'
+import { keyPairsInIdOrder, keysOf, startTestNode } from './cluster.ts'
 
 test('a node that looks for its own identity elsewhere finds it, and is noticed there', async (t) => {
   const original = await startTestNode(t, keysOf(1))
@@ -23,7 +23,7 @@ test('a node that looks for its own identity elsewhere finds it, and is noticed 
 })
 
 test('an offline node has no connections until it is online again', async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   assert.ok(low && high)
   const a = await startTestNode(t, low)
   const b = await startTestNode(t, high)

@@ -5,7 +5,7 @@ import type { ProblemReport } from '../../../src/core/event.ts'
 import { CodedError } from '../../../src/ports/errors.ts'
 import { describe } from '../../product.ts'
 import { freePort } from '../free-port.ts'
-import { ascendingKeys, keysOf, startTestNode, TestNode } from './cluster.ts'
+import { keyPairsInIdOrder, keysOf, startTestNode, TestNode } from './cluster.ts'
 
 const keyA = new Uint8Array(32).fill(1)
 const keyB = new Uint8Array(32).fill(2)
@@ -41,7 +41,7 @@ suite('troubles', { concurrency: 8 }, () => {
   }
 
   test('nodes with one cluster key connect', async (t) => {
-    const [low, high] = ascendingKeys(2)
+    const [low, high] = keyPairsInIdOrder(2)
     const a = await startTestNode(t, low!, { clusterKeys: () => [keyA] })
     const b = await startTestNode(t, high!, {
       clusterKeys: () => [keyA],
@@ -61,7 +61,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('a seed that refuses is reported once, and again when it works', async (t) => {
-    const [low, high] = ascendingKeys(2)
+    const [low, high] = keyPairsInIdOrder(2)
     const port = await freePort()
     const seed = `127.0.0.1:${port}`
     const b = await startTestNode(t, high!, { seeds: [seed] })
@@ -76,7 +76,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test("a seed's name without addresses is reported, and looked up again until it has some", async (t) => {
-    const [low, high] = ascendingKeys(2)
+    const [low, high] = keyPairsInIdOrder(2)
     const a = await startTestNode(t, low!)
     let addresses: string[] | undefined
     const b = await startTestNode(t, high!, {
@@ -144,7 +144,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('with another seed beside its own address, a node does not think that it is alone', async (t) => {
-    const [low, high] = ascendingKeys(2)
+    const [low, high] = keyPairsInIdOrder(2)
     const port = await freePort()
     const other = await freePort()
     const a = await startTestNode(t, low!, {
@@ -178,7 +178,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('a node that listens on both families can be reached through both', async (t) => {
-    const [low, high] = ascendingKeys(2)
+    const [low, high] = keyPairsInIdOrder(2)
     const a = await startTestNode(t, low!, { listen: ['0.0.0.0', '::'] })
     const b = await startTestNode(t, high!, { seeds: [`[::1]:${a.port}`] })
     const { address } = await b.connected(a)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, it, type TestContext } from 'node:test'
 import { clusterKeyOf } from '../../../src/wire/cluster-key.ts'
-import { ascendingKeys, startTestNode, type TestNode } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode, type TestNode } from './cluster.ts'
 
 const [before, after, foreign] = [1, 2, 3].map((byte) => new Uint8Array(32).fill(byte)) as [
   Uint8Array,
@@ -11,9 +11,9 @@ const [before, after, foreign] = [1, 2, 3].map((byte) => new Uint8Array(32).fill
   Uint8Array,
 ]
 // The node with the lower id dials.
-const [low, high] = ascendingKeys(2) as [
-  ReturnType<typeof ascendingKeys>[0],
-  ReturnType<typeof ascendingKeys>[0],
+const [low, high] = keyPairsInIdOrder(2) as [
+  ReturnType<typeof keyPairsInIdOrder>[0],
+  ReturnType<typeof keyPairsInIdOrder>[0],
 ]
 
 async function pair(

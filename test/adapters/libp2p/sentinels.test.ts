@@ -5,7 +5,7 @@ import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
-import { inNamespace } from '../netlink/in-namespace.ts'
+import { rerunInNamespace } from '../netlink/in-namespace.ts'
 import { keysOf, startTestNode } from './cluster.ts'
 
 /** Returns a function that probes the stopped process. Its backlog holds two connections. */
@@ -31,7 +31,7 @@ async function hanging(t: TestContext, port: number) {
 const connectionsTo = (port: number): string =>
   execFileSync('ss', ['-Htn', 'state', 'fin-wait-2', `dport = ${port}`], { encoding: 'utf8' })
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   execFileSync('ip', ['link', 'set', 'lo', 'up'])
   describe('a host whose agent hangs is never silent', { concurrency: true }, () => {
     test('until it is cut off', async (t) => {

@@ -7,8 +7,8 @@ import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.ts'
 import {
-  ascendingKeys,
   type EventOf,
+  keyPairsInIdOrder,
   keysOf,
   recordOf,
   startTestNode,
@@ -20,7 +20,7 @@ async function pair(
   t: import('node:test').TestContext,
   options: Partial<Libp2pOptions> = {},
 ): Promise<[TestNode, TestNode]> {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`], ...options })
   await Promise.all([a.connected(b), b.connected(a)])
@@ -58,7 +58,7 @@ test('sync messages arrive in order in both directions', async (t) => {
 })
 
 test('a message sent as soon as a peer connects arrives', async (t) => {
-  const [low, high] = ascendingKeys(2)
+  const [low, high] = keyPairsInIdOrder(2)
   const a = await startTestNode(t, low!)
   const b = await startTestNode(t, high!, { seeds: [`127.0.0.1:${a.port}`] })
   await b.connected(a)

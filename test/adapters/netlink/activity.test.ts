@@ -10,7 +10,7 @@ import { prefixOf } from '../../../simulations/literal.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { ActivityReader } from '../../../src/adapters/netlink/activity.ts'
 import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 
 const probePort = 7_871
 const contents = activityTable.contents({
@@ -43,7 +43,7 @@ async function send(from: string, to: string, port = 9_000): Promise<void> {
   await once(receiver, 'message')
 }
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   test('the kernel collects subnets and announced prefixes, but no probes, and forgets them', async (t) => {
     execFileSync('ip', ['link', 'set', 'lo', 'up'])
     const reader = new ActivityReader(83)

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { beforeEach, describe, it } from 'node:test'
-import { BridgePorts } from '../../../src/adapters/netlink/bridge-ports.ts'
+import { BridgePortTracker } from '../../../src/adapters/netlink/bridge-ports.ts'
 import type { LinkFacts } from '../../../src/ports/links.ts'
 
 describe('ports of a bridge', () => {
-  let ports: BridgePorts
+  let ports: BridgePortTracker
   beforeEach(() => {
-    ports = new BridgePorts('starling0')
+    ports = new BridgePortTracker('starling0')
     // As in a dump, a port may come before its bridge.
     ports.read([link(3, 'a', 4), link(4, 'starling0'), link(5, 'b', 4), link(6, 'c')])
   })

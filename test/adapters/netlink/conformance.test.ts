@@ -2,6 +2,6 @@
 
 import { kernelConformance } from '../../conformance/kernel.ts'
 import { makeHost } from './host.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 
-if (await inNamespace(import.meta.url)) kernelConformance('rtnetlink', makeHost)
+if (await rerunInNamespace(import.meta.url)) kernelConformance('rtnetlink', makeHost)

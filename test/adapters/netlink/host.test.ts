@@ -15,9 +15,9 @@ import {
 import { EventLog } from '../../conformance/event-log.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
 import { addressOf, eventually, ip, makeHost, makeKernel, prefixOf } from './host.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   describe('bridges', bridges)
   describe('the uplink', uplinks)
   describe('forwarding', forwarding)

@@ -19,7 +19,7 @@ import type { ConformanceHost, ExternalChanges, ExternalRoute } from '../../conf
 
 const execute = promisify(execFile)
 
-export const link = 'uplink0'
+export const uplinkName = 'uplink0'
 export const scope: KernelScope = {
   table: 254,
   protocol: 83,
@@ -69,7 +69,7 @@ export function isMonitor(pid: number | string): boolean {
 }
 
 /** Returns keys for `count` host routes inside the watched prefixes. */
-export function hostKeys(count: number, metric = 0): RouteKey[] {
+export function hostRouteKeys(count: number, metric = 0): RouteKey[] {
   return Array.from({ length: count }, (_, i) => ({
     prefix: prefixOf(`172.${16 + (i >> 16)}.${(i >> 8) & 255}.${i & 255}/32`),
     metric,
@@ -97,16 +97,16 @@ export async function makeHost(
 ): Promise<ConformanceHost> {
   await removeHost()
   await ip('link set lo up')
-  await ip(`link add ${link} type veth peer name ${link}p`)
-  await ip(`link set ${link}p up`)
-  await ip(`link set ${link} up`)
-  await ip(`address add 10.0.1.70/24 dev ${link}`)
-  await ip(`address add fd00:1::70/64 dev ${link} nodad`)
+  await ip(`link add ${uplinkName} type veth peer name ${uplinkName}p`)
+  await ip(`link set ${uplinkName}p up`)
+  await ip(`link set ${uplinkName} up`)
+  await ip(`address add 10.0.1.70/24 dev ${uplinkName}`)
+  await ip(`address add fd00:1::70/64 dev ${uplinkName} nodad`)
   const kernel = makeKernel(uplink, reader)
   return {
     kernel,
     hand,
-    link,
+    link: uplinkName,
     stop: async () => {
       await kernel.stop()
       await removeHost()
@@ -130,7 +130,7 @@ export function makeKernel(uplink: Partial<UplinkOptions> = {}, reader?: string)
 
 async function removeHost(): Promise<void> {
   const links = JSON.parse(await ip('-json link')) as { ifname: string }[]
-  for (const name of [link, 'starling0', 'other0']) {
+  for (const name of [uplinkName, 'starling0', 'other0']) {
     if (links.some(({ ifname }) => ifname === name)) await ip(`link del ${name}`)
   }
   // The table does not exist without routes, and a plain flush would then fail.
@@ -148,12 +148,12 @@ const hand: ExternalChanges = {
   setRule: async (table, state) =>
     void (await ip(`rule ${state === 'present' ? 'add' : 'del'} priority 100 lookup ${table}`)),
   addNexthopRoute: async (prefix, id) => {
-    await ip(`nexthop add id ${id} via 10.0.1.80 dev ${link}`)
+    await ip(`nexthop add id ${id} via 10.0.1.80 dev ${uplinkName}`)
     await ip(`route add ${prefix} nhid ${id}`)
   },
   removeNexthopObject: async (id) => void (await ip(`nexthop del id ${id}`)),
   setCarrier: async (state) =>
-    void (await ip(`link set ${link}p ${state === 'on' ? 'up' : 'down'}`)),
+    void (await ip(`link set ${uplinkName}p ${state === 'on' ? 'up' : 'down'}`)),
   switchForwardingOff: async () => {
     writeFileSync('/proc/sys/net/ipv4/ip_forward', '1')
     writeFileSync('/proc/sys/net/ipv4/ip_forward', '0')

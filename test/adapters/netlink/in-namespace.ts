@@ -23,7 +23,7 @@ type Kind = keyof typeof flags
  * Returns true if this process is already inside the namespace. Otherwise reruns the file at `url` in a new namespace
  * and exits with its exit code. If no namespace can be created, the test fails instead of being skipped.
  */
-export async function inNamespace(url: string, kind: Kind = '--net'): Promise<boolean> {
+export async function rerunInNamespace(url: string, kind: Kind = '--net'): Promise<boolean> {
   if (process.env[marker] === url) return true
   const missing = missingFor(kind)
   if (missing !== undefined) {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { writeAddress } from '../../../src/adapters/netlink/address-message.ts'
-import { Interner } from '../../../src/adapters/netlink/interner.ts'
+import { AddressInterner } from '../../../src/adapters/netlink/interner.ts'
 import { readLink, writeLinkChange } from '../../../src/adapters/netlink/link-message.ts'
 import { MessageWriter, walkMessages } from '../../../src/adapters/netlink/message.ts'
 import {
@@ -17,7 +17,11 @@ import {
 } from '../../../src/adapters/netlink/notification-filter.ts'
 import { writeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
-import { byteScope, ScopeFilter, watchKey } from '../../../src/adapters/netlink/scope.ts'
+import {
+  ScopeFilter,
+  serializeKernelScope,
+  watchedPrefixKey,
+} from '../../../src/adapters/netlink/scope.ts'
 import { addressOf, prefixOf, scope } from './host.ts'
 
 const ownPort = 77
@@ -81,7 +85,7 @@ class GatewayProbe {
   readonly #queue = new MonitorQueue()
 
   watch(watched: readonly string[]): void {
-    this.#sieve.order = { ownPort, readsRoutes: true, scope: byteScope(scope), watched }
+    this.#sieve.order = { ownPort, readsRoutes: true, scope: serializeKernelScope(scope), watched }
   }
 
   offer(...messages: Buffer[]): void {
@@ -117,10 +121,10 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
 
 function textsOf(news: NotificationBatch, watched: readonly string[] = []): string[] {
   const { protocol } = scope
-  const filter = new ScopeFilter(byteScope(scope))
+  const filter = new ScopeFilter(serializeKernelScope(scope))
   for (const key of watched) filter.watch(key)
   return readNotifications(news.notifications, {
-    interner: new Interner(),
+    interner: new AddressInterner(),
     filter,
     protocol,
     linkSeen: () => undefined,
@@ -167,12 +171,12 @@ test('a route equal to or inside the interest is kept, and an owned one anywhere
 
 test('a watched prefix is kept even outside the interest', () => {
   const way = hopsOf()
-  way.watch([watchKey(prefixOf('192.168.7.0/24'))])
+  way.watch([watchedPrefixKey(prefixOf('192.168.7.0/24'))])
   way.offer(
     route({ type: 'remove', prefix: '192.168.7.0/24' }),
     route({ type: 'remove', prefix: '192.168.7.0/25' }),
   )
-  const key = watchKey(prefixOf('192.168.7.0/24'))
+  const key = watchedPrefixKey(prefixOf('192.168.7.0/24'))
   assert.deepEqual(textsOf(way.take(), [key]), ['0 route-removed 192.168.7.0/24'])
 })
 

@@ -16,14 +16,14 @@ import type { MonitorConfig } from '../../../src/adapters/netlink/monitor-config
 import { encodeMonitorConfig } from '../../../src/adapters/netlink/monitor-config.ts'
 import { MonitorProcess } from '../../../src/adapters/netlink/monitor-process.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
-import { byteScope, watchKey } from '../../../src/adapters/netlink/scope.ts'
+import { serializeKernelScope, watchedPrefixKey } from '../../../src/adapters/netlink/scope.ts'
 import type { KernelChange, RouteChange, RouteKey } from '../../../src/core/kernel/route.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
 import {
   addressOf,
   ExternalRouteWriter,
   eventually,
-  hostKeys,
+  hostRouteKeys,
   ip,
   isMonitor,
   makeHost,
@@ -31,10 +31,10 @@ import {
   prefixOf,
   scope,
 } from './host.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 import { RouteModel } from './model.ts'
 
-if (await inNamespace(import.meta.url)) {
+if (await rerunInNamespace(import.meta.url)) {
   assert.notEqual(nativeMonitorPath(), '', 'npm run build has compiled the reader')
   describe('the monitor with the native reader', () => suite(nativeMonitorPath()))
   describe('the monitor with a Node that reads', () => suite(''))
@@ -78,14 +78,14 @@ function suite(reader: string): void {
     )
 
   test('50,000 changes while it is stopped cost only one resync, and later reports are right', async (context) => {
-    const own = hostKeys(64, 5)
+    const own = hostRouteKeys(64, 5)
     await apply(own.map(add))
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
     const ours = new ExternalRouteWriter(scope.protocol)
     const alien = new ExternalRouteWriter(4)
     context.after(() => Promise.all([ours.stop(), alien.stop()]))
-    const keys = hostKeys(12_500)
+    const keys = hostRouteKeys(12_500)
     await ours.write([...keys.map(add), ...keys.map(remove), ...own.slice(0, 32).map(remove)])
     await alien.write([...keys.map(add), ...keys.slice(100).map(remove)])
     process.kill(pid, 'SIGCONT')
@@ -106,8 +106,12 @@ function suite(reader: string): void {
     const pid = pidOfMonitor()
     process.kill(pid, 'SIGSTOP')
     for (let round = 0; round < 4; round += 1) {
-      assert.ok((await apply(hostKeys(10_000).map(add))).every((outcome) => outcome === 'done'))
-      assert.ok((await apply(hostKeys(10_000).map(remove))).every((outcome) => outcome === 'done'))
+      assert.ok(
+        (await apply(hostRouteKeys(10_000).map(add))).every((outcome) => outcome === 'done'),
+      )
+      assert.ok(
+        (await apply(hostRouteKeys(10_000).map(remove))).every((outcome) => outcome === 'done'),
+      )
     }
     process.kill(pid, 'SIGCONT')
     await overrun()
@@ -215,8 +219,8 @@ function readers(): void {
     const config: MonitorConfig = {
       ownPort: 1,
       readsRoutes: true,
-      scope: byteScope(scope),
-      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchKey(prefixOf(text))),
+      scope: serializeKernelScope(scope),
+      watched: ['192.168.7.0/24', 'fd00:99::/64'].map((text) => watchedPrefixKey(prefixOf(text))),
     }
     const output = [nativeMonitorPath(), ''].map((program) => ({ program, texts: [] as string[] }))
     const processes = output.map(

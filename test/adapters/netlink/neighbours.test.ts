@@ -8,9 +8,9 @@ import { afterEach, beforeEach, describe, test } from 'node:test'
 import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
 import type { ConformanceHost } from '../../conformance/kernel.ts'
 import { addressOf, ip, ipBatch, makeHost } from './host.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 
-if (await inNamespace(import.meta.url)) describe('asking who answers', suite)
+if (await rerunInNamespace(import.meta.url)) describe('asking who answers', suite)
 
 const bridge = 'starling0'
 const gateways = { 4: '172.16.8.1', 6: 'fd00:10:0:8::1' } as const

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { OwnWriteLog } from '../../../src/adapters/netlink/own-write-log.ts'
 import type { KernelRoute, RouteResult } from '../../../src/core/kernel/route.ts'
-import { hostKeys, prefixOf } from './host.ts'
+import { hostRouteKeys, prefixOf } from './host.ts'
 
 const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
 const target = { type: 'unreachable' } as const
@@ -64,7 +64,7 @@ test('sequence numbers wrap', () => {
 
 test('writes forgotten too early cannot be judged until the monitor has passed them', () => {
   const ledger = new OwnWriteLog()
-  const results = hostKeys(65_000).map(
+  const results = hostRouteKeys(65_000).map(
     (one): RouteResult => ({
       change: { type: 'remove', key: one },
       outcome: 'done',

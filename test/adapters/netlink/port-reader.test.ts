@@ -6,14 +6,14 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { NetlinkKernel } from '../../../src/adapters/netlink/kernel.ts'
-import { PortReader } from '../../../src/adapters/netlink/port-reader.ts'
+import { BridgePortReader } from '../../../src/adapters/netlink/port-reader.ts'
 import { RequestSocket } from '../../../src/adapters/netlink/socket.ts'
 import { ip, ipBatch, makeHost } from './host.ts'
-import { inNamespace } from './in-namespace.ts'
+import { rerunInNamespace } from './in-namespace.ts'
 
 const macOf = (number: number): string => `02:00:00:00:00:${number.toString(16).padStart(2, '0')}`
 
-if (await inNamespace(import.meta.url))
+if (await rerunInNamespace(import.meta.url))
   test('a reader follows ports that come and go, also while notifications are late', async (t) => {
     const host = await makeHost()
     const { kernel } = host
@@ -37,7 +37,7 @@ if (await inNamespace(import.meta.url))
     await kernel.start(() => undefined)
     await kernel.dump()
     let knownLinks = kernel.knownLinks
-    const reader = new PortReader(socket, {
+    const reader = new BridgePortReader(socket, {
       clock: { now: () => 0 },
       knownLinks: () => knownLinks(),
     })

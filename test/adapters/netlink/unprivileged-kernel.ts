@@ -1,12 +1,12 @@
 /** Prints as JSON what the kernel adapter can do without CAP_NET_ADMIN. */
 
 import { noNeighbourProxy } from '../../../src/core/kernel/route.ts'
-import { addressOf, link, makeKernel, prefixOf } from './host.ts'
+import { addressOf, makeKernel, prefixOf, uplinkName } from './host.ts'
 
 const kernel = makeKernel()
 await kernel.start(() => undefined)
 const { links } = await kernel.dump()
-const ifindex = links.find(({ name }) => name === link)?.ifindex ?? 0
+const ifindex = links.find(({ name }) => name === uplinkName)?.ifindex ?? 0
 const key = { prefix: prefixOf('172.16.4.0/22'), metric: 0 }
 const target = { type: 'via', nextHop: addressOf('10.0.1.71'), ifindex } as const
 const results = await kernel.apply([

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { loadAdmissionConfig } from '../../../src/adapters/store/admission.ts'
 import { formatCredential, formatOperatorKey, formatToken } from '../../../src/wire/credential.ts'
-import { certificateFor, operator, tokenOf } from '../../core/admission/operator.ts'
+import { certificateFor, operatorKeyPair, tokenOf } from '../../core/admission/operator.ts'
 import { nodeOf, testClusterName } from '../../core/fixtures.ts'
 import { textEncodings } from '../../wire/files/text-encodings.ts'
 import { withTempDirectory } from './scratch.ts'
@@ -20,7 +20,7 @@ async function admitted(files: {
   readonly joinTokenFile?: string
 }): Promise<Uint8Array | string | undefined> {
   const none = { certificateFile: undefined, joinToken: undefined, joinTokenFile: undefined }
-  const operatorKeys = [formatOperatorKey(operator.publicKey)]
+  const operatorKeys = [formatOperatorKey(operatorKeyPair.publicKey)]
   const place = {
     name: 'h1',
     cluster: testClusterName,

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { describe, it } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
-import { openIdentity } from '../../../src/adapters/store/identity.ts'
+import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { selfKeys } from '../../conformance/store.ts'
 import { outputOf, spawnWriter, spawnWriterOn, withTempDirectory } from './scratch.ts'
@@ -20,7 +20,9 @@ describe('store under kill -9', () => {
       for (let round = 0; round < 8; round += 1) {
         const writer = spawnWriter('loop', directory)
         durable = await killAfter(writer, { writes: 1 + round * 3, before: durable })
-        const keys = await openIdentity(directory, () => assert.fail('a new identity was made'))
+        const keys = await loadOrCreateIdentity(directory, () =>
+          assert.fail('a new identity was made'),
+        )
         assert.equal(keys.id, selfKeys.id)
         const store = await openStore(directory, keys.id)
         const { own } = await store.load()
@@ -43,7 +45,7 @@ describe('store under kill -9', () => {
         await until('the writer makes its directory', hasBegun, 60_000, { pauseMs: 0 })
         writer.kill('SIGKILL')
         await once(writer, 'close')
-        assert.equal((await openIdentity(directory, () => selfKeys.seed)).id, selfKeys.id)
+        assert.equal((await loadOrCreateIdentity(directory, () => selfKeys.seed)).id, selfKeys.id)
       }
     }))
 })

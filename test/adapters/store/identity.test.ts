@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
-import { openIdentity } from '../../../src/adapters/store/identity.ts'
+import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import { keysOf, ownState, selfKeys } from '../../conformance/store.ts'
@@ -15,7 +15,7 @@ const noSeed = () => assert.fail('a new identity was made')
 
 async function refusal(directory: string): Promise<StoreError> {
   try {
-    await openIdentity(directory, noSeed)
+    await loadOrCreateIdentity(directory, noSeed)
   } catch (thrown) {
     assert.ok(thrown instanceof StoreError, String(thrown))
     return thrown
@@ -27,9 +27,9 @@ describe('identity', () => {
   it('is created once, with its directory, for its owner alone', () =>
     withTempDirectory(async (scratch) => {
       const directory = join(scratch, 'var', 'starling')
-      const created = await openIdentity(directory, seed)
+      const created = await loadOrCreateIdentity(directory, seed)
       assert.equal(created.id, selfKeys.id)
-      assert.equal((await openIdentity(directory, noSeed)).id, created.id)
+      assert.equal((await loadOrCreateIdentity(directory, noSeed)).id, created.id)
       assert.equal((await stat(directory)).mode & 0o777, 0o700)
       assert.equal((await stat(join(directory, 'identity'))).mode & 0o777, 0o600)
     }))
@@ -38,7 +38,7 @@ describe('identity', () => {
     withTempDirectory(async (directory) => {
       const opened = await Promise.all(
         Array.from({ length: 8 }, (_, index) =>
-          openIdentity(directory, () => keysOf(index + 10).seed),
+          loadOrCreateIdentity(directory, () => keysOf(index + 10).seed),
         ),
       )
       assert.equal(new Set(opened.map(({ id }) => id)).size, 1)
@@ -46,7 +46,7 @@ describe('identity', () => {
 
   it('is refused if cut short at any byte', () =>
     withTempDirectory(async (directory) => {
-      await openIdentity(directory, seed)
+      await loadOrCreateIdentity(directory, seed)
       const file = join(directory, 'identity')
       const whole = await readFile(file)
       for (let length = 0; length < whole.length; length += 1) {
@@ -59,7 +59,7 @@ describe('identity', () => {
 
   it('is refused if any byte was changed', () =>
     withTempDirectory(async (directory) => {
-      await openIdentity(directory, seed)
+      await loadOrCreateIdentity(directory, seed)
       const file = join(directory, 'identity')
       const whole = await readFile(file)
       for (let at = 0; at < whole.length; at += 1) {
@@ -72,7 +72,7 @@ describe('identity', () => {
 
   it('is refused if a newer version wrote it', () =>
     withTempDirectory(async (directory) => {
-      await openIdentity(directory, seed)
+      await loadOrCreateIdentity(directory, seed)
       const file = join(directory, 'identity')
       const text = await readFile(file, 'latin1')
       await writeFile(file, text.replace('identity 1', 'identity 2'))
@@ -82,7 +82,7 @@ describe('identity', () => {
   for (const name of ['own', 'known'] as const) {
     it(`is not created again if \`${name}\` of a former one is left`, () =>
       withTempDirectory(async (directory) => {
-        const store = await openStore(directory, (await openIdentity(directory, seed)).id)
+        const store = await openStore(directory, (await loadOrCreateIdentity(directory, seed)).id)
         if (name === 'own') await store.persistOwn(ownState(1))
         else await store.persistKnown([])
         await rm(join(directory, 'identity'))

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, it } from 'node:test'
-import { type OpenedLeases, openLeases } from '../../../src/adapters/store/leases.ts'
+import { type OpenedLeaseStore, openLeaseStore } from '../../../src/adapters/store/leases.ts'
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
-import { type DnsNaming, toDnsNaming } from '../../../src/core/addresses/naming.ts'
+import { type DnsNames, toDnsNames } from '../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { addressOf, nodeOf, prefixOf } from '../../core/fixtures.ts'
 
@@ -17,10 +17,10 @@ const owner = nodeOf(1).id
 
 describe('the file of the leases', () => {
   let directory: string
-  let open: OpenedLeases[] = []
+  let open: OpenedLeaseStore[] = []
 
-  const opened = async (mustExist = false, by = owner): Promise<OpenedLeases> => {
-    const leases = await openLeases(directory, by, mustExist)
+  const opened = async (mustExist = false, by = owner): Promise<OpenedLeaseStore> => {
+    const leases = await openLeaseStore(directory, by, mustExist)
     open.push(leases)
     return leases
   }
@@ -105,30 +105,30 @@ describe('the file of the leases', () => {
       service: 'db',
       ...more,
     })
-    const rows: readonly (readonly [string, DnsNaming | undefined, Workload])[] = [
+    const rows: readonly (readonly [string, DnsNames | undefined, Workload])[] = [
       [
         'default/Billing/db',
-        toDnsNaming(['db.billing', 'billing'], 'billing'),
+        toDnsNames(['db.billing', 'billing'], 'billing'),
         job('Billing', 'Billing'),
       ],
       [
         'prod/shop/db',
-        toDnsNaming(['db.shop.prod', 'shop.prod'], 'shop.prod'),
+        toDnsNames(['db.shop.prod', 'shop.prod'], 'shop.prod'),
         job('shop', 'shop', { namespace: 'prod' }),
       ],
       ['default/касса/веб', undefined, job('касса', 'касса', { service: 'веб' })],
       [
         'default/a/periodic-1/db',
-        toDnsNaming(['db.a-periodic-1', 'a-periodic-1'], 'a-periodic-1'),
+        toDnsNames(['db.a-periodic-1', 'a-periodic-1'], 'a-periodic-1'),
         job('a/periodic-1', 'a'),
       ],
-      ['default/a/b/c', toDnsNaming(['b-c.a', 'a'], 'a'), job('a', 'a', { service: 'b/c' })],
+      ['default/a/b/c', toDnsNames(['b-c.a', 'a'], 'a'), job('a', 'a', { service: 'b/c' })],
       [
         '',
-        toDnsNaming(['shop-_db_1', 'db.shop'], 'shop'),
+        toDnsNames(['shop-_db_1', 'db.shop'], 'shop'),
         job('shop-_db_1', 'shop-', { aliases: ['db'] }),
       ],
-      ['', toDnsNaming(['db', 'sql']), { name: 'db', aliases: ['sql'] }],
+      ['', toDnsNames(['db', 'sql']), { name: 'db', aliases: ['sql'] }],
       ['shop/pod', undefined, {}],
     ]
     const labels = [['starling.allow', 'ops']] as const
@@ -224,7 +224,7 @@ describe('the file of the leases', () => {
     const { store } = await opened()
     assert.ok(!existsSync(join(directory, 'leases')), 'nothing was granted')
     await store.commit([{ type: 'grant', lease: leaseOf('172.16.8.2') }])
-    const second = await openLeases(directory, owner, true)
+    const second = await openLeaseStore(directory, owner, true)
     assert.match(String(second.stored), /cannot be read \(database is locked\)/)
     await second.close()
   })

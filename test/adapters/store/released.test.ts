@@ -5,8 +5,8 @@ import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeOwnState, packOwnState } from '../../../src/adapters/store/frame.ts'
-import { openIdentity } from '../../../src/adapters/store/identity.ts'
-import { openLeases } from '../../../src/adapters/store/leases.ts'
+import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
+import { openLeaseStore } from '../../../src/adapters/store/leases.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { isRecord } from '../../../src/core/records/record.ts'
 import { decodeEntry } from '../../../src/wire/codec.ts'
@@ -18,7 +18,7 @@ const released = join(import.meta.dirname, '../../released/state')
 test('the state directory of the released version can be read whole', () =>
   withTempDirectory(async (directory) => {
     await cp(released, directory, { recursive: true })
-    const keys = await openIdentity(directory, () => assert.fail('a new identity was made'))
+    const keys = await loadOrCreateIdentity(directory, () => assert.fail('a new identity was made'))
     const { own, known } = await (await openStore(directory, keys.id)).load()
     assert.ok(own.entry && isRecord(own.entry))
     const { body, envelope } = own.entry
@@ -33,7 +33,7 @@ test('the state directory of the released version can be read whole', () =>
     )
     const names = known.flatMap(({ entry }) => (isRecord(entry) ? [entry.body.name] : []))
     assert.deepEqual(names, ['h2'])
-    const leases = await openLeases(directory, keys.id, true)
+    const leases = await openLeaseStore(directory, keys.id, true)
     assert.ok(typeof leases.stored === 'object')
     assert.deepEqual(
       leases.stored.leases.map(({ attachment, address }) => [attachment.id, address.text]),

@@ -8,7 +8,13 @@ import { describe, it } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import { keysOf, ownState, record, selfKeys, storeConformance } from '../../conformance/store.ts'
+import {
+  keysOf,
+  ownState,
+  selfKeys,
+  signedRecordOf,
+  storeConformance,
+} from '../../conformance/store.ts'
 import { withTempDirectory } from './scratch.ts'
 
 storeConformance('a directory', async () => {
@@ -25,7 +31,7 @@ const files = ['own', 'known'] as const
 async function fill(directory: string): Promise<void> {
   const store = await openStore(directory, selfKeys.id)
   await store.persistOwn(ownState(3))
-  await store.persistKnown([{ entry: record(keysOf(2), 1), remainMs: 5_000 }])
+  await store.persistKnown([{ entry: signedRecordOf(keysOf(2), 1), remainMs: 5_000 }])
 }
 
 /** Returns the error with which the directory is refused. */
@@ -113,7 +119,7 @@ describe('state files', () => {
   it('refuses an own state whose record another node wrote', () =>
     withTempDirectory(async (directory) => {
       const store = await openStore(directory, selfKeys.id)
-      await store.persistOwn({ ...ownState(1), entry: record(keysOf(2), 1) })
+      await store.persistOwn({ ...ownState(1), entry: signedRecordOf(keysOf(2), 1) })
       assert.equal((await refusal(directory)).code, 'foreign-key')
     }))
 

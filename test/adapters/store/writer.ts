@@ -3,7 +3,7 @@
  */
 
 import { chmodSync } from 'node:fs'
-import { openIdentity } from '../../../src/adapters/store/identity.ts'
+import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
@@ -16,7 +16,7 @@ const seed = () => selfKeys.seed
 
 /** Writes one state after another for ever, and prints the number of each once it is on disk. */
 async function loop(state: string): Promise<void> {
-  const keys = await openIdentity(state, seed)
+  const keys = await loadOrCreateIdentity(state, seed)
   const store = await openStore(state, keys.id)
   const first = (await store.load()).own.incarnation
   process.stdout.write('ready\n')
@@ -28,7 +28,7 @@ async function loop(state: string): Promise<void> {
 
 /** Runs each store operation once and prints its result: `ok`, or the StoreError. */
 async function once(state: string): Promise<void> {
-  const keys = await attempt('identity', () => openIdentity(state, seed))
+  const keys = await attempt('identity', () => loadOrCreateIdentity(state, seed))
   const store = await openStore(state, keys?.id ?? selfKeys.id)
   await attempt('own', () => store.persistOwn(ownState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({

@@ -6,7 +6,7 @@ import { closeSync, mkdtempSync, openSync, readFileSync, readSync, rmSync } from
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
-import { type Log, type LogOptions, logTelemetry } from '../../../src/adapters/telemetry/log.ts'
+import { createLogger, type Log, type LogOptions } from '../../../src/adapters/telemetry/log.ts'
 import { createNoteFanOut } from '../../../src/adapters/telemetry/notes.ts'
 import type { Note } from '../../../src/core/note.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
@@ -49,7 +49,7 @@ function steppedClock(): Clock & { step(ms: number): void; readonly timers: numb
 
 const clock = steppedClock()
 const log = (options: Partial<LogOptions> = {}): Log =>
-  logTelemetry({
+  createLogger({
     level: 'info',
     format: 'json',
     clock: steppedClock(),

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { clusterDomain, containerNaming, toDnsNaming } from '../../../src/core/addresses/naming.ts'
+import { clusterDomain, containerDnsNames, toDnsNames } from '../../../src/core/addresses/naming.ts'
 import { explicitAliases } from '../../../src/core/addresses/workload.ts'
 import { fc } from '../../seed.ts'
 
@@ -19,19 +19,19 @@ for (const [text, name] of [
   ['a.'.repeat(101), undefined],
 ] as const) {
   it(`${JSON.stringify(text.slice(0, 20))} becomes ${name?.slice(0, 20) ?? 'no name'}`, () => {
-    assert.equal(toDnsNaming([text])?.names[0], name)
+    assert.equal(toDnsNames([text])?.names[0], name)
   })
 }
 
 it('any text gives a name that fits into DNS and into a list, and stays as it is', () => {
   fc.assert(
     fc.property(fc.array(fc.string({ unit: 'binary-ascii', size: 'large' })), (texts) => {
-      const naming = toDnsNaming(texts, texts[0])
+      const naming = toDnsNames(texts, texts[0])
       for (const name of naming?.names ?? []) {
         assert.match(name, /^[\w-]{1,63}(\.[\w-]{1,63})*$/)
         assert.ok(`${name}.${clusterDomain}`.length <= 253)
       }
-      if (naming) assert.deepEqual(toDnsNaming(naming.names, naming.project), naming)
+      if (naming) assert.deepEqual(toDnsNames(naming.names, naming.project), naming)
     }),
   )
 })
@@ -39,7 +39,7 @@ it('any text gives a name that fits into DNS and into a list, and stays as it is
 it('aliases belong to the project, and the short id is no name', () => {
   const aliases = ['shop-db-1', 'db', 'SQL', '4f2a9c001122', '???']
   const naming = (name: string, given: readonly string[], project: string) =>
-    containerNaming({
+    containerDnsNames({
       name,
       project,
       aliases: explicitAliases(given, { id: '4f2a9c0011223344', name, project }),

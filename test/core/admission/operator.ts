@@ -13,10 +13,10 @@ import {
 import { keyPairFromSeed } from '../../../src/wire/signature.ts'
 import { type NodeFixture, testClusterName } from '../fixtures.ts'
 
-export const operator = keyPairFromSeed(new Uint8Array(32).fill(200))
+export const operatorKeyPair = keyPairFromSeed(new Uint8Array(32).fill(200))
 export const untrustedOperator = keyPairFromSeed(new Uint8Array(32).fill(201))
 
-export const readTestCredential = credentialReader([operator.publicKey])
+export const readTestCredential = credentialReader([operatorKeyPair.publicKey])
 
 type Content = Omit<Certificate, 'kind' | 'token'>
 
@@ -34,13 +34,13 @@ export const certificateContentFor = (node: NodeFixture, more: Partial<Content> 
 export const certificateFor = (
   node: NodeFixture,
   more: Partial<Content> = {},
-  by = operator,
+  by = operatorKeyPair,
 ): Uint8Array => signCertificate(certificateContentFor(node, more), by)
 
 export const revocationOf = (
   node: Pick<NodeFixture, 'id'>,
   serial = 2,
-  by = operator,
+  by = operatorKeyPair,
 ): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, by)
 
 export const tokenOf = (
@@ -49,7 +49,7 @@ export const tokenOf = (
 ): JoinToken =>
   makeToken(
     { cluster: testClusterName, serial: 1, names: more.names ?? '*', notAfterMs: more.notAfterMs },
-    operator,
+    operatorKeyPair,
     new Uint8Array(32).fill(number),
   )
 
@@ -57,7 +57,9 @@ export const certificateFromToken = (token: JoinToken, node: NodeFixture): Uint8
   certifyWithToken(token, node.id, node.name)
 
 /** Returns the settings for signed admission. Omit `certificate` for a node that has none. */
-export const signedMode = (certificate?: Uint8Array): { admission: AdmissionConfig } => ({
+export const signedAdmissionConfig = (
+  certificate?: Uint8Array,
+): { admission: AdmissionConfig } => ({
   admission: {
     mode: 'signed',
     read: readTestCredential,

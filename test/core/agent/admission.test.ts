@@ -9,7 +9,7 @@ import {
   certificateFromToken,
   readTestCredential,
   revocationOf,
-  signedMode,
+  signedAdmissionConfig,
   tokenOf,
   untrustedOperator,
 } from '../admission/operator.ts'
@@ -39,7 +39,9 @@ function cluster(
   const hosts: TestHost[] = []
   for (const node of nodes) {
     const seeded = hosts.length > 0
-    hosts.push(testCluster.running(node, { seeded, ...signedMode(certify(node)), ...options }))
+    hosts.push(
+      testCluster.running(node, { seeded, ...signedAdmissionConfig(certify(node)), ...options }),
+    )
     testCluster.connectAll()
     testCluster.pass(3_000)
   }
@@ -72,7 +74,7 @@ describe('a cluster of certified nodes', () => {
 
   it('gives the seeds their full time when a certificate arrives just before the timeout', () => {
     const { table, hosts } = cluster([a])
-    const late = table.running(b, { seeded: true, ...signedMode(undefined) })
+    const late = table.running(b, { seeded: true, ...signedAdmissionConfig(undefined) })
     table.pass(29_990)
     late.command({ type: 'install', credentials: [certificateFor(b)] })
     table.pass(10_000)
@@ -194,7 +196,7 @@ describe('a cluster of certified nodes', () => {
     assert.deepEqual(first.claims, [subnet.text])
     const late = table.running(c, {
       seeded: true,
-      ...signedMode(certificateFor(c, { pinned: [subnet] })),
+      ...signedAdmissionConfig(certificateFor(c, { pinned: [subnet] })),
     })
     table.connectAll()
     table.pass(5_000)
@@ -206,7 +208,7 @@ describe('a cluster of certified nodes', () => {
     table.pass(60_000)
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
     table.pass(11_000)
-    const newcomer = table.running(d, { seeded: true, ...signedMode(certificateFor(d)) })
+    const newcomer = table.running(d, { seeded: true, ...signedAdmissionConfig(certificateFor(d)) })
     table.connect(newcomer, first)
     table.connect(newcomer, second)
     table.pass(5_000)
@@ -298,7 +300,7 @@ describe('a cluster of certified nodes', () => {
     assert.match(asked(table, first, { type: 'evict', node: c.name }), /evicted/)
     table.pass(11_000)
     assert.deepEqual(names(first), [a.name])
-    const late = table.running(d, { seeded: true, ...signedMode(certificateFor(d)) })
+    const late = table.running(d, { seeded: true, ...signedAdmissionConfig(certificateFor(d)) })
     table.connect(first, late)
     table.pass(5_000)
     assert.deepEqual(names(late), [a.name, d.name].sort())
@@ -309,7 +311,7 @@ describe('a cluster of certified nodes', () => {
 describe('a node without a certificate', () => {
   it('claims nothing, says which command helps, and joins once it has one', () => {
     const { table, hosts } = cluster([a])
-    const host = table.running(b, { seeded: true, ...signedMode() })
+    const host = table.running(b, { seeded: true, ...signedAdmissionConfig() })
     table.pass(120_000)
     assert.deepEqual([host.claims, host.routes], [[], []])
     assert.deepEqual(codes(host), ['not-admitted-self'])
@@ -321,14 +323,14 @@ describe('a node without a certificate', () => {
     assert.deepEqual(host.claims, ['172.16.4.0/22'])
     assert.equal(hosts[0]?.routes.length, 1)
     assert.deepEqual(codes(host), [])
-    host.restart(signedMode())
+    host.restart(signedAdmissionConfig())
     table.pass(100)
     assert.deepEqual(codes(host), [], 'it keeps its certificate')
   })
 
   it('refuses a certificate that would not admit it', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(b, { seeded: true, ...signedMode() })
+    const host = testCluster.running(b, { seeded: true, ...signedAdmissionConfig() })
     for (const [code, credential] of [
       ['other-node', certificateFor(a)],
       ['wrong-name', certificateFor(b, { name: 'else' })],
@@ -390,8 +392,8 @@ describe('a pin that a later certificate removes', () => {
     const subnet = prefixOf('172.16.0.0/22')
     const testCluster = new TestCluster()
     const pinned = certificateFor(b, { pinned: [subnet] })
-    const first = testCluster.running(a, signedMode(certificateFor(a)))
-    const second = testCluster.running(b, signedMode(pinned))
+    const first = testCluster.running(a, signedAdmissionConfig(certificateFor(a)))
+    const second = testCluster.running(b, signedAdmissionConfig(pinned))
     testCluster.pass(5_000)
     asked(testCluster, second, { type: 'install', credentials: [certificateFor(b, { serial: 2 })] })
     testCluster.pass(5_000)

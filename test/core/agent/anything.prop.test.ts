@@ -7,7 +7,7 @@ import type { KernelDump, KernelRoute, RouteTarget } from '../../../src/core/ker
 import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
-import { anyEntry, anyOverlappingSubnet, anyPrefix, plainRecord } from '../arbitraries.ts'
+import { anyEntry, anyOverlappingSubnet, anyPrefix, plainObjectArbitrary } from '../arbitraries.ts'
 import { addressOf, nodeOf, poolOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
@@ -22,14 +22,14 @@ const target: fc.Arbitrary<RouteTarget> = fc.oneof(
   fc.constant({ type: 'other' as const, ifindex: 7, text: 'dev if7' }),
 )
 
-const route: fc.Arbitrary<KernelRoute> = plainRecord({
+const route: fc.Arbitrary<KernelRoute> = plainObjectArbitrary({
   prefix: fc.oneof(anyOverlappingSubnet, anyPrefix),
   metric: fc.constantFrom(0, 0, 100),
   target,
   owned: fc.boolean(),
 })
 
-const link = plainRecord({
+const link = plainObjectArbitrary({
   ifindex: fc.constantFrom(2, 3, 4),
   name: fc.constantFrom('eth0', 'eth1', 'starling0'),
   up: fc.boolean(),
@@ -37,46 +37,51 @@ const link = plainRecord({
   carrier: fc.boolean(),
 })
 
-const address = plainRecord({
+const address = plainObjectArbitrary({
   ifindex: fc.constantFrom(2, 3, 4),
   address: fc.constantFrom('10.0.1.3', '172.16.0.1', '172.16.4.1', 'fd00::1').map(addressOf),
   length: fc.constantFrom(16, 22, 24),
 })
 
 const change = fc.oneof(
-  plainRecord({ type: fc.constantFrom('route-added' as const, 'route-removed' as const), route }),
-  plainRecord({ type: fc.constant('link-changed' as const), link }),
+  plainObjectArbitrary({
+    type: fc.constantFrom('route-added' as const, 'route-removed' as const),
+    route,
+  }),
+  plainObjectArbitrary({ type: fc.constant('link-changed' as const), link }),
   link.map(({ ifindex, name }) => ({ type: 'link-removed' as const, ifindex, name })),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constantFrom('address-added' as const, 'address-removed' as const),
     address,
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constantFrom(
       'rules-changed' as const,
       'nexthop-objects-changed' as const,
       'forwarding-changed' as const,
     ),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('foreign-routes-changed' as const),
     count: fc.constantFrom(1, 50_000),
   }),
 )
 
-const dump: fc.Arbitrary<KernelDump> = plainRecord({
+const dump: fc.Arbitrary<KernelDump> = plainObjectArbitrary({
   routes: fc.array(route, { maxLength: 4 }),
   links: fc.array(link, { maxLength: 3 }),
   addresses: fc.array(address, { maxLength: 3 }),
 })
 
 const command = fc.oneof(
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constantFrom('announce' as const, 'withdraw' as const),
     prefix: anyPrefix,
   }),
-  plainRecord({ type: fc.constantFrom('purge' as const, 'resync' as const, 'probe' as const) }),
-  plainRecord({ type: fc.constant('evict' as const), node: peer }),
+  plainObjectArbitrary({
+    type: fc.constantFrom('purge' as const, 'resync' as const, 'probe' as const),
+  }),
+  plainObjectArbitrary({ type: fc.constant('evict' as const), node: peer }),
 )
 
 /** Something that happens to a host. Gossip and commands go through its harness, because they need an id. */
@@ -89,23 +94,31 @@ type Happening =
   | { readonly type: 'pass'; readonly ms: number }
 
 const event = fc.oneof<fc.Arbitrary<Event>[]>(
-  plainRecord({ type: fc.constant('peer-connected' as const), peer, address: fc.constant('x') }),
-  plainRecord({ type: fc.constant('peer-disconnected' as const), peer }),
-  plainRecord({ type: fc.constant('sync-received' as const), peer, message: anySyncMessage }),
-  plainRecord({
+  plainObjectArbitrary({
+    type: fc.constant('peer-connected' as const),
+    peer,
+    address: fc.constant('x'),
+  }),
+  plainObjectArbitrary({ type: fc.constant('peer-disconnected' as const), peer }),
+  plainObjectArbitrary({
+    type: fc.constant('sync-received' as const),
+    peer,
+    message: anySyncMessage,
+  }),
+  plainObjectArbitrary({
     type: fc.constant('kernel-changed' as const),
     changes: fc.array(change, { minLength: 1, maxLength: 4 }),
   }),
-  plainRecord({ type: fc.constantFrom('starved' as const, 'probes-overrun' as const) }),
-  plainRecord({ type: fc.constant('kernel-dumped' as const), dump }),
-  plainRecord({
+  plainObjectArbitrary({ type: fc.constantFrom('starved' as const, 'probes-overrun' as const) }),
+  plainObjectArbitrary({ type: fc.constant('kernel-dumped' as const), dump }),
+  plainObjectArbitrary({
     type: fc.constantFrom('kernel-overrun' as const, 'kernel-unreadable' as const),
     reason: fc.constant('test'),
   }),
-  plainRecord({
+  plainObjectArbitrary({
     type: fc.constant('reconciled' as const),
     resource: fc.constantFrom('bridge', 'forwarding', 'masquerade', 'opening', 'guard', 'tunnel'),
-    outcome: plainRecord({
+    outcome: plainObjectArbitrary({
       isAbsent: fc.boolean(),
       restored: fc.constantFrom([], ['net.ipv4.ip_forward']),
       error: fc.constantFrom('', 'EROFS'),
@@ -118,17 +131,24 @@ const happening: fc.Arbitrary<Happening> = fc.oneof(
   { weight: 6, arbitrary: event.map((of) => ({ type: 'event' as const, event: of })) },
   {
     weight: 6,
-    arbitrary: plainRecord({ type: fc.constant('hear' as const), entry: anyEntry, from: peer }),
+    arbitrary: plainObjectArbitrary({
+      type: fc.constant('hear' as const),
+      entry: anyEntry,
+      from: peer,
+    }),
   },
-  { weight: 2, arbitrary: plainRecord({ type: fc.constant('ask' as const), command }) },
+  { weight: 2, arbitrary: plainObjectArbitrary({ type: fc.constant('ask' as const), command }) },
   {
     weight: 4,
-    arbitrary: plainRecord({
+    arbitrary: plainObjectArbitrary({
       type: fc.constant('pass' as const),
       ms: fc.constantFrom(1, 20, 25, 300, 600, 5_000),
     }),
   },
-  { weight: 1, arbitrary: plainRecord({ type: fc.constant('slow' as const), slow: fc.boolean() }) },
+  {
+    weight: 1,
+    arbitrary: plainObjectArbitrary({ type: fc.constant('slow' as const), slow: fc.boolean() }),
+  },
   { weight: 1, arbitrary: fc.constant({ type: 'restart' as const }) },
 )
 

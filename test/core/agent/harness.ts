@@ -6,8 +6,8 @@ import {
   stepAsLegacyAgent,
   toLegacyState,
 } from '../../../simulations/sim/earlier-version.ts'
-import type { PortCall, PortName } from '../../../simulations/sim/host-ports.ts'
-import { hostPorts } from '../../../simulations/sim/host-ports.ts'
+import type { PortCallWrapper, PortName } from '../../../simulations/sim/host-ports.ts'
+import { createFakeKernelPorts } from '../../../simulations/sim/host-ports.ts'
 import { FakeKernel } from '../../../simulations/sim/kernel.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
 import { FakeProbes } from '../../../simulations/sim/probes.ts'
@@ -321,7 +321,7 @@ export class TestHost {
     })
     const runner = new EffectRunner({
       clock,
-      ...hostPorts(this.kernel, this.#call),
+      ...createFakeKernelPorts(this.kernel, this.#call),
       probes: {
         send: (sent) => {
           if (this.failing.has('probes'))
@@ -406,7 +406,7 @@ export class TestHost {
     }
   }
 
-  readonly #call: PortCall = (port, act) =>
+  readonly #call: PortCallWrapper = (port, act) =>
     new VirtualPromise(
       (answer) => this.#kernelWork.push(answer),
       () => {

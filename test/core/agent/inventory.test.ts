@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import type { ListedHost } from '../../../src/core/event.ts'
+import type { InventoryHost } from '../../../src/core/event.ts'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
 import { nodeOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const listed = (number: number, state: ListedHost['state'], subnet = ''): ListedHost => ({
+const listed = (number: number, state: InventoryHost['state'], subnet = ''): InventoryHost => ({
   name: `n${number}`,
   addresses: [nodeOf(number).nextHop.text],
   subnets: [parsePrefix(subnet) ?? []].flat(),
@@ -14,7 +14,7 @@ const listed = (number: number, state: ListedHost['state'], subnet = ''): Listed
 const serving = (...numbers: number[]) => numbers.map((number) => listed(number, 'serving'))
 const start = (testCluster: TestCluster, number: number): TestHost =>
   testCluster.host(nodeOf(number), { name: `n${number}`, hasInventory: true }).start()
-const list = (host: TestHost, hosts: readonly ListedHost[]) =>
+const list = (host: TestHost, hosts: readonly InventoryHost[]) =>
   host.push({ type: 'hosts-listed', hosts })
 const sought = (host: TestHost) =>
   host

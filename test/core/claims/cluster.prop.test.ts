@@ -12,8 +12,8 @@ import type { Entry, NodeRecord } from '../../../src/core/records/record.ts'
 import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { Context } from '../../../src/core/step/context.ts'
 import { fc } from '../../seed.ts'
-import { certificateFor, revocationOf, signedMode } from '../admission/operator.ts'
-import { plainRecord } from '../arbitraries.ts'
+import { certificateFor, revocationOf, signedAdmissionConfig } from '../admission/operator.ts'
+import { plainObjectArbitrary } from '../arbitraries.ts'
 import {
   addressOf,
   claimOf,
@@ -33,7 +33,7 @@ const tombstoneMs = 100
 
 const config: CoreConfig = {
   ...configOf(nodeOf(9)),
-  ...signedMode(certificateFor(nodeOf(9))),
+  ...signedAdmissionConfig(certificateFor(nodeOf(9))),
   // This excludes what the node has observed itself, which depends on time and not on the records.
   timing: { ...configOf(nodeOf(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
 }
@@ -110,7 +110,7 @@ class Derived {
 const node = fc.constantFrom(...nodes)
 const serial = fc.integer({ min: 1, max: 3 })
 
-const record: fc.Arbitrary<Entry<NodeRecord>> = plainRecord({
+const record: fc.Arbitrary<Entry<NodeRecord>> = plainObjectArbitrary({
   node,
   seqno: fc.integer({ min: 1, max: 9 }),
   claimed: fc.constantFrom(...subnets),

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   computeExclusions,
-  excludedShare,
+  effectiveExclusions,
+  excludedFractionOfPool,
   exclusionTrie,
   findFreeSubnet,
   poolUsage,
   rankAmongLosers,
-  respectedExclusions,
 } from '../../../src/core/claims/subnets.ts'
 import { type Pool, subnetAt, subnetCount } from '../../../src/core/ip/pool.ts'
 import {
@@ -168,7 +168,7 @@ describe('the list of networks that a host excludes', () => {
 
 describe('the exclusions of another host', () => {
   const texts = (...exclusions: string[]) =>
-    respectedExclusions(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
+    effectiveExclusions(exclusions.map(prefixOf), defaultPool).map(({ text }) => text)
 
   it('count only inside the pool', () => {
     assert.deepEqual(texts('172.17.0.0/16', '10.0.0.0/8'), ['172.17.0.0/16'])
@@ -185,8 +185,8 @@ describe('the exclusions of another host', () => {
   it('are compared to the exact address', () => {
     const pool = poolOf('10.0.0.0/30', 32)
     const addresses = ['10.0.0.0/32', '10.0.0.1/32', '10.0.0.2/32'].map(prefixOf)
-    assert.equal(excludedShare(addresses.slice(0, 2), pool), 0.5)
-    assert.equal(excludedShare(addresses, pool), 0.75)
+    assert.equal(excludedFractionOfPool(addresses.slice(0, 2), pool), 0.5)
+    assert.equal(excludedFractionOfPool(addresses, pool), 0.75)
   })
 })
 

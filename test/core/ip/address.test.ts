@@ -15,7 +15,7 @@ import {
 } from '../../../src/core/ip/address.ts'
 import { parseAddressFast } from '../../../src/core/ip/fast-parser.ts'
 import { fc } from '../../seed.ts'
-import { addressIn, anyAddress, anyFamily } from '../arbitraries.ts'
+import { anyAddress, anyAddressOfFamily, anyFamily } from '../arbitraries.ts'
 import { addressOf } from '../fixtures.ts'
 
 const canonical: readonly [string, string][] = [
@@ -146,7 +146,7 @@ describe('an address', () => {
   it('has as many bits as its family', () => {
     fc.assert(
       fc.property(
-        anyFamily.chain((of: Family) => addressIn(of)),
+        anyFamily.chain((of: Family) => anyAddressOfFamily(of)),
         ({ family: of, value }) => {
           assert.ok(value >> BigInt(addressBits(of)) === 0n)
           assert.equal(address(of, value).value, value)

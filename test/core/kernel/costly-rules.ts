@@ -13,7 +13,7 @@ const exit = /^th [sd]port != \d+ return$/
  * Returns the expensive rules that an unrelated packet would reach. `nat` chains are ignored, because they see only a
  * connection's first packet.
  */
-export const costlyRules = ({ chains }: TableContents): string[] =>
+export const findExpensiveRules = ({ chains }: TableContents): string[] =>
   chains
     .filter(({ base }) => base?.startsWith('type filter'))
     .flatMap(({ rules }) => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { addressOf, prefixOf } from '../fixtures.ts'
-import { costlyRules } from './costly-rules.ts'
+import { findExpensiveRules } from './costly-rules.ts'
 
 test("a packet for another port than the tunnel's costs one comparison in each chain", () => {
   const address = addressOf('10.2.0.72')
@@ -21,6 +21,6 @@ test("a packet for another port than the tunnel's costs one comparison in each c
       gateways: [addressOf('172.16.0.1')],
       isTracked,
     })
-    assert.deepEqual(costlyRules(contents), [])
+    assert.deepEqual(findExpensiveRules(contents), [])
   }
 })

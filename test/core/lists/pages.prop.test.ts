@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { plainListKind } from '../../../src/core/lists/list-kind.ts'
-import { OwnList } from '../../../src/core/lists/own-list.ts'
+import { PublishedList } from '../../../src/core/lists/own-list.ts'
 import {
   allLines,
   applyLineChange,
@@ -26,7 +26,7 @@ const line = fc
 const lines = fc.uniqueArray(line, { selector: lineKey, maxLength: 150, size: 'max' })
 const listOf = (all: readonly string[]) => replaceLines(emptyList, all, hashText)
 const ownList = () =>
-  new OwnList(plainListKind({ name: 'test', bytesMax: 100 }), emptyList, {
+  new PublishedList(plainListKind({ name: 'test', bytesMax: 100 }), emptyList, {
     hash: hashText,
     changed: () => undefined,
   })

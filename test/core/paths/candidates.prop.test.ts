@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
-import type { Underlay } from '../../../src/core/records/record.ts'
+import type { UnderlayInfo } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { addressOf, nodeOf } from '../fixtures.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }
 const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))
 
-const host = (n: number): fc.Arbitrary<Underlay> =>
+const host = (n: number): fc.Arbitrary<UnderlayInfo> =>
   fc.record({
     origin: fc.constant(nodeOf(n).id),
     tunnel: fc.constant(tunnel),
@@ -23,7 +23,7 @@ const host = (n: number): fc.Arbitrary<Underlay> =>
     }),
   })
 
-function listed(family: 4 | 6, here: Underlay, there: Underlay): string {
+function listed(family: 4 | 6, here: UnderlayInfo, there: UnderlayInfo): string {
   const found = tunnelCandidates(family, { here, there })
   return typeof found === 'string' ? found : found.map(({ id, mtu }) => `${id} ${mtu}`).join()
 }
@@ -48,7 +48,7 @@ it('the tunnel to an older agent is the one that it expects', () => {
 })
 
 /** All sites have the same private network. */
-const hidden = (n: number): fc.Arbitrary<Underlay> =>
+const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
   fc
     .tuple(
       fc.constantFrom(10, 11),
@@ -71,7 +71,7 @@ const hidden = (n: number): fc.Arbitrary<Underlay> =>
     }))
 
 it('hidden hosts talk directly only within a site, and otherwise choose the same relay', () => {
-  const chosen = (here: Underlay, there: Underlay): string => {
+  const chosen = (here: UnderlayInfo, there: UnderlayInfo): string => {
     const facts = { ifindex: 7, isOnLink: true, placeOf: () => undefined }
     const found = encryptedCandidates(4, { here, there }, facts)
     return typeof found === 'string' ? found : found.map(({ id }) => id).join()

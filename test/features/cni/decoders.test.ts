@@ -4,7 +4,7 @@ import { parseCall } from '../../../src/features/cni/wire/call.ts'
 import { parseRequest } from '../../../src/features/cni/wire/request.ts'
 import { fuzz, jsonOf } from '../../fuzz/fuzz.ts'
 import { mutateBytes, mutateValue } from '../../fuzz/mutate.ts'
-import { bodyOf } from './wire/calls.ts'
+import { encodeCallBody } from './wire/calls.ts'
 
 const netconf = {
   cniVersion: '1.1.0',
@@ -21,7 +21,9 @@ fuzz({
     const command = chance.of(['ADD', 'DEL', 'CHECK', 'GC', 'STATUS'])
     const config = jsonOf(mutateValue(netconf, chance))
     const body =
-      chance.next() < 0.5 ? bodyOf(command, config) : mutateBytes(bodyOf(command, netconf), chance)
+      chance.next() < 0.5
+        ? encodeCallBody(command, config)
+        : mutateBytes(encodeCallBody(command, netconf), chance)
     const call = parseCall(body)
     if (call) parseRequest(call)
   },

@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, before, beforeEach, describe, it } from 'node:test'
 import { installPlugin, uninstall } from '../../../src/features/cni/installation.ts'
-import { requireNative } from './wire/plugins.ts'
+import { ensureNativePluginBuilt } from './wire/plugins.ts'
 
 let directory: string
 let binary: string
 
-before(requireNative)
+before(ensureNativePluginBuilt)
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'starling-installation-'))
   binary = join(directory, 'starling-ipam')

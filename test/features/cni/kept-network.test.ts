@@ -25,7 +25,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { until } from './listener-fixture.ts'
-import { fakePlugin, requireNative } from './wire/plugins.ts'
+import { ensureNativePluginBuilt, fakePlugin } from './wire/plugins.ts'
 
 let directory: string
 let binDir: string
@@ -37,7 +37,7 @@ let clock: ManualClock
 let reports: ProblemReport[]
 let kept: ClosableListener | undefined
 
-before(requireNative)
+before(ensureNativePluginBuilt)
 beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'starling-kept-'))
   binDir = join(directory, 'bin')

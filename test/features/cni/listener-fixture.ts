@@ -10,7 +10,7 @@ import { uptime } from 'node:os'
 import { join } from 'node:path'
 import { until as pollUntil } from '../../../simulations/lab/poll.ts'
 import { LeaseTable } from '../../../simulations/sim/lease-table.ts'
-import { hostContainers } from '../../../src/adapters/host/containers.ts'
+import { hostContainerInspector } from '../../../src/adapters/host/containers.ts'
 import { Ipam } from '../../../src/core/addresses/ipam.ts'
 import type { Lease, LeaseChange } from '../../../src/core/addresses/lease.ts'
 import type { CommandResult } from '../../../src/core/effect.ts'
@@ -22,7 +22,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
 import { configOf, nodeOf, prefixOf } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
-import { bodyOf, type EnvOverrides } from './wire/calls.ts'
+import { type EnvOverrides, encodeCallBody } from './wire/calls.ts'
 
 export const hostBootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 
@@ -76,7 +76,7 @@ export class CniListenerFixture {
   async open(): Promise<void> {
     this.#listener = await listenForCni({
       operator: this.#operator,
-      containers: hostContainers,
+      containers: hostContainerInspector,
       clock: this.clock,
       bootId: hostBootId,
       wallMs: () => performance.now() + wallOffsetMs,
@@ -207,7 +207,7 @@ export const timestampedBody = (
   config?: object | string,
   given: EnvOverrides = {},
 ): Buffer =>
-  bodyOf(command, config, {
+  encodeCallBody(command, config, {
     STARLING_UPTIME_MS: uptimeMs(),
     STARLING_BOOT_ID: hostBootId,
     ...given,

@@ -17,13 +17,13 @@ import { join } from 'node:path'
 import { before, type TestContext, test } from 'node:test'
 import { uninstall } from '../../../src/features/cni/installation.ts'
 import { addMissingPlugins } from '../../../src/features/cni/standard-plugins.ts'
-import { project } from '../../tiers.ts'
-import { requireNative } from './wire/plugins.ts'
+import { projectRoot } from '../../tiers.ts'
+import { ensureNativePluginBuilt } from './wire/plugins.ts'
 
-const launcher = join(project, `dist/native/linux-${process.arch}/starling-ipam`)
+const launcher = join(projectRoot, `dist/native/linux-${process.arch}/starling-ipam`)
 const all = ['bandwidth', 'bridge', 'loopback', 'portmap']
 
-before(requireNative)
+before(ensureNativePluginBuilt)
 
 function node(t: TestContext) {
   const directory = mkdtempSync(join(tmpdir(), 'starling-plugins-'))

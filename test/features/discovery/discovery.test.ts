@@ -6,10 +6,10 @@ import { defaultTiming } from '../../../src/core/config.ts'
 import { MdnsDiscovery, type MdnsOptions } from '../../../src/features/discovery/discovery.ts'
 import { isOnLink, multicastLinkOn } from '../../../src/features/discovery/link.ts'
 import {
-  clusterNames,
   decodePacket,
   encodeQuery,
   encodeResponse,
+  mdnsServiceNames,
 } from '../../../src/features/discovery/packet.ts'
 import type { DiscoveryEvent } from '../../../src/ports/discovery.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
@@ -19,7 +19,7 @@ import { discoveryLinkWith, FakeMulticastLan } from './lan.ts'
 const uplink = { link: 'eth0', nextHops: [] }
 const key = new Uint8Array(32).fill(1)
 const otherKey = new Uint8Array(32).fill(2)
-const names = clusterNames('c', [key])
+const names = mdnsServiceNames('c', [key])
 const beacon = (port: number, forMs = 120_000) =>
   encodeResponse(names, { instance: `i${port}._starling._tcp.local`, port, forMs })
 
@@ -205,7 +205,7 @@ describe('what others send on the LAN', () => {
       announcement: undefined,
     })
     assert.equal(
-      decodePacket(encodeResponse(names, announcement), clusterNames('d', [key])),
+      decodePacket(encodeResponse(names, announcement), mdnsServiceNames('d', [key])),
       undefined,
     )
   })

@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
 import { createDockerClient } from '../../../src/features/docker/engine.ts'
-import { DockerWatch } from '../../../src/features/docker/watch.ts'
+import { DockerEventWatcher } from '../../../src/features/docker/watch.ts'
 import { FeatureEffectDispatcher } from '../../../src/runtime/feature-effects.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { startFakeEngine } from '../../cli/fake-engine.ts'
@@ -42,7 +42,7 @@ async function workloadFrom(
   engine.answers.set('/containers/c/json', [...(answers.container ?? []), [200, container]])
   engine.answers.set('/images/i/json', answers.image)
   const clock = new FakeClock()
-  const watch = new DockerWatch({
+  const watch = new DockerEventWatcher({
     operator,
     clock,
     effects: new FeatureEffectDispatcher(assert.ifError),

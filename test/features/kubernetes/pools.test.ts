@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { zipPools } from '../../../src/config/derived.ts'
+import { pairPoolsWithSubnetLengths } from '../../../src/config/derived.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import {
   chooseUnusedNetwork,
@@ -47,7 +47,7 @@ describe('the pool of a new installation', () => {
     ['10.244.0.0/24', '', 110, 25],
   ] as const) {
     it(`${pool} has /${length} for ${pods} Pods and podCIDR "${assigned}"`, () => {
-      const lengths = zipPools(prefixes(pool), []).map(
+      const lengths = pairPoolsWithSubnetLengths(prefixes(pool), []).map(
         (each) => sizeSubnetsForPods(each, [node(assigned, pods)]).subnetLength,
       )
       assert.deepEqual(lengths, [length])

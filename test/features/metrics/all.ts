@@ -6,5 +6,5 @@ import { metricGroups } from '../../../src/features/metrics/server.ts'
 const hooks = await Promise.all(features.flatMap((feature) => feature.agent?.() ?? []))
 
 export const featureMetrics = hooks.flatMap(({ metrics = [] }) => metrics)
-export const groups = metricGroups(featureMetrics)
-export const metrics = Object.values(groups).flat()
+export const allMetricGroups = metricGroups(featureMetrics)
+export const allMetrics = Object.values(allMetricGroups).flat()

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Metric } from '../../../src/features/metrics/metric.ts'
 import { alertRules } from '../../deploy/alert-rules.ts'
 import { assertGenerated } from '../../docs/generated.ts'
-import { groups } from './all.ts'
+import { allMetricGroups } from './all.ts'
 
 const path = new URL('../../../docs/reference/metrics.md', import.meta.url)
 
@@ -18,7 +18,7 @@ for (const [what, make] of [
 }
 
 function metricTables(): string {
-  return Object.entries(groups)
+  return Object.entries(allMetricGroups)
     .flatMap(([group, metrics]) => [
       `### ${group}`,
       '',

@@ -17,7 +17,7 @@ import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
 import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
-import { featureMetrics, metrics } from './all.ts'
+import { allMetrics, featureMetrics } from './all.ts'
 
 const hostile = 'h3"} 1\nevil_total{a="\u001b[31m'
 
@@ -75,7 +75,7 @@ describe('/metrics', () => {
       encoding: 'utf8',
     })
     assert.deepEqual([exitCode, stderr], [0, ''])
-    for (const { name } of metrics) assert.match(body, new RegExp(`^# TYPE ${name} `, 'm'))
+    for (const { name } of allMetrics) assert.match(body, new RegExp(`^# TYPE ${name} `, 'm'))
   })
 
   const openMetrics = 'application/openmetrics-text'
@@ -116,7 +116,7 @@ describe('/metrics', () => {
     const { body } = await ask('/metrics')
     assert.doesNotMatch(body, /evil|h3/)
     const found = samplesOf(body)
-    for (const { name, type, labels } of metrics) {
+    for (const { name, type, labels } of allMetrics) {
       const own = type === 'histogram' ? /_(bucket|sum|count)$/ : /^$/
       const samples = found.filter((each) => each.name.replace(own, '') === name)
       for (const sample of samples) {

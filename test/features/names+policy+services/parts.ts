@@ -4,22 +4,22 @@
  */
 
 import type { LeaseDetails } from '../../../src/core/addresses/lease.ts'
-import { jobNaming } from '../../../src/core/addresses/naming.ts'
+import { nomadJobDnsNames } from '../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../src/core/addresses/workload.ts'
-import type { CreatePart } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { createPart as createProjects } from '../../../src/features/policy/core/projects.ts'
 import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
-import { linksRead } from '../policy/links.ts'
+import { linksReadEvent } from '../policy/links.ts'
 
 /**
  * Creates the isolation module and fakes the event that lists the bridge's ports, because simulated hosts have no
  * adapter for it.
  */
-const withLinks: CreatePart = (context, base) => {
+const withLinks: FeaturePartFactory = (context, base) => {
   const part = createProjects(context, base)
-  context.timer('links', () => part.handle(linksRead())).dueIn(1)
+  context.timer('links', () => part.handle(linksReadEvent())).dueIn(1)
   return part
 }
 
@@ -42,5 +42,5 @@ export function backendOf(
     labels,
     ...more,
   }
-  return { workload, naming: jobNaming(workload) }
+  return { workload, naming: nomadJobDnsNames(workload) }
 }

@@ -11,7 +11,7 @@ import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
 import { nodeOf } from '../../core/fixtures.ts'
-import { linksRead } from '../policy/links.ts'
+import { linksReadEvent } from '../policy/links.ts'
 import { backendOf, featureParts, featureTables } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
@@ -63,7 +63,7 @@ test('while containers come and go, the changed parts give all changes, and most
       isVeth: true,
       siblings: [],
     }))
-    host.push(linksRead({ ports }))
+    host.push(linksReadEvent({ ports }))
     cluster.pass(50)
   }
   for (const kept of [policyTable, servicesTable]) {

@@ -9,7 +9,7 @@ import { leaseRequest } from '../../../simulations/sim/allocations.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { startSettledCluster } from '../../../simulations/sim/propagation.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
-import { containerNaming } from '../../../src/core/addresses/naming.ts'
+import { containerDnsNames } from '../../../src/core/addresses/naming.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { servicesPartFactory } from '../../../src/features/services/core/services.ts'
 
@@ -42,7 +42,7 @@ test(`each stop of a rolling update reaches the last of ${hosts} hosts within 50
       service: `s${service}`,
       labels,
     }
-    const request = { ...leaseRequest(name), naming: containerNaming(workload), workload }
+    const request = { ...leaseRequest(name), naming: containerDnsNames(workload), workload }
     host.command({ type: 'allocate', request })
     world.runFor(100)
     const [lease] = host.agent?.view().ipam.of(request.attachment) ?? []

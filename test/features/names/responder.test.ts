@@ -6,7 +6,7 @@ import packet, { type Packet } from 'dns-packet'
 import { rcode } from '../../../src/features/names/message.ts'
 import { addressOf } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
-import { createResponderFixture, sampleNameList, upstream } from './serve.ts'
+import { createResponderFixture, fakeUpstreamResponse, sampleNameList } from './serve.ts'
 
 const reverse6 = `2.${'0.'.repeat(15)}0.2.0.0.0.0.0.0.0.1.0.0.0.0.d.f.ip6.arpa`
 
@@ -163,7 +163,7 @@ it('answers no response and no scrap, and survives any bytes', async () => {
       const bytes = Buffer.from(valid.subarray(0, valid.length - (cut > 4 ? cut : 0)))
       for (const [at, value] of changes) bytes[at] = value
       const response = await responder.respond(bytes, client, 'udp')
-      if (response && response !== upstream)
+      if (response && response !== fakeUpstreamResponse)
         assert.equal(response.readUInt16BE(0), bytes.readUInt16BE(0))
     }),
     { numRuns: 5_000 },

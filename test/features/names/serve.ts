@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import packet, { type Packet, type RecordType } from 'dns-packet'
 import type { LeaseSource } from '../../../src/core/addresses/lease.ts'
-import type { CreatePart } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { features } from '../../../src/features/features.ts'
 import { createPart } from '../../../src/features/names/core/names.ts'
 import { type DnsTransport, rcode, rcodeOf } from '../../../src/features/names/message.ts'
@@ -14,7 +14,7 @@ import { formatAllocationResult, requestOf } from '../../core/addresses/allocato
 import { TestCluster } from '../../core/agent/harness.ts'
 import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/fixtures.ts'
 
-export const upstream = Buffer.from('the answer of a resolver')
+export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
 export const sampleNameList =
   '172.20.0.2,fd00:10:0:20::2 db\n172.20.0.3 old localhost com db.shop a.b.blog\n172.21.0.3 db.stolen'
@@ -31,7 +31,7 @@ export const noContainers: DockerContainers = {
 export function createResponderFixture(
   list: string,
   docker = noContainers,
-  more: readonly CreatePart[] = [],
+  more: readonly FeaturePartFactory[] = [],
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
@@ -70,7 +70,7 @@ export function createResponderFixture(
   const responder = new NameResponder({
     view: state,
     names,
-    forwarder: { forward: async () => upstream },
+    forwarder: { forward: async () => fakeUpstreamResponse },
     clock,
     docker,
   })
@@ -82,7 +82,7 @@ export function createResponderFixture(
   ) => {
     const query = packet.encode({ id: 77, questions: [{ name, type }], ...more })
     const response = await responder.respond(query, from, transport)
-    if (!response || response === upstream) return response ? 'forwarded' : 'nothing'
+    if (!response || response === fakeUpstreamResponse) return response ? 'forwarded' : 'nothing'
     const { id, questions, answers = [], flag_tc: isCut } = packet.decode(response)
     assert.equal(id, more.id ?? 77)
     assert.equal(questions?.[0]?.name, name)

@@ -15,7 +15,7 @@ import type { Note } from '../../../src/core/note.ts'
 import type { AgentView, NodeView, RouteView } from '../../../src/core/view.ts'
 import { servePage } from '../../../src/features/page/server.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
-import { clusterView, defaultPool, idOf } from '../../cli/cluster-view.ts'
+import { clusterView, defaultPool, fakeNodeId } from '../../cli/cluster-view.ts'
 import { addressOf, namesView, realClock } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { launchBrowser } from './browser.ts'
@@ -33,7 +33,7 @@ const common = { liveness: down, tentative: [63], leaving: [44], excluded: ['172
 const containers = ['db', 'web', 'cache'].map((service, at) => ({
   names: [`shop-${service}-1`, `${service}.shop`],
   addresses: [addressOf(`172.16.${4 * at}.9`)],
-  node: idOf(at),
+  node: fakeNodeId(at),
 }))
 const small = troubled(clusterView({ nodes: 64, ...common }))
 const busy = { ...common, contested: [77, 300] }
@@ -45,14 +45,14 @@ const notes: readonly Note[] = [
   { code: 'in-sync', by: 'peer' },
   { code: 'claim-confirmed', prefix: '172.16.0.0/22', afterMs: 2_004 },
   { code: 'routes-written', added: 63, removed: 0 },
-  { code: 'node-joined', node: idOf(63), name: 'node-63' },
+  { code: 'node-joined', node: fakeNodeId(63), name: 'node-63' },
   downNote(29, 'agent-down'),
   downNote(17, 'host-down'),
 ]
 
 function downNote(index: number, state: 'host-down' | 'agent-down') {
   const by = ['node-7', 'node-9', 'node-12']
-  return { code: 'node-down', node: idOf(index), name: `node-${index}`, state, by } as const
+  return { code: 'node-down', node: fakeNodeId(index), name: `node-${index}`, state, by } as const
 }
 
 /** Adds a missing route, two nodes that are down and some container names to a view. */

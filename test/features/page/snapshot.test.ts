@@ -16,7 +16,7 @@ import {
   serializeSnapshot,
   toSafeJson,
 } from '../../../src/features/page/changes.ts'
-import { cellRangeOf, poolMessage } from '../../../src/features/page/pool-map.ts'
+import { cellRangeOf, layOutPoolMap } from '../../../src/features/page/pool-map.ts'
 import { createSnapshotBuilder } from '../../../src/features/page/snapshot.ts'
 import { summarizeStatus } from '../../../src/messages/status/verdict.ts'
 import { clusterView, defaultPool } from '../../cli/cluster-view.ts'
@@ -190,10 +190,10 @@ describe('the map', () => {
 
   test('of a huge pool has at most 4096 cells', () => {
     const pool = { prefix: prefixOf('fd00::/40'), subnetLength: 64 }
-    const near = poolMessage(pool, [prefixOf('fd00:0:0:7::/64')])
+    const near = layOutPoolMap(pool, [prefixOf('fd00:0:0:7::/64')])
     assert.deepEqual([near.cellBits, near.cellLength, near.subnets], [5, 64, '16777216'])
     assert.equal(cellPrefix(near, 7), 'fd00:0:0:7::/64')
-    const far = poolMessage(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
+    const far = layOutPoolMap(pool, ['fd00::/64', 'fd00:0:0:ffff::/64'].map(prefixOf))
     assert.deepEqual([far.cellBits, far.cellLength], [12, 60])
     const last = cellRangeOf([far], prefixOf('fd00:0:0:ffff::/64'))
     assert.deepEqual(last, { pool: 0, at: 4_095, span: 1 })
@@ -201,7 +201,7 @@ describe('the map', () => {
   })
 
   test('clips what lies partly outside all pools, and leaves out the rest', () => {
-    const pools = [poolMessage(defaultPool, [])]
+    const pools = [layOutPoolMap(defaultPool, [])]
     assert.deepEqual(cellRangeOf(pools, prefixOf('172.0.0.0/8')), { pool: 0, at: 0, span: 32 })
     assert.deepEqual(cellRangeOf(pools, prefixOf('10.0.0.0/8')).pool, -1)
     assert.deepEqual(cellRangeOf(pools, prefixOf('172.32.0.0/22')).pool, -1)

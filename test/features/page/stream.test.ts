@@ -8,7 +8,7 @@ import { EventEmitter } from 'node:events'
 import { beforeEach, describe, test } from 'node:test'
 import type { Note } from '../../../src/core/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
-import { PageStream } from '../../../src/features/page/stream.ts'
+import { PageEventStream } from '../../../src/features/page/stream.ts'
 import {
   type ViewerStream,
   viewersMax,
@@ -50,7 +50,7 @@ let costMs: number
 let failures: unknown[]
 let note: (note: Note) => void
 let noted: Note[]
-let stream: PageStream
+let stream: PageEventStream
 
 beforeEach(() => {
   clock = new ManualClock()
@@ -59,7 +59,7 @@ beforeEach(() => {
   costMs = 0
   failures = []
   noted = []
-  stream = new PageStream({
+  stream = new PageEventStream({
     follow: () => () => {
       asked += 1
       clock.pass(costMs)

@@ -5,16 +5,16 @@
 
 import { measurePropagation } from '../../../simulations/sim/propagation.ts'
 import { median } from '../../../simulations/statistics.ts'
-import type { CreatePart } from '../../../src/core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../src/core/feature-part.ts'
 import { createPart } from '../../../src/features/policy/core/projects.ts'
-import { linksRead } from './links.ts'
+import { linksReadEvent } from './links.ts'
 
 const nodes = Number(process.argv[2] ?? 64)
 
 /** Creates the isolation module and fakes the event that lists the links, because simulated hosts have none to read. */
-const withLinks: CreatePart = (context, base) => {
+const withLinks: FeaturePartFactory = (context, base) => {
   const part = createPart(context, base)
-  part.handle(linksRead())
+  part.handle(linksReadEvent())
   return part
 }
 const takenMs = measurePropagation({

@@ -7,7 +7,12 @@ import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
 import type { ContainerPort } from 'kubernetes-types/core/v1.d.ts'
 import { withLab } from '../../e2e/lab.ts'
-import { CompilingNode, type ConnectionProbe, type KubernetesScene, type Labels } from './scene.ts'
+import {
+  type ConnectionProbe,
+  type KubernetesScene,
+  type Labels,
+  PolicyCompilerFixture,
+} from './scene.ts'
 import { type PodPlacement, PolicyTestbed } from './stage.ts'
 
 /** One JSON line of FILE: a test step from the Cyclonus tool. Pod names have the form NAMESPACE/NAME. */
@@ -35,7 +40,7 @@ const places = addresses.map(
   (ip, slot): PodPlacement => ({ addresses: [ip], node: slot % 2 ? 1 : 0 }),
 )
 
-const nodes = [new CompilingNode(0), new CompilingNode(1)]
+const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
 await check('the compiler', probesOf, async (scene, probes) => {
   for (const node of nodes) node.show(scene)
   return probes.filter((probe) => nodes.every((node) => node.passes(probe)) !== probe.isExpected)

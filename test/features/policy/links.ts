@@ -3,7 +3,7 @@
 import type { FeatureEvent } from '../../../src/core/event.ts'
 import type { BridgeLinks } from '../../../src/features/policy/core/ports.ts'
 
-export const linksOf = (changed: Partial<BridgeLinks> = {}): BridgeLinks => ({
+export const fakeBridgeLinks = (changed: Partial<BridgeLinks> = {}): BridgeLinks => ({
   bridge: 'filtered',
   hasNetfilter: true,
   hasIpvs: false,
@@ -12,7 +12,7 @@ export const linksOf = (changed: Partial<BridgeLinks> = {}): BridgeLinks => ({
   ...changed,
 })
 
-export const linksRead = (changed: Partial<BridgeLinks> = {}): FeatureEvent => ({
+export const linksReadEvent = (changed: Partial<BridgeLinks> = {}): FeatureEvent => ({
   type: 'links-read',
-  links: linksOf(changed),
+  links: fakeBridgeLinks(changed),
 })

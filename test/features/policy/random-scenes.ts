@@ -8,7 +8,7 @@ import { fc } from '../../seed.ts'
 import type { ConnectionProbe, KubernetesScene, ScenePod } from './scene.ts'
 
 export const podsMax = 6
-export const addressesAt = (slot: number): string[] => [
+export const podAddressesForSlot = (slot: number): string[] => [
   `192.168.1.${slot + 1}`,
   `fd00:1::${slot + 1}`,
 ]
@@ -88,7 +88,7 @@ const scene: fc.Arbitrary<KubernetesScene> = fc
             {
               ...each,
               name: `${each.namespace}/p${slot}`,
-              addresses: addressesAt(slot),
+              addresses: podAddressesForSlot(slot),
               node: slot % 2 ? 1 : 0,
             },
           ]
@@ -129,7 +129,7 @@ export const sceneSequence = (length: number): fc.Arbitrary<KubernetesScene[]> =
     })
 
 /** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
-export function probesOf(
+export function connectionProbesFor(
   { pods }: KubernetesScene,
   others: readonly string[] = [],
 ): ConnectionProbe[] {

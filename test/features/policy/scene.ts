@@ -6,17 +6,20 @@ import type { BridgePort } from '../../../src/core/addresses/lease.ts'
 import { isEqual } from '../../../src/core/step/equal.ts'
 import {
   type AttachedLeases,
-  type Isolation,
+  type ContainerIsolation,
   type Protocol,
   rulesAllowing,
 } from '../../../src/features/policy/core/isolation.ts'
 import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
 import type { Pod } from '../../../src/features/policy/core/objects.ts'
-import { type ObjectChange, PodPolicySource } from '../../../src/features/policy/core/pods.ts'
 import {
-  namespaceFacts,
-  podReader,
-  policyFacts,
+  type KubernetesObjectChange,
+  PodPolicySource,
+} from '../../../src/features/policy/core/pods.ts'
+import {
+  convertNetworkPolicy,
+  createPodConverter,
+  extractNamespaceLabels,
 } from '../../../src/features/policy/kubernetes-facts.ts'
 import { addressOf, prefixOf } from '../../core/fixtures.ts'
 
@@ -50,17 +53,17 @@ const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
  * Runs the policy compiler for one node. It passes on only the differences between successive states, as the API server
  * would.
  */
-export class CompilingNode {
+export class PolicyCompilerFixture {
   readonly source = new PodPolicySource()
-  containers: readonly (Isolation & { readonly pod: ScenePod })[] = []
+  containers: readonly (ContainerIsolation & { readonly pod: ScenePod })[] = []
   readonly #index: 0 | 1
   readonly #readPod: (pod: core.Pod) => Pod
-  readonly #known = new Map<ObjectChange['kind'], ReadonlyMap<string, unknown>>()
+  readonly #known = new Map<KubernetesObjectChange['kind'], ReadonlyMap<string, unknown>>()
   #local: readonly ScenePod[] = []
 
   constructor(index: 0 | 1) {
     this.#index = index
-    this.#readPod = podReader(`n${index}`)
+    this.#readPod = createPodConverter(`n${index}`)
   }
 
   show({ namespaces, pods, policies }: KubernetesScene): void {
@@ -72,13 +75,13 @@ export class CompilingNode {
       ),
       ...this.#changes(
         'policy',
-        policies.map((policy) => [keyOf(policy), policyFacts(policy)]),
+        policies.map((policy) => [keyOf(policy), convertNetworkPolicy(policy)]),
       ),
       ...this.#changes(
         'namespace',
         Object.entries(namespaces).map(([name, labels]) => [
           name,
-          namespaceFacts({ metadata: { labels } }),
+          extractNamespaceLabels({ metadata: { labels } }),
         ]),
       ),
     ]
@@ -126,9 +129,9 @@ export class CompilingNode {
   }
 
   #changes(
-    kind: ObjectChange['kind'],
+    kind: KubernetesObjectChange['kind'],
     objects: readonly (readonly [string, unknown])[],
-  ): ObjectChange[] {
+  ): KubernetesObjectChange[] {
     const had = this.#known.get(kind) ?? new Map()
     const has = new Map(
       objects.map(([key, facts]) => [key, isEqual(had.get(key), facts) ? had.get(key) : facts]),

@@ -2,14 +2,15 @@
 
 import type { NetworkPolicyPeer, NetworkPolicyPort } from 'kubernetes-types/networking/v1.d.ts'
 
-export const numbers = (count: number): number[] => Array.from({ length: count }, (_, at) => at)
+export const integersBelow = (count: number): number[] =>
+  Array.from({ length: count }, (_, at) => at)
 
 /** Returns `count` non-adjacent ipBlock peers, starting at 11.0.0.0/25. */
-export const networks = (count: number, from = 0): NetworkPolicyPeer[] =>
-  numbers(count).map((at) => ({
+export const manyIpBlocks = (count: number, from = 0): NetworkPolicyPeer[] =>
+  integersBelow(count).map((at) => ({
     ipBlock: { cidr: `11.${(from + at) >> 8}.${(from + at) & 255}.0/25` },
   }))
 
 /** Returns `count` non-adjacent ports, starting at 80. */
-export const ports = (count: number): NetworkPolicyPort[] =>
-  numbers(count).map((at) => ({ port: 80 + 2 * at }))
+export const manyPorts = (count: number): NetworkPolicyPort[] =>
+  integersBelow(count).map((at) => ({ port: 80 + 2 * at }))

@@ -13,9 +13,9 @@ import { buildPolicyTable } from '../../../src/features/policy/core/connection-r
 import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
 import { shell } from '../../e2e/lab.ts'
 import {
-  CompilingNode,
   type ConnectionProbe,
   type KubernetesScene,
+  PolicyCompilerFixture,
   type ScenePod,
 } from './scene.ts'
 
@@ -23,7 +23,7 @@ export type PodPlacement = Pick<ScenePod, 'addresses' | 'node'>
 
 interface StageHost {
   readonly host: LabHost
-  readonly node: CompilingNode
+  readonly node: PolicyCompilerFixture
   readonly table: ManagedTable
 }
 
@@ -90,7 +90,7 @@ export class PolicyTestbed {
       if (/^(flush|delete) table/m.test(script)) this.wholeWrites += 1
       return runProgram(['ip', 'netns', 'exec', host.namespace, ...words], script)
     })
-    this.#hosts.push({ host, table, node: new CompilingNode(index) })
+    this.#hosts.push({ host, table, node: new PolicyCompilerFixture(index) })
   }
 
   async #addPod(

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
 import { addNamespace, runIn } from '../../../simulations/lab/iproute.ts'
-import { problems, until } from '../../e2e/lab.ts'
+import { fetchProblems, until } from '../../e2e/lab.ts'
 import { ServiceTestPeer } from './peer.ts'
 
 export interface ServiceTestContainer {
@@ -34,7 +34,7 @@ export async function startServiceContainer(
     isPlain,
   }: { name: string; service: string; labels?: string; checkedAt?: string; isPlain?: true },
 ): Promise<ServiceTestContainer> {
-  const cni = await runtimeOn(host)
+  const cni = await installCniRuntime(host)
   count += 1
   const id = `c${count}`
   const namespace = `${host.namespace}-cni${count}`
@@ -58,7 +58,7 @@ export async function startServiceContainer(
   }
 }
 
-export function runtimeOn(host: LabHost): Promise<CniRuntime> {
+export function installCniRuntime(host: LabHost): Promise<CniRuntime> {
   const cni = new CniRuntime(host)
   const runtime = runtimes.get(host) ?? cni.install().then(() => cni)
   runtimes.set(host, runtime)
@@ -113,12 +113,12 @@ export async function waitForResult(ask: () => Promise<string>, expected: string
 
 export async function assertProblem(host: LabHost, code: string, text: RegExp): Promise<void> {
   assert.match(
-    await until(`${host.name} reports ${code}`, async () => (await problems(host)).get(code)),
+    await until(`${host.name} reports ${code}`, async () => (await fetchProblems(host)).get(code)),
     text,
   )
 }
 
-export const filterBridges = (host: LabHost, value: 0 | 1): Promise<unknown> =>
+export const setBridgeNetfilter = (host: LabHost, value: 0 | 1): Promise<unknown> =>
   runIn(
     host.namespace,
     'sysctl',

@@ -2,7 +2,7 @@
  * A test client and server in a network namespace. Each response names the server and the source address that it saw.
  */
 
-import { LineProgram } from '../../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
 
 export interface PeerRequest {
   readonly to: string
@@ -27,12 +27,12 @@ const inside = new URL('./peer-inside.ts', import.meta.url).pathname
 
 export class ServiceTestPeer {
   readonly #waiting = new Map<number, (answers: string) => void>()
-  #program: LineProgram | undefined
+  #program: LineBasedProcess | undefined
 
   /** Starts a peer. `checkedAt` is the address on which its health check port, 8080, listens. */
   static async start(namespace: string, name: string, checkedAt = '::'): Promise<ServiceTestPeer> {
     const peer = new ServiceTestPeer()
-    peer.#program = await LineProgram.startIn(
+    peer.#program = await LineBasedProcess.startIn(
       namespace,
       [process.execPath, inside, name, checkedAt],
       ([id, ...answers]) => peer.#waiting.get(Number(id))?.(answers.join(' ')),

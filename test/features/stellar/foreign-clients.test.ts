@@ -6,13 +6,13 @@ import grpc from '@grpc/grpc-js'
 import protobuf from 'protobufjs'
 import { service as stellarService } from '../../../src/features/stellar/agent.ts'
 import { reflectionProto } from '../../api/reflection-proto.ts'
-import { type FakeAgent, noRemote, startFakeAgent } from '../../cli/fake-agent.ts'
+import { type FakeAgent, failingPeerRpc, startFakeAgent } from '../../cli/fake-agent.ts'
 
 let agent: FakeAgent
 let client: grpc.Client
 before(async () => {
   agent = await startFakeAgent(undefined, undefined, (operator) => [
-    stellarService({ config: {}, operator, remote: noRemote }),
+    stellarService({ config: {}, operator, remote: failingPeerRpc }),
   ])
   client = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
 })

@@ -17,9 +17,9 @@ import { describeBaseNote } from '../../../src/messages/catalogue.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import {
   addressOf,
+  failingPeerRpc,
   fakeInspection,
   healthyView,
-  noRemote,
   realClock,
   sampleLimitations,
 } from '../../cli/fake-agent.ts'
@@ -100,9 +100,9 @@ function serve(
   sockets += 1
   return serveApi({
     socket: file(`${sockets}.sock`),
-    services: [service({ config, operator, remote: noRemote })],
+    services: [service({ config, operator, remote: failingPeerRpc })],
     operator,
-    remote: noRemote,
+    remote: failingPeerRpc,
     readKeyring: () => 'this agent has no key file',
     inspection: fakeInspection,
     inabilities: sampleLimitations,

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempDisposableSync, renameSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { digestOf } from '../../../simulations/chaos/kept-image.ts'
+import { imageCacheKey } from '../../../simulations/chaos/kept-image.ts'
 
 test("an image's digest changes with every source, and with nothing else", () => {
   using checkout = mkdtempDisposableSync(join(tmpdir(), 'starling-digest-'))
@@ -19,9 +19,9 @@ test("an image's digest changes with every source, and with nothing else", () =>
     () => writeFileSync(at('deploy/.env'), 'one'),
   ].map((change) => {
     change()
-    return digestOf(checkout.path)
+    return imageCacheKey(checkout.path)
   })
   assert.equal(new Set(digests).size, digests.length)
   writeFileSync(at('README.md'), 'one')
-  assert.equal(digestOf(checkout.path), digests.at(-1))
+  assert.equal(imageCacheKey(checkout.path), digests.at(-1))
 })

@@ -9,7 +9,7 @@ import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.
 import { compileProgram } from '../../../simulations/lab/compiler.ts'
 import { Container } from '../../../simulations/lab/container.ts'
 import { ip, requireLabMachine, runIn } from '../../../simulations/lab/iproute.ts'
-import { LineProgram } from '../../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
 import { monotonicNow } from '../../../simulations/lab/observer.ts'
 import { until } from '../../../simulations/lab/poll.ts'
 
@@ -151,7 +151,7 @@ describe('between two containers', () => {
     await ip(`-n ${here} link set eth1 up`)
     let passed = ''
     const program = compileProgram(new URL('../../../simulations/chaos/relay.c', import.meta.url))
-    const relay = await LineProgram.startIn(
+    const relay = await LineBasedProcess.startIn(
       here,
       [program, 'eth0', 'near', '60', '80'],
       ([count = '']) => {

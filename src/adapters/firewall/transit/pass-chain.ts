@@ -31,16 +31,19 @@ interface PassChainContext {
 }
 
 /** Rules as `iptables-save` prints them. */
-export interface PassRules {
+export interface PassChainRules {
   readonly pass: readonly string[]
   /** Two helper chains check the other end of a packet, so that each announced prefix needs only two rules. */
   readonly from: readonly string[]
   readonly to: readonly string[]
 }
 
-export const noRules: PassRules = { pass: [], from: [], to: [] }
+export const emptyPassChainRules: PassChainRules = { pass: [], from: [], to: [] }
 
-export function clusterRules(traffic: ClusterTraffic, surroundings: PassChainContext): PassRules {
+export function acceptClusterTrafficRules(
+  traffic: ClusterTraffic,
+  surroundings: PassChainContext,
+): PassChainRules {
   const { bridge, relay } = traffic
   const { chain, family, dockerBridges } = surroundings
   const inFamily = (prefixes: readonly Prefix[]) =>
@@ -58,7 +61,9 @@ export function clusterRules(traffic: ClusterTraffic, surroundings: PassChainCon
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
     ...rulesFor('-s', announced, `${chain}-TO`),
     ...rulesFor('-s', unbridged),
-    ...(bridge === '' ? [] : bridgeRules(bridge, isOwnBridge(bridge) ? undefined : pools)),
+    ...(bridge === ''
+      ? []
+      : acceptBridgeTrafficRules(bridge, isOwnBridge(bridge) ? undefined : pools)),
     ...(relay ? [`-i ${relay} -o ${relay} -j ACCEPT`] : []),
     // Accept ICMP errors from routers, and connections from remote containers to this host's published ports.
     ...pools.flatMap((pool) =>
@@ -72,7 +77,7 @@ export function clusterRules(traffic: ClusterTraffic, surroundings: PassChainCon
  * Returns rules that accept traffic to and from a bridge. `pools` restricts them to container addresses, for an
  * operator's bridge that may also carry the LAN.
  */
-export function bridgeRules(bridge: string, pools?: readonly Prefix[]): string[] {
+export function acceptBridgeTrafficRules(bridge: string, pools?: readonly Prefix[]): string[] {
   if (!pools) return [`-i ${bridge} -j ACCEPT`, `-o ${bridge} -j ACCEPT`]
   return pools.flatMap((pool) => [
     `${match('-s', pool)}-i ${bridge} -j ACCEPT`,
@@ -84,7 +89,7 @@ export function bridgeRules(bridge: string, pools?: readonly Prefix[]): string[]
 export function passChainChanges(
   filter: IptablesTable,
   chain: string,
-  wanted: PassRules,
+  wanted: PassChainRules,
 ): string[] {
   const chains = [
     { name: chain, rules: wanted.pass },

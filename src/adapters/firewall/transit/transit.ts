@@ -27,13 +27,13 @@ import {
   switchForwardingOff,
 } from './mark.ts'
 import {
-  bridgeRules,
-  clusterRules,
+  acceptBridgeTrafficRules,
+  acceptClusterTrafficRules,
   dockerBridgesIn,
+  emptyPassChainRules,
   hasDockerChains,
   hasPassChain,
   isPassChain,
-  noRules,
   passChainChanges,
   passChainName,
 } from './pass-chain.ts'
@@ -105,7 +105,9 @@ export class ForwardPolicyRules {
       // Wait until Docker has restored its rules, or DROP would cut its containers off from each other.
       if (wasReset && family === 4 && !hasDockerChains(filter)) continue
       const passes = traffic && (isLimited || (hasDocker && opensAnnounced(transit)))
-      const own = passes ? clusterRules(traffic, { chain, family, pools, dockerBridges }) : noRules
+      const own = passes
+        ? acceptClusterTrafficRules(traffic, { chain, family, pools, dockerBridges })
+        : emptyPassChainRules
       const pass = [...(isLimited ? bystanderRules(filter, dockerBridges) : []), ...own.pass]
       const changes =
         isGuess && filter.chains.has(chain) ? [] : passChainChanges(filter, chain, { ...own, pass })
@@ -167,7 +169,11 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
   })
   for (const filter of filters) {
     const hasOtherAgent = filter.chains.keys().some((each) => each !== chain && isPassChain(each))
-    await applyFilterChanges(filter, passChainChanges(filter, chain, noRules), runProgram)
+    await applyFilterChanges(
+      filter,
+      passChainChanges(filter, chain, emptyPassChainRules),
+      runProgram,
+    )
     if (filter.family === 6 && isIpv6Limited() && !hasOtherAgent)
       await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
   }
@@ -235,6 +241,6 @@ function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): 
     ...(mayFilterBridges() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
     ...(hasDockerChains(filter)
       ? []
-      : dockerBridges.toSorted().flatMap((link) => bridgeRules(link))),
+      : dockerBridges.toSorted().flatMap((link) => acceptBridgeTrafficRules(link))),
   ]
 }

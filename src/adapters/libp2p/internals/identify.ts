@@ -13,7 +13,7 @@ interface Components {
 }
 
 /** Assumes that every peer speaks `protocol`. A peer that does not speak it refuses the stream. */
-export const assumeProtocol =
+export const staticIdentifyService =
   (protocol: string) =>
   ({ events, registrar }: Components) => {
     events.addEventListener('connection:open', ({ detail: connection }) => {

@@ -1,8 +1,8 @@
 /** The operations that the kernel's WireGuard and wireguard-go have in common. */
 
 import type {
-  DevicePeer,
   PeerEndpoint,
+  WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 
@@ -12,7 +12,7 @@ export interface WireguardDeviceSettings {
 }
 
 export interface WireguardDeviceState extends WireguardDeviceSettings {
-  readonly peers: readonly DevicePeer[]
+  readonly peers: readonly WireguardDevicePeer[]
 }
 
 /** Reads and configures a WireGuard device. Error messages never contain keys. */

@@ -3,8 +3,8 @@
 import { address } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
 import type {
-  DevicePeer,
   PeerEndpoint,
+  WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { readAddressValue } from '../interner.ts'
@@ -50,7 +50,7 @@ export class KernelWireguardControl implements WireguardControl {
     })
     this.#familyId = family?.get(controller.familyId)?.readUInt16LE() ?? 0
     const parts = await this.#ask((writer) => this.#begin(writer, 'get'))
-    const peers = new Map<string, DevicePeer>()
+    const peers = new Map<string, WireguardDevicePeer>()
     for (const peer of parts.flatMap((part) => listIn(part.get(ofDevice.peers))).map(peerFrom)) {
       // A peer with many allowed IPs is split across several messages.
       const first = peers.get(peer.publicKey)
@@ -159,7 +159,7 @@ function endpointFrom(bytes: Buffer | undefined): PeerEndpoint | undefined {
   )
 }
 
-const peerFrom = (peer: Attributes): DevicePeer => ({
+const peerFrom = (peer: Attributes): WireguardDevicePeer => ({
   publicKey: peer.get(ofPeer.publicKey)?.toString('base64') ?? '',
   allowed: listIn(peer.get(ofPeer.allowed)).flatMap((allowed) => {
     const bytes = allowed.get(ofAllowed.address)

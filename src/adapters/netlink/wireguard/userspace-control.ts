@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { parsePrefix } from '../../../core/ip/prefix.ts'
 import type {
-  DevicePeer,
+  WireguardDevicePeer,
   WireguardPeerChange,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
@@ -118,7 +118,7 @@ function linesOf({
   return [...lines, ...added.map((prefix) => `allowed_ip=${prefix.text}`)]
 }
 
-function peerFrom(lines: string): DevicePeer {
+function peerFrom(lines: string): WireguardDevicePeer {
   const [, host = '', port] = /^\[?(.*?)\]?:(\d+)$/.exec(fieldOf(lines, 'endpoint')) ?? []
   const address = parseAddress(host)
   return {

@@ -15,10 +15,10 @@ export interface ActivityTableState {
   readonly probePort: number
 }
 
-/** The network addresses of the prefixes that had traffic in the last `activitySeconds`. */
+/** The network addresses of the prefixes that had traffic in the last `activityWindowSeconds`. */
 export type PrefixActivity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
-export const activitySeconds = 5
+export const activityWindowSeconds = 5
 /** Beyond this, the kernel collects no further prefix until others expire. */
 const prefixesMax = 16_384
 
@@ -39,7 +39,7 @@ function contentsOf({ groups, bridge, probePort }: ActivityTableState): TableCon
     sets: directions.flatMap(({ name }) =>
       families.map((v) => ({
         name: `${name}${v}`,
-        type: `type ipv${v}_addr; size ${prefixesMax}; flags dynamic, timeout; timeout ${activitySeconds}s`,
+        type: `type ipv${v}_addr; size ${prefixesMax}; flags dynamic, timeout; timeout ${activityWindowSeconds}s`,
         elements: [],
       })),
     ),

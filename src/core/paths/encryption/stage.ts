@@ -19,7 +19,7 @@ interface EncryptionStageDeps {
  * Defers `encrypt=required` until all hosts offer encryption and the encrypted paths work. Until then, one host can
  * undo the change by switching encryption off.
  */
-export function stageEncryption(deps: EncryptionStageDeps): void {
+export function registerStagedEncryption(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps
   const isDoubtful = (path: Path): boolean =>
     path.isSilent || path.isUndecided || (path.state === 'untested' && !finder.isSettled)

@@ -9,7 +9,7 @@ import { isEqual } from '../../step/equal.ts'
 export type PeerEndpoint = WireguardPeer['endpoints'][number]
 
 /** A peer as the device has it. */
-export interface DevicePeer
+export interface WireguardDevicePeer
   extends Pick<WireguardPeer, 'publicKey' | 'allowed' | 'keepaliveSeconds'> {
   readonly endpoint: PeerEndpoint | undefined
   readonly receivedBytes: number
@@ -47,7 +47,10 @@ export class WireguardPeerPlanner {
   #history = new Map<string, History>()
 
   /** The changes must be applied in order. */
-  take(desired: readonly WireguardPeer[], found: readonly DevicePeer[]): WireguardPeerChange[] {
+  take(
+    desired: readonly WireguardPeer[],
+    found: readonly WireguardDevicePeer[],
+  ): WireguardPeerChange[] {
     const strangers = new Map(found.map((peer) => [peer.publicKey, peer]))
     const wanted = new Set(desired.flatMap(({ allowed }) => allowed.map(({ text }) => text)))
     const before = this.#history
@@ -76,7 +79,7 @@ export class WireguardPeerPlanner {
 
 export function keepalivePeerCounters(
   desired: readonly WireguardPeer[],
-  found: readonly DevicePeer[],
+  found: readonly WireguardDevicePeer[],
 ): WireguardPeerCounter[] {
   const received = new Map(found.map(({ publicKey, receivedBytes }) => [publicKey, receivedBytes]))
   return desired.flatMap(({ publicKey, keepaliveSeconds }) =>
@@ -85,7 +88,7 @@ export function keepalivePeerCounters(
 }
 
 function updates(
-  actual: DevicePeer,
+  actual: WireguardDevicePeer,
   before: WireguardPeer,
   history: History,
 ): WireguardPeerChange[] {
@@ -119,7 +122,7 @@ export const indicatesTwoWayTraffic = (bytes: number): boolean =>
  * Recreates the peer at its next endpoint, which forces an immediate handshake. The existing peer would use a dead
  * session for 15 s, and ignore a host whose clock was set back.
  */
-function renewal(actual: DevicePeer, history: History): WireguardPeerChange[] {
+function renewal(actual: WireguardDevicePeer, history: History): WireguardPeerChange[] {
   const { desired, renewals } = history
   history.receivedBytes = 0
   history.renewals += 1

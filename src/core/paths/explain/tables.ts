@@ -7,7 +7,7 @@ import type { OwnTables } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
 
-export interface TableFacts extends OwnTables {
+export interface TableTraceInputs extends OwnTables {
   /** True for a reply. SNAT rules apply only to the first packet of a connection. */
   readonly isReply: boolean
   /** True if a container of this host sends to an address that no node has. */
@@ -22,7 +22,10 @@ interface Passage {
 }
 
 /** Evaluates the tunnel's filter for a packet that arrives from another host. */
-export function guardSteps({ from, back }: Passage, { guard }: TableFacts): TraceStep[] {
+export function traceTunnelGuard(
+  { from, back }: Passage,
+  { guard }: TableTraceInputs,
+): TraceStep[] {
   if (back.type !== 'tunnel' || !back.nextHop) return []
   if (!guard) return [traceStep('guard', 'unknown', "the agent has not written the tunnel's guard")]
   const sender = back.nextHop.text
@@ -41,7 +44,7 @@ export function guardSteps({ from, back }: Passage, { guard }: TableFacts): Trac
 }
 
 /** Evaluates the NAT and plaintext-blocking rules for a packet that leaves this host. */
-export function natSteps(passage: Passage, tables: TableFacts): TraceStep[] {
+export function traceOutboundNat(passage: Passage, tables: TableTraceInputs): TraceStep[] {
   const { from, to, ahead } = passage
   const { guard, killSwitch, masquerade, isReply, leavesCluster } = tables
   if (ahead.type === 'tunnel') return enteringSteps(passage, tables)
@@ -88,7 +91,10 @@ function isKilled(
   return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !includesAddress(hosts, to)
 }
 
-function enteringSteps({ from, ahead }: Passage, { isReply, ...tables }: TableFacts): TraceStep[] {
+function enteringSteps(
+  { from, ahead }: Passage,
+  { isReply, ...tables }: TableTraceInputs,
+): TraceStep[] {
   // A tunnel route without a next hop is a WireGuard route.
   const guard = ahead.nextHop ? tables.guard : tables.killSwitch
   if (!guard || isIn(guard.inside, from)) return []

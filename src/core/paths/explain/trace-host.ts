@@ -11,7 +11,7 @@ import {
   type RouteLookup,
 } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
-import { guardSteps, natSteps, type TableFacts } from './tables.ts'
+import { type TableTraceInputs, traceOutboundNat, traceTunnelGuard } from './tables.ts'
 
 export interface HostPacketFacts {
   readonly from: Address
@@ -32,7 +32,7 @@ export interface HostPacketFacts {
   readonly firewall: FirewallVerdict
   /** State of the next hop, or of `to` if it is on the link. */
   readonly neighbour: NeighbourState
-  readonly tables?: TableFacts
+  readonly tables?: TableTraceInputs
   /** True if probes to the host of `to` get no answer. */
   readonly isPathSilent?: boolean
   readonly lease: string
@@ -64,7 +64,7 @@ export function tracePacketOnHost(facts: HostPacketFacts): TraceStep[] {
     return [traceStep('subnet', 'wrong', message, 'starling status there: has it converged?')]
   }
   const steps: TraceStep[] = [ends.to ? subnetStep(facts) : sourceStep(facts), routeStep(facts)]
-  if (tables && !ends.from) steps.unshift(...guardSteps(facts, tables))
+  if (tables && !ends.from) steps.unshift(...traceTunnelGuard(facts, tables))
   if (!isRouteUsable(ahead) || steps.some(({ verdict }) => verdict === 'wrong')) return steps
   // Packets between ports of one bridge are not forwarded, nor are packets that the host sends or receives itself.
   const isForwarded = back.type !== 'own' && ahead.type !== 'own' && back.ifindex !== ahead.ifindex
@@ -72,7 +72,7 @@ export function tracePacketOnHost(facts: HostPacketFacts): TraceStep[] {
     const message = `cannot tell on which link it arrives: no route leads back to ${from.text}`
     steps.push(traceStep('input', 'unknown', message))
   } else if (isForwarded) steps.push(forwardingStep(facts), inputStep(facts), firewallStep(facts))
-  if (tables && !ends.to) steps.push(...natSteps(facts, tables))
+  if (tables && !ends.to) steps.push(...traceOutboundNat(facts, tables))
   if (facts.subnet !== '' && ahead.type !== 'own') steps.push(leaseStep(facts))
   if (ahead.type !== 'own') steps.push(neighbourStep(facts))
   if (facts.reply) steps.push(replyStep(facts.to, facts.reply))

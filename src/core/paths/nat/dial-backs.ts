@@ -50,7 +50,7 @@ interface Dials {
   passes: number
 }
 
-export class DialBacks {
+export class DialBackProber {
   readonly #context: Context
   readonly #deps: DialBackDeps
   readonly #timer: Timer

@@ -12,8 +12,8 @@ import type { Millis } from '../../step/rng.ts'
 import type { Timer } from '../../step/timer.ts'
 import type { SyncMessage } from '../../sync-message.ts'
 import { endpointsOf } from '../candidates.ts'
-import { DialBacks } from './dial-backs.ts'
-import { type ExternalAddress, type NatDeps, SiteNumber } from './site-number.ts'
+import { DialBackProber } from './dial-backs.ts'
+import { type ExternalAddress, type NatDeps, NatSiteNumberChooser } from './site-number.ts'
 
 /**
  * How long this host must appear reachable before it drops its NAT status. After a restart, peers that can reach it may
@@ -28,8 +28,8 @@ const burstMs = 100
 const reviewMs = 20_000
 
 export class NatDetection {
-  readonly dialBacks: DialBacks
-  readonly site: SiteNumber
+  readonly dialBacks: DialBackProber
+  readonly site: NatSiteNumberChooser
   readonly #context: Context
   readonly #deps: NatDeps
   readonly #timer: Timer
@@ -39,8 +39,8 @@ export class NatDetection {
   #presumesAt = Number.POSITIVE_INFINITY
 
   constructor(context: Context, deps: NatDeps) {
-    this.dialBacks = new DialBacks(context, deps)
-    this.site = new SiteNumber(context, deps)
+    this.dialBacks = new DialBackProber(context, deps)
+    this.site = new NatSiteNumberChooser(context, deps)
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('nat', () => this.#review())

@@ -35,7 +35,7 @@ const leftMax = 16
 /** The range of site numbers. New numbers start high, because a site that splits moves to a lower number. */
 const numbers = { min: 2 ** 30, max: 2 ** 52, count: 2 ** 31, step: 2 ** 16 }
 
-export class SiteNumber {
+export class NatSiteNumberChooser {
   readonly #context: Context
   readonly #deps: NatDeps
   readonly #timer: Timer

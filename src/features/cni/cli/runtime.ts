@@ -23,7 +23,7 @@ export const runtime: ContainerRuntime<CniSettings> = {
   name: 'CNI',
   find,
   refresh,
-  findLeftovers: findRemains,
+  findLeftovers,
 }
 
 async function find({
@@ -77,7 +77,7 @@ async function refresh(
   )
 }
 
-async function findRemains(agent: InstalledAgent<CniSettings>): Promise<RuntimeLeftovers> {
+async function findLeftovers(agent: InstalledAgent<CniSettings>): Promise<RuntimeLeftovers> {
   const { cniConfDir: confDir = '/etc/cni/net.d', cniBinDir: binDir } = agent.config
   return {
     async remove(steps) {

@@ -58,7 +58,7 @@ const textOf = ({ address, subnet }: Lease): string => `${address.text}/${subnet
 /** The addresses in `prevResult`, or undefined if the runtime sent none. */
 export type PreviousAddresses = readonly Address[] | undefined
 
-export function previousAddresses({ prevResult }: JsonObject): PreviousAddresses | CniFailure {
+export function parsePreviousAddresses({ prevResult }: JsonObject): PreviousAddresses | CniFailure {
   if (prevResult === undefined || prevResult === null) return undefined
   const ips = asObject(prevResult)?.ips ?? []
   if (!Array.isArray(ips)) return new CniFailure('config', 'prevResult.ips is not a list')
@@ -135,7 +135,7 @@ export type ValidAttachments = ReadonlySet<string> | undefined
 const keys = ['cni.dev/valid-attachments', 'cni.dev/attachments'] as const
 
 /** Parses the list of attachments in a GC call. Null counts as empty, because that is how Go encodes an empty list. */
-export function validAttachments(json: JsonObject): ValidAttachments | CniFailure {
+export function parseValidAttachments(json: JsonObject): ValidAttachments | CniFailure {
   const present = keys.filter((key) => key in json)
   if (present.length === 0) return undefined
   const valid = new Set<string>()

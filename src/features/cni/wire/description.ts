@@ -1,6 +1,10 @@
 /** Finds a container's description in the calls of different runtimes. */
 
-import { containerNaming, type DnsNaming, jobNaming } from '../../../core/addresses/naming.ts'
+import {
+  containerDnsNames,
+  type DnsNames,
+  nomadJobDnsNames,
+} from '../../../core/addresses/naming.ts'
 import {
   explicitAliases,
   nomadWorkload,
@@ -15,7 +19,7 @@ import type { CniArguments } from './requested.ts'
 
 export interface ContainerDescription {
   readonly workload: Workload
-  readonly naming: DnsNaming | undefined
+  readonly naming: DnsNames | undefined
   /** True if the call comes from starling's netavark plugin. */
   readonly isPodman: boolean
 }
@@ -42,7 +46,7 @@ export function parseContainerDescription(
     labels,
     podUid: given.get('K8S_POD_UID'),
   })
-  return { workload, naming: (job ? jobNaming : containerNaming)(workload), isPodman }
+  return { workload, naming: (job ? nomadJobDnsNames : containerDnsNames)(workload), isPodman }
 }
 
 /**

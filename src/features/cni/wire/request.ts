@@ -5,9 +5,9 @@ import type { Address } from '../../../core/ip/address.ts'
 import { asObject, type JsonObject, quoteValue } from '../../../wire/files/foreign-json.ts'
 import {
   type PreviousAddresses,
-  previousAddresses,
+  parsePreviousAddresses,
+  parseValidAttachments,
   type ValidAttachments,
-  validAttachments,
 } from './answers.ts'
 import type { CniCall } from './call.ts'
 import type { CallTime } from './call-time.ts'
@@ -129,7 +129,7 @@ function parse(command: string, call: CniCall): CniRequest | CniFailure {
  */
 function addressesOf({ entries }: CniCall, { json }: Netconf): readonly Address[] {
   if (!entries.get('STARLING_NETNS')) return []
-  const previous = previousAddresses(json)
+  const previous = parsePreviousAddresses(json)
   return previous instanceof CniFailure ? [] : (previous ?? [])
 }
 
@@ -196,11 +196,11 @@ function dns({ json }: Netconf, attachment: Attachment): DnsRequest | CniFailure
 }
 
 function check(conf: Netconf, attachment: Attachment): CheckRequest | CniFailure {
-  const previous = previousAddresses(conf.json)
+  const previous = parsePreviousAddresses(conf.json)
   return previous instanceof CniFailure ? previous : { type: 'check', attachment, previous }
 }
 
 function gc(conf: Netconf): GcRequest | CniFailure {
-  const valid = validAttachments(conf.json)
+  const valid = parseValidAttachments(conf.json)
   return valid instanceof CniFailure ? valid : { type: 'gc', network: conf.network, valid }
 }

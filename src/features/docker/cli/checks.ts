@@ -13,7 +13,7 @@ import {
 import { asFirewallChecks } from '../../../cli/doctor/firewall-checks.ts'
 import { contains, type Prefix, parsePrefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
-import { dockerdInstance, rootlessDockerMessage, rootlessSocket } from '../dockerd.ts'
+import { readDockerdInstanceId, rootlessDockerMessage, rootlessSocket } from '../dockerd.ts'
 
 export interface DockerCheckFacts extends DoctorFacts {
   /** The socket of a rootless dockerd, if the host runs no other. */
@@ -21,7 +21,7 @@ export interface DockerCheckFacts extends DoctorFacts {
 }
 
 export const gather = async (): Promise<Omit<DockerCheckFacts, keyof DoctorFacts>> => ({
-  rootlessDocker: (await dockerdInstance()) === '' ? await rootlessSocket() : undefined,
+  rootlessDocker: (await readDockerdInstanceId()) === '' ? await rootlessSocket() : undefined,
 })
 
 const firewallChecks = asFirewallChecks([

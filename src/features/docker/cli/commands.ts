@@ -19,7 +19,7 @@ export function addCommands({ program, run }: CommandRunner): void {
         process.env.DOCKER_HOST || 'unix:///var/run/docker.sock',
       ),
     )
-    .action(run(() => import('./network-command.ts'), 'network'))
+    .action(run(() => import('./network-command.ts'), 'createDockerNetwork'))
 }
 
 export const examples = `

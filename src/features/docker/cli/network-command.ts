@@ -24,7 +24,7 @@ export interface DockerOptions extends CommonOptions {
   readonly print?: true
 }
 
-export const network = (name: string, options: DockerOptions): Promise<number> =>
+export const createDockerNetwork = (name: string, options: DockerOptions): Promise<number> =>
   withNetworkParameters(name, options, (place) => onBridge(place, options))
 
 async function onBridge(place: NetworkParameters, options: DockerOptions): Promise<number> {

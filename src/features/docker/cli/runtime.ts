@@ -15,7 +15,7 @@ import { formatShortList } from '../../../core/text/listed.ts'
 import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starling.ts'
 import { dnsAddressesIn } from '../../offers.ts'
 import {
-  daemonJson,
+  daemonJsonPath,
   findGlobalDnsKeys,
   networkNameFile,
   rootlessDockerMessage,
@@ -30,7 +30,7 @@ export const runtime: ContainerRuntime<DockerSettings> = {
   find,
   advice,
   reword,
-  findLeftovers: findRemains,
+  findLeftovers,
 }
 
 type Config = InstalledAgent<DockerSettings>['config']
@@ -81,7 +81,7 @@ async function reword(problem: ProblemMessage): Promise<ProblemMessage> {
   return { ...problem, message, mend: problem.mend.replace(id, name) }
 }
 
-async function findRemains({
+async function findLeftovers({
   config,
   isUsual,
   status,
@@ -95,7 +95,7 @@ async function findRemains({
     users: attached.flat().map(({ name }) => name),
     obstacle:
       keys !== '' &&
-      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJson}, and restart Docker`,
+      `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
     // Remove the network while the agent still runs. Without its IPAM driver, Docker waits 15 s for each address.
     async removeBeforeLeave(steps) {
       for (const name of networks) {

@@ -8,5 +8,5 @@ const need: ModuleRequirement = {
   loss: 'containers resolve no names',
 }
 
-export const needs = ({ written }: DoctorSettings): ModuleRequirement[] =>
+export const requiredModules = ({ written }: DoctorSettings): ModuleRequirement[] =>
   written.get('dns') === 'true' ? [need] : []

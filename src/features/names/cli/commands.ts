@@ -6,7 +6,7 @@ import type { FeatureCommands } from '../../../cli/feature.ts'
 export function addCommands({ program, run }: CommandRunner): void {
   withAgentOptions(program.command('names'), "List the names of the cluster's containers.")
     .helpGroup('See:')
-    .action(run(() => import('./list.ts'), 'names'))
+    .action(run(() => import('./list.ts'), 'listNames'))
 }
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ dns }) => [

@@ -7,7 +7,7 @@ import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/
 import { formatShortList } from '../../../core/text/listed.ts'
 import type { NameMessage } from '../proto/starling.ts'
 
-export const names = (shared: CommonOptions): Promise<number> =>
+export const listNames = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Names', {}, ({ names: all }) =>
     formatTableOrEmpty(formatTable(all, nameColumns), 'no container has a name'),
   )

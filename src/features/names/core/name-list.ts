@@ -22,7 +22,7 @@ const wordsMax = 16
 const suffixesMax = 4
 
 /** Formats the lines for one container, given its leases. */
-export const nameLines = memoized((leases: readonly Lease[]): string[] => {
+export const formatNameLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming }) => naming)
   return [...Map.groupBy(named, ({ naming }) => naming?.names.join(' '))].map(
     ([names, all]) => `${all.map(({ address }) => address.text).join()} ${names}`,
@@ -43,7 +43,8 @@ export function indexKeysOf(page: string): string[] {
 }
 
 /** Returns the index key that finds all pages with a name under `parent`. */
-export const parentKey = (parent: string): string => suffixesOf(`.${parent}`).at(-1) ?? ''
+export const indexKeyForSubdomains = (parent: string): string =>
+  suffixesOf(`.${parent}`).at(-1) ?? ''
 
 /** Returns a name's suffixes, shortest first, each with its leading dot. */
 function suffixesOf(name: string): string[] {
@@ -56,7 +57,7 @@ function suffixesOf(name: string): string[] {
 /**
  * Returns the lines that contain `word` as a name or an address. A suffix such as `.shop` finds all names under `shop`.
  */
-export function linesWith(list: string, word: string): string[] {
+export function linesContainingWord(list: string, word: string): string[] {
   const lines: string[] = []
   for (let at = list.indexOf(word); at >= 0; at = list.indexOf(word, at + 1)) {
     const isStart = word.startsWith('.') || isBorder(list[at - 1])

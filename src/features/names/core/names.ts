@@ -6,7 +6,7 @@ import type { Base, FeaturePart } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { type Pool, subnetAt, subnetIndex } from '../../../core/ip/pool.ts'
 import { containsAddress } from '../../../core/ip/prefix.ts'
-import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines } from '../../../core/lists/pages.ts'
 import { WordIndex } from '../../../core/lists/word-index.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
@@ -17,12 +17,12 @@ import type { NameQuery, NamesView, NameView } from '../../offers.ts'
 import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
+  formatNameLines,
   hasName,
+  indexKeyForSubdomains,
   indexKeysOf,
-  linesWith,
-  nameLines,
+  linesContainingWord,
   nameListKind,
-  parentKey,
   parseNameLine,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
@@ -39,7 +39,7 @@ class Names implements FeaturePart, NamesView {
   readonly #context: Context
   readonly #base: Base
   readonly #redirect: DnsRedirector
-  readonly #list: OwnList
+  readonly #list: PublishedList
   readonly #index = new WordIndex(indexKeysOf)
   /** Caches the node that holds each subnet, by the subnet's index in the pool. */
   readonly #holders = { 4: new Map<bigint, NodeId>(), 6: new Map<bigint, NodeId>() }
@@ -105,10 +105,10 @@ class Names implements FeaturePart, NamesView {
 
   hasBelow(query: NameQuery): boolean {
     for (const name of candidateNames(query)) {
-      for (const place of this.#index.placesOf(parentKey(name))) {
+      for (const place of this.#index.placesOf(indexKeyForSubdomains(name))) {
         const page = this.#index.at(place)
         if (!page || this.#isGone(page.node)) continue
-        for (const line of linesWith(page.text, `.${name}`))
+        for (const line of linesContainingWord(page.text, `.${name}`))
           if (this.#routedTo(page.node, addressesInLine(line)).length > 0) return true
       }
     }
@@ -119,7 +119,7 @@ class Names implements FeaturePart, NamesView {
     const node = this.ownerOf(address)
     if (node === undefined || this.#isGone(node)) return undefined
     const { pages } = this.#index.listOf(node)
-    for (const line of pages.flatMap((page) => linesWith(page, address.text))) {
+    for (const line of pages.flatMap((page) => linesContainingWord(page, address.text))) {
       const { addresses, names } = parseNameLine(line)
       if (addresses.some(({ text }) => text === address.text)) return names[0]
     }
@@ -154,7 +154,7 @@ class Names implements FeaturePart, NamesView {
     for (let at = 0; at < places.length; at += 1) {
       const page = this.#index.at(places[(at + first) % places.length] ?? 0)
       if (!page || (isKnown && this.#isGone(page.node))) continue
-      for (const line of linesWith(page.text, name)) {
+      for (const line of linesContainingWord(page.text, name)) {
         const isNamed = hasName(line, name)
         isKnown ||= isNamed
         if (this.#isGone(page.node)) break
@@ -189,7 +189,7 @@ class Names implements FeaturePart, NamesView {
   #listOwnNames(): void {
     // List the oldest containers first, so that a new container never pushes an older one out of a truncated list.
     const { added } = this.#list.set(
-      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), nameLines),
+      fastFlatMap(containersOldestFirst(this.#base.ipam.containers), formatNameLines),
     )
     // Publish removals at a lower priority, so that they do not delay new names, which clients are waiting for.
     this.#list.publish(added.length > 0 ? 'start' : 'cleanup')

@@ -4,7 +4,7 @@
  */
 
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { FeatureKernel } from '../../../core/host/feature-kernel.ts'
+import type { FeatureKernelAccess } from '../../../core/host/feature-kernel.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
@@ -31,12 +31,12 @@ export class DnsRedirector {
   /** True if the rules are known to be missing, so that no query reaches the agent. */
   isMissing = false
   readonly #bridge: string
-  readonly #kernel: FeatureKernel
+  readonly #kernel: FeatureKernelAccess
   #fallbacks: readonly Address[] = []
   /** Returns the other networks that contain DNS clients. Memoized on the list of the host's addresses. */
   #clientNetworks: (addresses: readonly HostAddress[]) => ClientNetwork[] = () => []
 
-  constructor(context: Context, kernel: FeatureKernel) {
+  constructor(context: Context, kernel: FeatureKernelAccess) {
     const { bridge } = context.config
     this.#bridge = bridge
     this.#kernel = kernel

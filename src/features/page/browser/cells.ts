@@ -2,8 +2,8 @@
 
 import { addressBits } from '../../../core/ip/address.ts'
 import { prefix } from '../../../core/ip/prefix.ts'
-import type { ExcludedMessage, PlacedClaim, SnapshotLists } from '../messages.ts'
-import type { PoolMessage } from '../pool-map.ts'
+import type { ClaimWithCellRange, ExcludedPrefixMessage, SnapshotLists } from '../messages.ts'
+import type { PoolMapLayout } from '../pool-map.ts'
 import type { ClientSnapshot } from './snapshot.ts'
 
 /** The cell states, most severe first. A cell that covers several subnets shows the first state that applies. */
@@ -24,8 +24,8 @@ export type CellState = (typeof cellStates)[number]
 export interface PoolCell {
   readonly state: CellState
   /** The claims in this cell, winning claim first. */
-  readonly claims: readonly PlacedClaim[]
-  readonly excluded: ExcludedMessage | undefined
+  readonly claims: readonly ClaimWithCellRange[]
+  readonly excluded: ExcludedPrefixMessage | undefined
   /** The name of a node that held this subnet earlier, while the page was open. Empty if there was none. */
   readonly former: string
 }
@@ -37,7 +37,7 @@ export function cellsOf(
     lists,
     former,
   }: Pick<ClientSnapshot, 'former'> & {
-    readonly pools: readonly PoolMessage[]
+    readonly pools: readonly PoolMapLayout[]
     readonly lists: Pick<SnapshotLists, 'nodes' | 'claims' | 'excluded'>
   },
 ): readonly PoolCell[] {
@@ -58,13 +58,13 @@ export function cellsOf(
   })
 }
 
-export function cellPrefix({ family, first, cellLength }: PoolMessage, at: number): string {
+export function cellPrefix({ family, first, cellLength }: PoolMapLayout, at: number): string {
   const size = BigInt(addressBits(family) - cellLength)
   return prefix(family, BigInt(first) + (BigInt(at) << size), cellLength).text
 }
 
 /** Describes a cell, such as `172.16.4.0/22, confirmed, node-7`. */
-export function describeCell(message: PoolMessage, at: number, cell: PoolCell): string {
+export function describeCell(message: PoolMapLayout, at: number, cell: PoolCell): string {
   const { claims, excluded, former, state } = cell
   const [claim] = claims
   const parts = [cellPrefix(message, at), cellStateLabels[state]]
@@ -88,7 +88,7 @@ export const cellStateLabels: Readonly<Record<CellState, string>> = {
 }
 
 function stateOf(
-  { node, own, state }: PlacedClaim,
+  { node, own, state }: ClaimWithCellRange,
   { nodes }: Pick<SnapshotLists, 'nodes'>,
 ): CellState {
   const holder = nodes.get(node)
@@ -103,10 +103,10 @@ function stateOf(
 /**
  * Whether any claim has lost a conflict. Several claims alone prove nothing, because a cell may cover several subnets.
  */
-const isContested = (claims: readonly PlacedClaim[]): boolean =>
+const isContested = (claims: readonly ClaimWithCellRange[]): boolean =>
   claims.some(({ standing }) => standing !== 'winner')
 
-const winnerFirst = (a: PlacedClaim, b: PlacedClaim): number =>
+const winnerFirst = (a: ClaimWithCellRange, b: ClaimWithCellRange): number =>
   Number(b.standing === 'winner') - Number(a.standing === 'winner')
 
 function placed<R extends { pool: number; at: number; span: number }>(

@@ -4,7 +4,7 @@ import { useSignal } from '@preact/signals'
 import { events, missedEventCount, type ShownEvent } from './follow.ts'
 import { formatCount, formatLocalTime } from './format.ts'
 
-export function Events() {
+export function EventsSection() {
   const heldAt = useSignal<number | undefined>(undefined)
   const gravest = useSignal(false)
   const latest = events.value.at(-1)?.number ?? 0

@@ -24,7 +24,7 @@ interface Answered<Kind, Answer> {
 
 export const currentExplanation = signal<ExplanationState>({ kind: 'nothing' })
 
-export function explain(of: string): void {
+export function showExplanation(of: string): void {
   const wanted = `#${encodeURIComponent(of)}`
   if (location.hash === wanted) void ask(of)
   else location.hash = wanted

@@ -9,7 +9,7 @@ import {
   formatWantedRoute,
 } from '../../../messages/status/route.ts'
 import type * as api from '../../../wire/proto/starling.ts'
-import { currentExplanation, type ExplanationState, explain } from './explained.ts'
+import { currentExplanation, type ExplanationState, showExplanation } from './explained.ts'
 import { nodes, routes } from './follow.ts'
 import {
   describeAddress,
@@ -28,7 +28,7 @@ export function Search() {
           event.preventDefault()
           const field = event.currentTarget.elements.namedItem('of') as HTMLInputElement
           const of = field.value.trim()
-          if (of !== '') explain(of)
+          if (of !== '') showExplanation(of)
         }}
       >
         <label for="of">Explain</label>

@@ -2,7 +2,7 @@
 
 import { computed, signal } from '@preact/signals'
 import type { SnapshotEvent } from '../messages.ts'
-import type { PoolMessage } from '../pool-map.ts'
+import type { PoolMapLayout } from '../pool-map.ts'
 import {
   applySnapshotChange,
   type ClientSnapshot,
@@ -23,7 +23,7 @@ export const names = computed(() => shownSnapshot.value.lists.names)
 export const services = computed(() => shownSnapshot.value.lists.services)
 export const formerHolders = computed(() => shownSnapshot.value.former)
 const poolsText = computed(() => JSON.stringify(snapshotHeader.value?.pools ?? []))
-export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMessage[])
+export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMapLayout[])
 
 export type StreamState =
   | { readonly state: 'connecting' }
@@ -42,7 +42,7 @@ export const events = signal<readonly ShownEvent[]>([])
 export const missedEventCount = signal(0)
 
 /** The agent's wall clock, updated every few seconds. Durations are relative to it. */
-export const agentNow = signal(Date.now())
+export const agentWallClock = signal(Date.now())
 
 let aheadMs = 0
 let receivedAt = Date.now()
@@ -51,7 +51,7 @@ let count = 0
 export function followAgent(): void {
   connect()
   setInterval(() => {
-    agentNow.value = Date.now() + aheadMs
+    agentWallClock.value = Date.now() + aheadMs
   }, 5_000)
 }
 
@@ -88,7 +88,7 @@ function connect(): void {
   }
   on<{ nowMs: number }>('beat', ({ nowMs }) => {
     aheadMs = nowMs - Date.now()
-    agentNow.value = nowMs
+    agentWallClock.value = nowMs
   })
   on<SnapshotChange>('snapshot', (all) => {
     shownSnapshot.value = {

@@ -11,7 +11,7 @@ const refreshMs = 10_000
 
 const health = signal<ClusterHealthResponse | 'asking' | 'failed'>('asking')
 
-export function followHealth(): void {
+export function pollClusterHealth(): void {
   const refresh = async (): Promise<void> => {
     if (document.hidden) return
     health.value = await fetch('api/health', { signal: AbortSignal.timeout(refreshMs) })
@@ -23,7 +23,7 @@ export function followHealth(): void {
   void refresh()
 }
 
-export function Health() {
+export function HealthSection() {
   const { value } = health
   const isKnown = typeof value === 'object'
   const pending = value === 'asking' ? 'asking all hosts …' : 'unknown: the agent does not answer'

@@ -12,10 +12,10 @@ import type {
   PeerMessage,
   RouteMessage,
 } from '../../../wire/proto/starling.ts'
-import type { NamedContainerRow, PlacedClaim } from '../messages.ts'
-import { explain } from './explained.ts'
+import type { ClaimWithCellRange, NamedContainerRow } from '../messages.ts'
+import { showExplanation } from './explained.ts'
 import {
-  agentNow,
+  agentWallClock,
   claims,
   excludedPrefixes,
   leases,
@@ -47,7 +47,7 @@ export function ExplainLink({
       href={`#${encodeURIComponent(of)}`}
       onClick={(event) => {
         event.preventDefault()
-        explain(of)
+        showExplanation(of)
       }}
     >
       {children}
@@ -71,7 +71,7 @@ const rank = (peer: PeerMessage): number => {
 /** Sorts node-9 before node-10. */
 export const compareNatural = new Intl.Collator('en', { numeric: true }).compare
 
-export function Nodes() {
+export function NodesSection() {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
   const rows = nodeRows.value.filter(
@@ -91,7 +91,7 @@ export function Nodes() {
             ...down.map(([count, words]) => `${groupDigits(count)} ${words}`),
           ].join(', ')}
         </p>
-        <Filter label="Filter nodes" text={filter} />
+        <FilterInput label="Filter nodes" text={filter} />
       </div>
       <Table
         label="Nodes"
@@ -105,7 +105,13 @@ export function Nodes() {
   )
 }
 
-export function Filter({ label, text }: { readonly label: string; readonly text: Signal<string> }) {
+export function FilterInput({
+  label,
+  text,
+}: {
+  readonly label: string
+  readonly text: Signal<string>
+}) {
   return (
     <input
       type="search"
@@ -172,7 +178,7 @@ function Missed({ peer: { since, missedBy } }: { readonly peer: PeerMessage }) {
   const by = missedBy.slice(0, 2).join(', ') + (missedBy.length > 2 ? ', …' : '')
   return (
     <>
-      {` ${formatDuration(agentNow.value - Date.parse(since))}`}
+      {` ${formatDuration(agentWallClock.value - Date.parse(since))}`}
       {by !== '' && <small class="by">{` by ${by}`}</small>}
     </>
   )
@@ -185,7 +191,7 @@ const routeRows = computed(() =>
   [...routes.value.values()].sort((a, b) => Number(isWell(a)) - Number(isWell(b))),
 )
 
-export function Routes() {
+export function RoutesSection() {
   const rows = routeRows.value
   const differing = rows.filter((route) => !isWell(route)).length
   return (
@@ -236,7 +242,7 @@ const routeColumns: readonly PageColumn<RouteMessage>[] = [
 ]
 
 function Path({ path }: { readonly path: PathMessage }) {
-  const facts = [`MTU ${path.mtu}`, formatRtt(path), formatLastReply(path, agentNow.value)]
+  const facts = [`MTU ${path.mtu}`, formatRtt(path), formatLastReply(path, agentWallClock.value)]
   return (
     <span class={`state ${path.state === 'silent' ? 'bad' : 'quiet'}`}>
       {formatPathState(path)}
@@ -251,7 +257,7 @@ const nameRows = computed(() =>
 
 const nodeNameOf = (node: string): string => nodes.value.get(node)?.name ?? node
 
-export function Names({ domain }: { readonly domain: string }) {
+export function NamesSection({ domain }: { readonly domain: string }) {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
   const all = nameRows.value
@@ -269,7 +275,7 @@ export function Names({ domain }: { readonly domain: string }) {
           {snapshotHeader.value?.hasMoreNames &&
             '; the cluster has more, and starling names lists all'}
         </p>
-        <Filter label="Filter names" text={filter} />
+        <FilterInput label="Filter names" text={filter} />
       </div>
       <Table
         label="Names of containers"
@@ -296,7 +302,7 @@ const nameColumns: readonly PageColumn<NamedContainerRow>[] = [
   },
 ]
 
-export function Leases() {
+export function LeasesSection() {
   const rows = [...leases.value.values()]
   return (
     <section aria-labelledby="leases">
@@ -336,7 +342,7 @@ const leaseColumns: readonly PageColumn<LeaseMessage>[] = [
 ]
 
 /** Shows the map as a table. */
-export function Claims() {
+export function ClaimsTable() {
   return (
     <details>
       <summary>{`The map as a table: ${formatCount(claims.value.size, 'claim')}, ${formatCount(excludedPrefixes.value.size, 'excluded prefix', 'excluded prefixes')}`}</summary>
@@ -366,7 +372,7 @@ export function Claims() {
   )
 }
 
-const claimColumns: readonly PageColumn<PlacedClaim>[] = [
+const claimColumns: readonly PageColumn<ClaimWithCellRange>[] = [
   { title: 'Subnet', class: 'mono', cell: ({ prefix }) => <ExplainLink of={prefix} /> },
   ownerColumn,
   {

@@ -6,15 +6,15 @@ import { formatDuration } from '../../../messages/status/facts.ts'
 import { type NestedProblem, nestedProblems } from '../../../messages/status/problems.ts'
 import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
 import type { SnapshotHeader } from '../messages.ts'
-import { Events } from './events.tsx'
+import { EventsSection } from './events.tsx'
 import { followAddressBar } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
-import { agentNow, followAgent, snapshotHeader, streamState } from './follow.ts'
+import { agentWallClock, followAgent, snapshotHeader, streamState } from './follow.ts'
 import { formatCount, formatLocalTime, groupDigits } from './format.ts'
-import { followHealth, Health } from './health.tsx'
-import { Claims, Leases, Names, Nodes, Routes } from './lists.tsx'
+import { HealthSection, pollClusterHealth } from './health.tsx'
+import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
 import { PoolMap } from './pool-map.tsx'
-import { Services } from './services.tsx'
+import { ServicesSection } from './services.tsx'
 
 const problemsMax = 50
 const marks: Readonly<Record<StatusSummary['tone'], string>> = { good: '✓', warn: '!', bad: '✕' }
@@ -71,9 +71,9 @@ function All({ head: known }: { readonly head: SnapshotHeader }) {
   return (
     <>
       <State head={known} />
-      <Health />
+      <HealthSection />
       <div class="two">
-        <Nodes />
+        <NodesSection />
         <div class="column">
           <section aria-labelledby="map-of-pool">
             <div class="head">
@@ -90,17 +90,17 @@ function All({ head: known }: { readonly head: SnapshotHeader }) {
             {known.pools.map((pool, index) => (
               <PoolMap key={pool.prefix} index={index} pool={pool} />
             ))}
-            <Claims />
+            <ClaimsTable />
           </section>
           <Explanation />
         </div>
       </div>
-      {known.totals.services > 0 && <Services />}
-      <Routes />
-      {known.domain && <Names domain={known.domain} />}
+      {known.totals.services > 0 && <ServicesSection />}
+      <RoutesSection />
+      {known.domain && <NamesSection domain={known.domain} />}
       <div class="two even">
-        <Leases />
-        <Events />
+        <LeasesSection />
+        <EventsSection />
       </div>
       <Foot head={known} />
     </>
@@ -164,7 +164,7 @@ function Foot({ head: known }: { readonly head: SnapshotHeader }) {
   return (
     <footer>
       <p>
-        {`starling ${known.software}, ${known.phase}, up ${formatDuration(agentNow.value - known.bootedAtMs)}, incarnation ${known.incarnation}, ${formatCount(known.tombstones, 'tombstone')}, digest `}
+        {`starling ${known.software}, ${known.phase}, up ${formatDuration(agentWallClock.value - known.bootedAtMs)}, incarnation ${known.incarnation}, ${formatCount(known.tombstones, 'tombstone')}, digest `}
         <span class="mono">{known.digest.slice(0, 16)}</span>
       </p>
       {known.inabilities.map(({ code, message, mend: fix }) => (
@@ -186,4 +186,4 @@ effect(() => {
 render(<Page />, document.body)
 followAgent()
 followAddressBar()
-followHealth()
+pollClusterHealth()

@@ -2,7 +2,7 @@
 
 import { useComputed, useSignal } from '@preact/signals'
 import { useEffect, useRef } from 'preact/hooks'
-import type { PoolMessage } from '../pool-map.ts'
+import type { PoolMapLayout } from '../pool-map.ts'
 import {
   type CellState,
   cellPrefix,
@@ -12,13 +12,13 @@ import {
   describeCell,
   type PoolCell,
 } from './cells.ts'
-import { explain } from './explained.ts'
+import { showExplanation } from './explained.ts'
 import { claims, excludedPrefixes, formerHolders, nodes, pools } from './follow.ts'
 import { groupDigits } from './format.ts'
 import { extentOf, indexAt, type Point, pointAt } from './hilbert.ts'
 import { paintCell, paletteOf, tintOf } from './paint.ts'
 
-export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMessage }) {
+export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
   const cells = useComputed(() =>
     cellsOf(index, {
       pools: pools.value,
@@ -43,7 +43,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.ctrlKey || event.altKey || event.metaKey) return
     const at = cursor.value ?? firstTaken(cells)
-    if (event.key === 'Enter' || event.key === ' ') explain(cellPrefix(pool, at))
+    if (event.key === 'Enter' || event.key === ' ') showExplanation(cellPrefix(pool, at))
     else {
       const next = moved(event.key, { at, cells, bits: pool.cellBits })
       if (next === undefined) return
@@ -82,7 +82,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
         }}
         onClick={(event) => {
           const at = pointed(event)
-          if (at !== undefined) explain(cellPrefix(pool, at))
+          if (at !== undefined) showExplanation(cellPrefix(pool, at))
         }}
       >
         <canvas ref={canvas} />
@@ -219,7 +219,7 @@ function onScheme(callback: () => void): () => void {
   return () => query.removeEventListener('change', callback)
 }
 
-function scopeText(pool: PoolMessage): string {
+function scopeText(pool: PoolMapLayout): string {
   const { cellLength, cellBits } = pool
   const shown = cellPrefix({ ...pool, cellLength: cellLength - cellBits }, 0)
   return `${shown === pool.prefix ? '' : `used part ${shown}, `}one cell per /${cellLength}`

@@ -4,7 +4,7 @@ import { computed, useSignal } from '@preact/signals'
 import type { ServiceRow } from '../messages.ts'
 import { services, snapshotHeader } from './follow.ts'
 import { formatCount } from './format.ts'
-import { compareNatural, ExplainLink, Filter } from './lists.tsx'
+import { compareNatural, ExplainLink, FilterInput } from './lists.tsx'
 import { type PageColumn, Table } from './table.tsx'
 
 const readyIn = ({ containers }: ServiceRow): number =>
@@ -16,7 +16,7 @@ const sorted = computed(() =>
   ),
 )
 
-export function Services() {
+export function ServicesSection() {
   const filter = useSignal('')
   const wanted = filter.value.trim().toLowerCase()
   const total = snapshotHeader.value?.totals.services ?? 0
@@ -28,7 +28,7 @@ export function Services() {
       <div class="head">
         <h2 id="services">Services</h2>
         <p>{formatCount(total, 'service')}</p>
-        <Filter label="Filter services" text={filter} />
+        <FilterInput label="Filter services" text={filter} />
       </div>
       <Table
         label="Services"

@@ -21,7 +21,7 @@ export function addCommands({ program, run }: CommandRunner): void {
     .argument('<name>')
     .option('--bin-dir <directory>', 'directory of the CNI plugins, if it is not a usual one')
     .option('--print', 'print the podman command, and change nothing')
-    .action(run(load, 'network'))
+    .action(run(load, 'createPodmanNetwork'))
   add('install', 'Install only the plugin. Needs neither podman nor an agent.').action(
     run(load, 'install'),
   )

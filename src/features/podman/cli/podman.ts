@@ -34,7 +34,7 @@ export interface NetworkOptions extends PluginOptions {
   readonly print?: true
 }
 
-export const network = (name: string, options: NetworkOptions): Promise<number> =>
+export const createPodmanNetwork = (name: string, options: NetworkOptions): Promise<number> =>
   withNetworkParameters(name, options, async (place) => {
     const wanted = wantedNetwork(place, options)
     if (options.print) return printNetwork(options, place, formatPodmanCommand(wanted), 'printed')

@@ -19,7 +19,7 @@ export const runtime: ContainerRuntime = {
   name: 'podman',
   find: async () => isInstalled('podman') && { command: ['podman', 'network', defaultNetworkName] },
   refresh,
-  findLeftovers: findRemains,
+  findLeftovers,
 }
 
 async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup | false> {
@@ -31,7 +31,7 @@ async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup |
   return isOld && { command: ['podman', 'install'] }
 }
 
-async function findRemains(agent: InstalledAgent): Promise<RuntimeLeftovers> {
+async function findLeftovers(agent: InstalledAgent): Promise<RuntimeLeftovers> {
   const isOwn = ownsPlugins(agent, await pluginSockets(podmanPluginDir, podmanDriver))
   const networks = isOwn ? await ownNetworks() : []
   return {

@@ -11,5 +11,5 @@ const need: ModuleRequirement = {
   loss: 'no container starts that should be isolated',
 }
 
-export const needs = ({ written }: DoctorSettings): ModuleRequirement[] =>
+export const requiredModules = ({ written }: DoctorSettings): ModuleRequirement[] =>
   (written.get('isolate') ?? 'off') === 'off' ? [] : [need]

@@ -6,7 +6,7 @@ import type { FeatureCommands } from '../../../cli/feature.ts'
 export function addCommands({ program, run }: CommandRunner): void {
   withAgentOptions(program.command('policy'), "List who may reach this host's containers.")
     .helpGroup('See:')
-    .action(run(() => import('./list.ts'), 'policy'))
+    .action(run(() => import('./list.ts'), 'showPolicy'))
 }
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ isolate, staged }) => [

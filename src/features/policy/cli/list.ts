@@ -7,7 +7,7 @@ import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts
 import { toPrintable } from '../../../core/text/printable.ts'
 import type { ContainerPolicyMessage, DirectionPolicyMessage } from '../proto/starling.ts'
 
-export const policy = (shared: CommonOptions): Promise<number> =>
+export const showPolicy = (shared: CommonOptions): Promise<number> =>
   callAndPrint(shared, 'Policy', {}, ({ containers }) =>
     containers.length === 0
       ? 'this host has no containers'

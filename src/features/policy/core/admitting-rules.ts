@@ -15,7 +15,7 @@ import {
 } from './blocks.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AllowRule, PolicyPeer, PolicyPort } from './isolation.ts'
-import { type SetContents, type SharedObjects, setContents } from './shared-objects.ts'
+import { type HashedNftSet, hashNftSet, type SharedNftObjects } from './shared-objects.ts'
 
 export const clientAddressExpr = (v: Family): string => `ct original ${nftFamilyKeyword[v]} saddr`
 export const serverAddressExpr = (v: Family): string => `ct reply ${nftFamilyKeyword[v]} saddr`
@@ -27,7 +27,7 @@ export interface RuleScope {
   readonly peer: string
   /** Other hosts' gateway addresses. A packet from a gateway is treated as coming from its host. */
   readonly gateways: readonly NodeGateway[]
-  readonly shared: SharedObjects
+  readonly shared: SharedNftObjects
   readonly pool: string
 }
 
@@ -35,7 +35,7 @@ export const gatewaySetName = (v: Family): string => `gateways${v}`
 export const hostSetName = (v: Family): string => `host${v}`
 
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
-export function admittingRules(
+export function compileAllowRules(
   containers: readonly (readonly AllowRule[])[],
   scope: RuleScope,
 ): string[][] {
@@ -102,13 +102,13 @@ interface Networks {
   readonly intervals: readonly Interval<bigint>[]
   /** The addresses that are listed as single-address blocks. */
   readonly singles: ReadonlySet<bigint>
-  readonly contents: SetContents
+  readonly contents: HashedNftSet
   evaluation?: GatewayEvaluation
 }
 
 interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
-  readonly admitted: SetContents
+  readonly admitted: HashedNftSet
   /**
    * True if matching the gateways' own addresses against the networks would give a different result than `admitted`.
    */
@@ -133,7 +133,7 @@ function networksOf(blocks: readonly IpBlock[], v: Family): Networks {
     v,
     intervals,
     singles: new Set(singles.map(({ prefix }) => prefix.first)),
-    contents: setContents(`type ipv${v}_addr; flags interval`, elements),
+    contents: hashNftSet(`type ipv${v}_addr; flags interval`, elements),
   }
   knownNetworks[v].set(blocks, networks)
   return networks
@@ -150,7 +150,7 @@ function evaluateGateways(networks: Networks, gateways: readonly NodeGateway[]):
     if (isAdmitted) admitted.push(gateway.text)
     isAnyWrong ||= isAdmitted !== isWithin(intervals, gateway.value)
   }
-  const contents = setContents(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
+  const contents = hashNftSet(`type ipv${v}_addr`, isAnyWrong ? admitted : [])
   networks.evaluation = { gateways, admitted: contents, isAnyWrong }
   return networks.evaluation
 }
@@ -177,7 +177,7 @@ function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleScope): st
     const texts = mergeIntervals(all).map(formatPortRange)
     const set =
       texts.length > 1 &&
-      shared.set('ports', setContents('type inet_service; flags interval', texts))
+      shared.set('ports', hashNftSet('type inet_service; flags interval', texts))
     return `meta l4proto ${protocol} ${serverPort} ${set ? `@${set}` : texts[0]}`
   })
   const named = ports

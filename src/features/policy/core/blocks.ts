@@ -22,7 +22,11 @@ export interface Interval<T> {
  * Whether any block admits `peer`. If `peer` is a gateway, `node` is its host's address, which is matched in its place.
  * A block of exactly the gateway address matches too.
  */
-export const blocksAdmit = (blocks: readonly IpBlock[], peer: Address, node = peer): boolean =>
+export const isAllowedByIpBlocks = (
+  blocks: readonly IpBlock[],
+  peer: Address,
+  node = peer,
+): boolean =>
   blocks.some(
     (block) =>
       (containsAddress(block.prefix, node) &&

@@ -18,13 +18,13 @@ import {
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 import {
-  admittingRules,
   clientAddressExpr,
+  compileAllowRules,
   gatewaySetName,
   hostSetName,
   serverAddressExpr,
 } from './admitting-rules.ts'
-import { buildFrameRules, leasedSets, portRulesOf } from './frame-rules.ts'
+import { buildBridgeRules, leasedAddressSets, portRulesOf } from './frame-rules.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import {
@@ -36,7 +36,7 @@ import {
   sourceCheckedMark,
   stringsOfFamily,
 } from './layout.ts'
-import { SharedObjects } from './shared-objects.ts'
+import { SharedNftObjects } from './shared-objects.ts'
 
 export const directions = ['ingress', 'egress'] as const
 export type DirectionName = (typeof directions)[number]
@@ -91,7 +91,7 @@ export function buildPolicyTable(given: PolicyLayout): TableContents {
     sets: [...addressSets, ...containerParts([], common).packets.sets, ...translation.sets],
     chains: [...sourceCheck(layout), ...filters, ...translation.chains],
     parts: [...groups, ...blocks.map(({ packets }) => packets)],
-    frames: { ...buildFrameRules(layout), parts: blocks.map(({ frames }) => frames) },
+    frames: { ...buildBridgeRules(layout), parts: blocks.map(({ frames }) => frames) },
     marker: /goto from_bridge$/m,
     bridge: layout.bridge,
   }
@@ -113,11 +113,11 @@ function containerParts(
 ): Record<'packets' | 'frames', TableObjects> {
   const layout = { ...common, containers }
   const suffix = block === undefined ? '' : `${block}`
-  const shared = new SharedObjects(suffix)
+  const shared = new SharedNftObjects(suffix)
   const all = directions.map((direction) => isolationOf(layout, direction, shared))
   return {
     packets: {
-      sets: [...leasedSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
+      sets: [...leasedAddressSets(layout), ...[shared, ...all].flatMap(({ sets }) => sets)],
       chains: [shared, ...all].flatMap(({ chains }) => chains),
     },
     frames: portRulesOf(layout, suffix),
@@ -190,7 +190,7 @@ function sourceCheck(layout: PolicyLayout): TableChain[] {
 function isolationOf(
   layout: PolicyLayout,
   direction: DirectionName,
-  shared: SharedObjects,
+  shared: SharedNftObjects,
 ): TableObjects {
   const { peer } = ends[direction]
   const served = servedIn(layout)
@@ -222,7 +222,7 @@ function isolationOf(
       text,
       ...(otherAddresses.get(text) ?? []).map(({ gateway }) => gateway.text),
     ]
-    const admitting = admittingRules(
+    const admitting = compileAllowRules(
       own.map(({ container }) => container[direction].rules ?? []),
       scope,
     )

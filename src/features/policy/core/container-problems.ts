@@ -15,7 +15,7 @@ const describedMs = 10_000
  */
 const leasedMs = 15_000
 
-export class ContainerProblems {
+export class ContainerProblemReporter {
   readonly #context: Context
   readonly #placement: ContainerPlacement
   readonly #recheck: Timer

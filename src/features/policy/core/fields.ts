@@ -3,4 +3,4 @@
 import type { LegacyListField } from '../../../core/records/record.ts'
 
 /** A node has this list if it isolates projects. */
-export const membersField: LegacyListField = { name: 'members', bytesMax: 20_480 }
+export const legacyMemberListField: LegacyListField = { name: 'members', bytesMax: 20_480 }

@@ -34,7 +34,7 @@ const isExpected = (end: 'saddr' | 'daddr'): string[] =>
  * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
  * networks. Per-container objects come from `portRulesOf`.
  */
-export function buildFrameRules(layout: PolicyLayout): TableObjects {
+export function buildBridgeRules(layout: PolicyLayout): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
   const { sets } = portRulesOf({ ...layout, containers: [] }, '')
@@ -70,14 +70,14 @@ export function portRulesOf(layout: PolicyLayout, suffix: string): TableObjects 
   return {
     sets: [
       ...portSets(layout),
-      ...leasedSets(layout),
+      ...leasedAddressSets(layout),
       set('advertisers', 'ifname : verdict', advertisers),
     ],
     chains: rules.length > 0 ? [{ name, rules: [...rules, 'drop'] }] : [],
   }
 }
 
-export const leasedSets = ({ containers }: PolicyLayout): TableObjects['sets'] =>
+export const leasedAddressSets = ({ containers }: PolicyLayout): TableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,

@@ -12,13 +12,13 @@ import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import { formatCountedNoun } from '../../../core/text/listed.ts'
-import { blocksAdmit, formatBlock, type IpBlock } from './blocks.ts'
+import { formatBlock, type IpBlock, isAllowedByIpBlocks } from './blocks.ts'
 import type { AddressGroup } from './groups.ts'
 
 /** The leases of one container. */
 export type AttachedLeases = ContainerLeases
 
-export interface Isolation {
+export interface ContainerIsolation {
   readonly name: string
   /**
    * A key that is equal for two containers if all policies treat them as the same peer. Undefined until the runtime has
@@ -107,7 +107,7 @@ export function admittedPorts(
 function isPeer(allowed: PolicyPeer, { peer, node }: PolicyConnection): boolean {
   if (allowed.kind === 'group') return allowed.group.has(peer.text)
   return allowed.kind === 'blocks'
-    ? blocksAdmit(allowed.blocks, peer, node)
+    ? isAllowedByIpBlocks(allowed.blocks, peer, node)
     : allowed.kind === 'anyone'
 }
 

@@ -5,7 +5,7 @@ import { type Address, type Family, parseAddress } from '../../../core/ip/addres
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
-import type { AttachedLeases, Isolation } from './isolation.ts'
+import type { AttachedLeases, ContainerIsolation } from './isolation.ts'
 
 export interface PolicyLayout {
   readonly mode: 'projects' | 'policies'
@@ -31,7 +31,7 @@ export interface PolicyLayout {
   readonly hostAddresses: readonly Address[]
 }
 
-export interface PolicyContainer extends Isolation {
+export interface PolicyContainer extends ContainerIsolation {
   readonly addresses: readonly Address[]
   /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
@@ -72,7 +72,7 @@ export interface LocalContainer extends PolicyContainer {
 /** Combines a container's leases, isolation and port. `siblings` are its ports on other bridges. */
 export function localContainer(
   leases: AttachedLeases,
-  isolation: Isolation,
+  isolation: ContainerIsolation,
   found: Pick<PolicyContainer, 'port' | 'isHeld'> & { readonly siblings: readonly string[] },
 ): LocalContainer {
   const { port, siblings, isHeld } = found

@@ -8,7 +8,7 @@ import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import { legacyListOf } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
-import { membersField } from './fields.ts'
+import { legacyMemberListField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
 import { hasExactSpellings, parseLegacyMembers } from './member-text.ts'
 
@@ -19,7 +19,7 @@ export class LegacyHosts {
 
   /** Returns true if rules that are in use have changed. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = legacyListOf(record, membersField)
+    const members = legacyListOf(record, legacyMemberListField)
     if (record && members !== undefined && !hasExactSpellings(members))
       this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
@@ -40,7 +40,7 @@ export class LegacyHosts {
 }
 
 function blocksOf(record: NodeRecord): IpBlock[] {
-  const members = legacyListOf(record, membersField) ?? ''
+  const members = legacyListOf(record, legacyMemberListField) ?? ''
   const inProjects = parseLegacyMembers(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )

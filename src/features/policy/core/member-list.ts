@@ -14,9 +14,9 @@ import { memoized } from '../../../core/step/memoized.ts'
 import { labelSpellingOf, nameTokens, projectToken } from './member-tokens.ts'
 
 /** The first word on a line whose agent publishes only DNS spellings. */
-export const inexactMark = '~'
+export const inexactSpellingMarker = '~'
 
-export interface Member {
+export interface ProjectMember {
   /** The addresses, left unparsed because most lines are never needed. */
   readonly addresses: readonly string[]
   /** False if the line has only DNS spellings, which several projects may share. */
@@ -28,22 +28,22 @@ export interface Member {
 }
 
 /** Formats the lines for one container, given its leases. */
-export const memberLines = memoized((leases: readonly Lease[]): string[] => {
+export const formatMemberLines = memoized((leases: readonly Lease[]): string[] => {
   const named = leases.filter(({ naming, workload }) => naming ?? workload?.name)
   return [...Map.groupBy(named, (lease) => memberTokensOf(lease).join(' '))].map(
     ([words, all]) => `${all.map(({ address }) => address.text).join()} ${words}`,
   )
 })
 
-export function parseMemberLine(line: string): Member {
+export function parseMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactMark)
+  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactSpellingMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isProjectToken(each) === isProjectToken(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== inexactMark,
+    isExact: all[0] !== inexactSpellingMarker,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -55,22 +55,24 @@ export const isProjectToken = (word: string): boolean => word.startsWith('@')
  * The index key of a project. Inexact lines use separate keys, because a DNS spelling does not identify the exact
  * project.
  */
-export const projectKey = (word: string, { isExact }: Pick<Member, 'isExact'>): string =>
-  isExact ? word : `${inexactMark}${word}`
+export const projectIndexKey = (
+  word: string,
+  { isExact }: Pick<ProjectMember, 'isExact'>,
+): string => (isExact ? word : `${inexactSpellingMarker}${word}`)
 
 /** The case-insensitive index key by which a label finds a name or a project. */
-export const nameKey = (word: string): string => labelSpellingOf(word).toLowerCase()
+export const nameIndexKey = (word: string): string => labelSpellingOf(word).toLowerCase()
 
 /** Returns all keys of the members on a page. */
 export function memberKeysIn(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== inexactMark
+    const isExact = words[0] !== inexactSpellingMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
-      if (isProjectToken(word)) keys.push(projectKey(word, { isExact }))
-      keys.push(nameKey(word))
+      if (isProjectToken(word)) keys.push(projectIndexKey(word, { isExact }))
+      keys.push(nameIndexKey(word))
     }
   }
   return keys

@@ -15,8 +15,8 @@ import { type Address, address, compareAddresses, parseAddress } from '../../../
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ListKind } from '../../../core/lists/list-kind.ts'
 import { linesWithinLimit } from '../../../core/lists/pages.ts'
-import { membersField } from './fields.ts'
-import { inexactMark } from './member-list.ts'
+import { legacyMemberListField } from './fields.ts'
+import { inexactSpellingMarker } from './member-list.ts'
 
 /** The most base addresses: one per family, plus four for lost subnets. */
 const basesMax = 6
@@ -26,10 +26,10 @@ const wordLengthMax = 2_048
 type TextLine = readonly [word: string, addresses: readonly Address[]]
 
 export const memberListKind = (subnetOf: (address: Address) => Prefix | undefined): ListKind => ({
-  ...membersField,
+  ...legacyMemberListField,
   toText(lines) {
     const all = textLines(lines, subnetOf)
-    const fitting = linesWithinLimit(all, membersField.bytesMax)
+    const fitting = linesWithinLimit(all, legacyMemberListField.bytesMax)
     return { text: fitting.join('\n'), leftOut: all.length - fitting.length }
   },
   fromText(text) {
@@ -40,7 +40,7 @@ export const memberListKind = (subnetOf: (address: Address) => Prefix | undefine
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ?? (hasExactSpellings(text) ? [] : [inexactMark])
+          wordsByAddress.get(each.text) ?? (hasExactSpellings(text) ? [] : [inexactSpellingMarker])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }

@@ -17,9 +17,9 @@ import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
   isProjectToken,
   memberKeysIn,
-  nameKey,
+  nameIndexKey,
   parseMemberLine,
-  projectKey,
+  projectIndexKey,
 } from './member-list.ts'
 import { formatProject, labelSpellingOf, matchesExactly } from './member-tokens.ts'
 
@@ -32,7 +32,7 @@ interface Spelling {
 }
 
 /** A container's use of a group. */
-export interface GroupUse {
+export interface AddressGroupReference {
   readonly group: AddressGroup
   /** The keys of the words that belong to the group. */
   readonly keys: readonly string[]
@@ -61,17 +61,17 @@ export class MemberGroups {
    * Acquires the group of a project's containers, which excludes containers that merely share its name. `dnsWord` is
    * the project's word in lists with only DNS spellings.
    */
-  useProject(word: string, dnsWord: string | undefined): GroupUse {
+  useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)
     group.title = `project ${formatProject(word)}`
-    return this.#use(group, dnsWord ? [word, projectKey(dnsWord, { isExact: false })] : [word])
+    return this.#use(group, dnsWord ? [word, projectIndexKey(dnsWord, { isExact: false })] : [word])
   }
 
   /**
    * Acquires the group of the containers and the project with this name. Other spellings match only while there is no
    * exact match.
    */
-  useName(name: string): GroupUse {
+  useName(name: string): AddressGroupReference {
     const group = this.groups.hold(name)
     if (!this.#spellings.has(group)) {
       this.#spellings.set(group, { places: new Set(), isBinding: false })
@@ -80,7 +80,7 @@ export class MemberGroups {
     return this.#use(group, [name.toLowerCase()])
   }
 
-  release({ group, keys }: GroupUse): void {
+  release({ group, keys }: AddressGroupReference): void {
     for (const key of keys) this.#count(key, group, -1)
     this.groups.release(group)
   }
@@ -118,7 +118,7 @@ export class MemberGroups {
     const found = new Map<string, string[]>()
     const lower = name.toLowerCase()
     const fits = (word: string) =>
-      !isProjectToken(word) && `${nameKey(word)}.`.startsWith(`${lower}.`)
+      !isProjectToken(word) && `${nameIndexKey(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
       for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(parseMemberLine)) {
         for (const spelling of member.words.filter(fits).map(labelSpellingOf)) {
@@ -135,7 +135,7 @@ export class MemberGroups {
     return [exact, alike].find(({ length }) => length > 0) ?? all
   }
 
-  #use(group: AddressGroup, keys: readonly string[]): GroupUse {
+  #use(group: AddressGroup, keys: readonly string[]): AddressGroupReference {
     for (const key of keys) this.#count(key, group, 1)
     return { group, keys }
   }
@@ -194,9 +194,9 @@ export class MemberGroups {
     for (const member of linesOf(page.text).map(parseMemberLine)) {
       for (const word of member.words) {
         const projects = isProjectToken(word)
-          ? this.#wanted.get(projectKey(word, member))
+          ? this.#wanted.get(projectIndexKey(word, member))
           : undefined
-        const names = this.#wanted.get(nameKey(word))
+        const names = this.#wanted.get(nameIndexKey(word))
         const texts = projects || names ? this.#routedTo(page.node, member.addresses) : []
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {

@@ -16,7 +16,7 @@ export interface NameCollision {
 /** A DNS name, and a project that uses it. */
 type Holding = readonly [word: string, project: string]
 
-export class NameCollisions {
+export class NameCollisionDetector {
   readonly #index: WordIndex
   readonly #stale = new Set<PageId>()
   /** For each DNS name, the local projects that use it and their container counts. */

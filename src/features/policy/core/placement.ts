@@ -13,7 +13,7 @@ import {
 import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import type { AllowRule, AttachedLeases, Isolation } from './isolation.ts'
+import type { AllowRule, AttachedLeases, ContainerIsolation } from './isolation.ts'
 import { type LocalContainer, localContainer } from './layout.ts'
 import type { ObservedPort } from './ports.ts'
 import type { AddressReuseGuard } from './reuse.ts'
@@ -29,7 +29,7 @@ export class ContainerPlacement {
   otherPorts: readonly ObservedPort[] = []
   readonly #reuse: Holds
   readonly #recheck: Pick<Timer, 'dueBy'>
-  readonly #placed = new WeakMap<Isolation, LocalContainer>()
+  readonly #placed = new WeakMap<ContainerIsolation, LocalContainer>()
   readonly #byAddress = new Map<string, LocalContainer>()
   readonly #portsByName = new Map<string, ObservedPort>()
   /** The number of leases on each port, by port name. */
@@ -37,7 +37,7 @@ export class ContainerPlacement {
   /** The containers that admit callers by their addresses. */
   readonly #withBlocks = new Set<LocalContainer>()
   #attached: readonly AttachedLeases[] = []
-  #isolations: readonly Isolation[] = []
+  #isolations: readonly ContainerIsolation[] = []
   #ports: readonly ObservedPort[] = []
   /** True if the port of some container has changed since the last update. */
   #isOutdated = false
@@ -81,7 +81,7 @@ export class ContainerPlacement {
    * Updates the placement from the full list of containers. `isolations` has one entry per container, in the same
    * order.
    */
-  update(attached: readonly AttachedLeases[], isolations: readonly Isolation[]): void {
+  update(attached: readonly AttachedLeases[], isolations: readonly ContainerIsolation[]): void {
     const before = this.containers
     const ofLeases = commonPrefixAndSuffix(this.#attached, attached)
     const ofIsolations = commonPrefixAndSuffix(this.#isolations, isolations)
@@ -109,7 +109,7 @@ export class ContainerPlacement {
     this.#isOutdated = false
   }
 
-  #place(leases: AttachedLeases, isolation: Isolation): LocalContainer {
+  #place(leases: AttachedLeases, isolation: ContainerIsolation): LocalContainer {
     const waitsUntil = this.#reuse.waitsUntil(leases, isolation)
     if (waitsUntil !== undefined) this.#recheck.dueBy(waitsUntil)
     const isHeld = waitsUntil !== undefined

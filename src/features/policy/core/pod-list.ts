@@ -10,7 +10,7 @@
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
 import { plainListKind } from '../../../core/lists/list-kind.ts'
-import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
@@ -40,11 +40,11 @@ interface Line {
 
 type Places = readonly (readonly [address: string, place: PodReference])[]
 
-export class PodList {
+export class PodAddressPublisher {
   readonly #context: Context
   readonly #base: Base
   readonly #index: PodIndex
-  readonly #list: OwnList
+  readonly #list: PublishedList
   readonly #expiry: Timer
   /** This node's lines, by address. */
   #own = new Map<string, Line>()

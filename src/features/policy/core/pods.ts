@@ -2,7 +2,7 @@
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { CreatePart } from '../../../core/feature-part.ts'
+import type { FeaturePartFactory } from '../../../core/feature-part.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Millis } from '../../../core/step/rng.ts'
@@ -11,8 +11,8 @@ import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
   type AttachedLeases,
+  type ContainerIsolation,
   type DirectionPolicy,
-  type Isolation,
   openDirection,
   type PolicyPeer,
   type PolicyPort,
@@ -28,7 +28,7 @@ import {
 } from './objects.ts'
 import { PodGroups, portKey } from './pod-groups.ts'
 import { type PodIndex, podAddressesOf } from './pod-index.ts'
-import { PodList } from './pod-list.ts'
+import { PodAddressPublisher } from './pod-list.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 import { findOversizedPolicies, policyLimits } from './policy-limits.ts'
 import { unknownIdentity } from './reuse.ts'
@@ -36,13 +36,13 @@ import { unknownIdentity } from './reuse.ts'
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
     pods: /** First delivered once Pods, namespaces and NetworkPolicies have all been listed. */
-      | { readonly type: 'objects-changed'; readonly changes: readonly ObjectChange[] }
+      | { readonly type: 'objects-changed'; readonly changes: readonly KubernetesObjectChange[] }
       | { readonly type: 'lists-late'; readonly kinds: readonly string[] }
   }
 }
 
 /** `key`: NAMESPACE/NAME, or the name of a namespace. */
-export type ObjectChange = { readonly key: string } & (
+export type KubernetesObjectChange = { readonly key: string } & (
   | { readonly kind: 'pod'; readonly after: Pod | undefined }
   | { readonly kind: 'namespace'; readonly after: PackedPairs | undefined }
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
@@ -50,11 +50,11 @@ export type ObjectChange = { readonly key: string } & (
 
 const recountChanges = 100
 
-export const createPart: CreatePart = (context, base) =>
+export const createPart: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(
     context,
     base,
-    new PodPolicySource((index) => new PodList(context, base, index)),
+    new PodPolicySource((index) => new PodAddressPublisher(context, base, index)),
   )
 
 export class PodPolicySource implements PolicySource {
@@ -63,7 +63,7 @@ export class PodPolicySource implements PolicySource {
   /** The resource kinds whose initial list is overdue. */
   #late: readonly string[] = []
   readonly #groups = new PodGroups()
-  readonly #list: PodList | undefined
+  readonly #list: PodAddressPublisher | undefined
   /** The Pods on this node, by key. */
   readonly #pods = new Map<string, Pod>()
   /** The NetworkPolicies, by namespace and then by key. */
@@ -81,7 +81,7 @@ export class PodPolicySource implements PolicySource {
   #rules = new Map<PolicyRule, Map<string, AllowRule>>()
 
   /** Without `listOf`, other nodes' Pods are known only from the API server. */
-  constructor(listOf?: (index: PodIndex) => PodList) {
+  constructor(listOf?: (index: PodIndex) => PodAddressPublisher) {
     this.#list = listOf?.(this.#groups.index)
   }
 
@@ -117,7 +117,7 @@ export class PodPolicySource implements PolicySource {
     this.#list?.touched()
   }
 
-  classify(containers: readonly AttachedLeases[]): Isolation[] {
+  classify(containers: readonly AttachedLeases[]): ContainerIsolation[] {
     const pods = containers.map(([lease]) => this.#podOf(lease))
     const leased = containers.flatMap((leases, at) =>
       leases.map(({ address }) => [address.text, pods[at]] as const),
@@ -136,7 +136,7 @@ export class PodPolicySource implements PolicySource {
     this.#oversized = findOversizedPolicies(inUse, (meaning) => this.#groups.sizeOf(meaning))
     this.#changes = 0
     this.#rules = new Map()
-    const isolations = containers.map(([lease], at): Isolation => {
+    const isolations = containers.map(([lease], at): ContainerIsolation => {
       const [name, pod] = pods[at] ?? []
       return name && pod
         ? this.#isolationOf(name, pod.profile, selecting[at] ?? [])
@@ -167,7 +167,7 @@ export class PodPolicySource implements PolicySource {
   }
 
   /** Returns true if the change may concern this node's Pods. */
-  #apply(change: ObjectChange): boolean {
+  #apply(change: KubernetesObjectChange): boolean {
     const { key } = change
     if (change.kind === 'namespace') {
       this.#groups.namespaceChanged(key, change.after)
@@ -209,7 +209,7 @@ export class PodPolicySource implements PolicySource {
     )
   }
 
-  #isolationOf(name: string, profile: PodProfile, selecting: Selecting): Isolation {
+  #isolationOf(name: string, profile: PodProfile, selecting: Selecting): ContainerIsolation {
     const directionOf = (direction: 'ingress' | 'egress'): DirectionPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0)
@@ -260,7 +260,7 @@ type Selecting = readonly (readonly [key: string, policy: NetworkPolicy])[]
 const podKeyOf = ({ attachment, naming, name }: Lease): string | undefined =>
   attachment.door === 'cni' && !naming ? /^[^/]+\/[^/]+/.exec(name)?.[0] : undefined
 
-function withoutPod(lease: Lease): Isolation {
+function withoutPod(lease: Lease): ContainerIsolation {
   const key = podKeyOf(lease)
   const name = key ?? lease.naming?.names[0] ?? lease.address.text
   const isUndescribed = !lease.workload && !lease.naming

@@ -25,11 +25,11 @@ import { isEqual } from '../../../core/step/equal.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import { buildPolicyTable } from './connection-rules.ts'
-import { ContainerProblems } from './container-problems.ts'
-import { membersField } from './fields.ts'
+import { ContainerProblemReporter } from './container-problems.ts'
+import { legacyMemberListField } from './fields.ts'
 import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
-import { type AttachedLeases, admittedPorts, type Isolation } from './isolation.ts'
+import { type AttachedLeases, admittedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 import type { PolicyObstacle } from './obstacles.ts'
 import { ContainerPlacement } from './placement.ts'
@@ -75,9 +75,9 @@ export interface PolicySource extends Pick<FeaturePart, 'touched'> {
   /** Handles a changed node record. Returns true if the containers must be classified again. */
   changed(change: RecordChange): boolean
   /** Takes the full list of local containers, and returns the isolation of each. */
-  classify(containers: readonly AttachedLeases[]): Isolation[]
+  classify(containers: readonly AttachedLeases[]): ContainerIsolation[]
   /** Derives a container's identity from its lease alone, which may come from an earlier run. */
-  identityOf(lease: Lease): Isolation['identity']
+  identityOf(lease: Lease): ContainerIsolation['identity']
   /** Brings the groups up to date. */
   fill(): void
   problems(): Problem[]
@@ -114,7 +114,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   readonly #context: Context
   readonly #base: Base
   readonly #placement: ContainerPlacement
-  readonly #problems: ContainerProblems
+  readonly #problems: ContainerProblemReporter
   readonly #reuse: AddressReuseGuard
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
   #links: BridgeLinks | undefined
@@ -151,7 +151,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     const recheck = context.timer('policy', () => this.#reclassify())
     this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
     this.#placement = new ContainerPlacement(this.#reuse, recheck)
-    this.#problems = new ContainerProblems(context, this.#placement, recheck)
+    this.#problems = new ContainerProblemReporter(context, this.#placement, recheck)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({
       ...resource,
@@ -166,7 +166,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
       setting: 'isolate',
       value: source.mode,
       isReadyHere: () => this.#isReadyToEnforce,
-      canFollow: (record) => base.lists.has(record, membersField),
+      canFollow: (record) => base.lists.has(record, legacyMemberListField),
       takeEffect: () => this.#reclassify(),
     })
   }

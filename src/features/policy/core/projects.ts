@@ -1,9 +1,9 @@
 /** Isolates containers by their projects and labels, and publishes the project and names of each local container. */
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
-import type { Base, CreatePart } from '../../../core/feature-part.ts'
+import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { hasList } from '../../../core/lists/list-kind.ts'
-import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
 import { type NodeId, recordIn } from '../../../core/records/record.ts'
@@ -11,30 +11,30 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
 import { fastFlatMap } from '../../../core/step/memoized.ts'
-import { membersField } from './fields.ts'
+import { legacyMemberListField } from './fields.ts'
 import type { AddressGroups } from './groups.ts'
 import {
   type AllowRule,
   type AttachedLeases,
-  type Isolation,
+  type ContainerIsolation,
   openDirection,
   type PolicyPeer,
 } from './isolation.ts'
 import { type AllowedCaller, parseLabels, withoutDomain } from './labels.ts'
 import { LegacyHosts } from './legacy-hosts.ts'
-import { dnsProjectToken, memberLines, memberTokensOf } from './member-list.ts'
+import { dnsProjectToken, formatMemberLines, memberTokensOf } from './member-list.ts'
 import { memberListKind } from './member-text.ts'
 import { formatProject, projectToken } from './member-tokens.ts'
-import { type GroupUse, MemberGroups } from './members.ts'
-import { NameCollisions } from './name-collisions.ts'
+import { type AddressGroupReference, MemberGroups } from './members.ts'
+import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
-export const createPart: CreatePart = (context, base) =>
+export const createPart: FeaturePartFactory = (context, base) =>
   new PolicyEnforcer(context, base, new Projects(context, base))
 
 interface Classified {
-  readonly isolation: Isolation
-  readonly uses: readonly GroupUse[]
+  readonly isolation: ContainerIsolation
+  readonly uses: readonly AddressGroupReference[]
 }
 
 /** Provides the peers that stand for groups of containers. */
@@ -48,9 +48,9 @@ class Projects implements PolicySource {
   readonly #context: Context
   readonly #base: Base
   readonly #members: MemberGroups
-  readonly #collisions: NameCollisions
+  readonly #collisions: NameCollisionDetector
   readonly #earlier = new LegacyHosts()
-  readonly #list: OwnList
+  readonly #list: PublishedList
   /** The results of the last classification. A container is classified again only if its leases have changed. */
   readonly #classified = new Map<AttachedLeases, Classified>()
   #containers: readonly AttachedLeases[] | undefined
@@ -65,7 +65,7 @@ class Projects implements PolicySource {
     this.#context = context
     this.#base = base
     this.#members = new MemberGroups(base)
-    this.#collisions = new NameCollisions(this.#members.index)
+    this.#collisions = new NameCollisionDetector(this.#members.index)
     this.#list = base.lists.own(kind)
     this.#list.isShownEmpty = true
     this.#collisions.ownLinesChanged({ added: allLines(this.#list.current), removed: [] })
@@ -92,7 +92,7 @@ class Projects implements PolicySource {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordIn(after)
-    if (record && !hasList(record, membersField)) this.#differing.set(node, record.name)
+    if (record && !hasList(record, legacyMemberListField)) this.#differing.set(node, record.name)
     else this.#differing.delete(node)
     const isChanged = this.#earlier.update(node, record)
     this.#areEarlierHostsChanged ||= isChanged
@@ -103,7 +103,7 @@ class Projects implements PolicySource {
     this.#members.touched()
   }
 
-  classify(containers: readonly AttachedLeases[]): Isolation[] {
+  classify(containers: readonly AttachedLeases[]): ContainerIsolation[] {
     if (containers !== this.#containers) this.#listMembers(containers)
     const before = this.#containers ?? []
     const outdated = this.#areEarlierHostsChanged ? before : difference(before, containers).removed
@@ -146,8 +146,8 @@ class Projects implements PolicySource {
   }
 
   #classifyOne(leases: AttachedLeases): Classified {
-    const uses: GroupUse[] = []
-    const peerOf = (use: GroupUse): PolicyPeer => {
+    const uses: AddressGroupReference[] = []
+    const peerOf = (use: AddressGroupReference): PolicyPeer => {
       uses.push(use)
       return { kind: 'group', group: use.group }
     }
@@ -163,7 +163,7 @@ class Projects implements PolicySource {
   #listMembers(containers: readonly AttachedLeases[]): void {
     if (this.#firstLeases && this.#firstLeases !== leasesText(this.#base.ipam.view().leases()))
       this.#firstLeases = undefined
-    const change = this.#list.set(fastFlatMap(containers, memberLines))
+    const change = this.#list.set(fastFlatMap(containers, formatMemberLines))
     // Removals are urgent, because other hosts admit an address for as long as it is listed.
     this.#list.publish(change.removed.length > 0 ? 'stop' : 'start')
     this.#update(this.#context.config.self, this.#list.current)
@@ -181,7 +181,11 @@ const leasesText = (leases: readonly Lease[]): string =>
 const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
 const egress = openDirection('projects limit only who calls a container')
 
-function isolationOf(leases: AttachedLeases, earlier: LegacyHosts, groups: GroupPeers): Isolation {
+function isolationOf(
+  leases: AttachedLeases,
+  earlier: LegacyHosts,
+  groups: GroupPeers,
+): ContainerIsolation {
   const [lease] = leases
   const { workload = {} } = lease
   const name = lease.naming?.names[0] ?? lease.address.text

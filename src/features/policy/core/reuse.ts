@@ -4,19 +4,23 @@
  * identity.
  */
 
-import type { FormerHolder, Lease, ReleasedAddress } from '../../../core/addresses/lease.ts'
+import type {
+  Lease,
+  PreviousAddressHolder,
+  ReleasedAddress,
+} from '../../../core/addresses/lease.ts'
 import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { fullMeshMax } from '../../../core/records/peers.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Difference } from '../../../core/step/difference.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import type { AttachedLeases, Isolation } from './isolation.ts'
+import type { AttachedLeases, ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
 
 interface Holder {
   readonly lease: Lease
-  readonly identity: Isolation['identity']
+  readonly identity: ContainerIsolation['identity']
 }
 
 /** How long other hosts may need to learn that an address was released. */
@@ -28,7 +32,7 @@ export const unknownIdentity = '?'
 export class AddressReuseGuard {
   readonly #context: Context
   readonly #base: Base
-  readonly #identityOf: (lease: Lease) => Isolation['identity']
+  readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
   /**
    * The current holder of each address. After a restart it is rebuilt from the stored leases, which do not record past
    * holders of reserved addresses.
@@ -42,7 +46,11 @@ export class AddressReuseGuard {
   #lastRunMs: number | undefined
 
   /** `identityOf` derives a container's identity from its lease alone. */
-  constructor(context: Context, base: Base, identityOf: (lease: Lease) => Isolation['identity']) {
+  constructor(
+    context: Context,
+    base: Base,
+    identityOf: (lease: Lease) => ContainerIsolation['identity'],
+  ) {
     this.#context = context
     this.#base = base
     this.#identityOf = identityOf
@@ -93,7 +101,7 @@ export class AddressReuseGuard {
    * Returns when to check again, or undefined if the container may use its addresses. The end of a wait is stored in
    * the lease.
    */
-  waitsUntil(leases: AttachedLeases, { identity }: Isolation): Millis | undefined {
+  waitsUntil(leases: AttachedLeases, { identity }: ContainerIsolation): Millis | undefined {
     if (leases.every(({ former }) => !former)) return undefined
     const untils = leases.flatMap(({ attachment, address, former }) => {
       if (!former) return []
@@ -105,7 +113,10 @@ export class AddressReuseGuard {
     return untils.length > 0 ? Math.max(...untils) : undefined
   }
 
-  #formerOf(address: Address, rest: ReleasedAddress | undefined): FormerHolder | undefined {
+  #formerOf(
+    address: Address,
+    rest: ReleasedAddress | undefined,
+  ): PreviousAddressHolder | undefined {
     const { wallMs } = this.#context
     const last = this.#holders.get(address.text)
     const known = last ? { ...last, releasedAtMs: wallMs } : this.#released.get(address.text)

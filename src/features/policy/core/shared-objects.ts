@@ -5,19 +5,19 @@ import { fnv1a } from '../../../core/text/fnv1a.ts'
 import { allocateName } from './object-names.ts'
 
 /** A set's contents with their hash. Callers should cache large instances, because hashing is slow. */
-export interface SetContents {
+export interface HashedNftSet {
   readonly type: string
   readonly elements: readonly string[]
   readonly text: string
   readonly hash: number
 }
 
-export function setContents(type: string, elements: readonly string[]): SetContents {
+export function hashNftSet(type: string, elements: readonly string[]): HashedNftSet {
   const text = [type, ...elements].join()
   return { type, elements, text, hash: fnv1a(text) }
 }
 
-export class SharedObjects implements TableObjects {
+export class SharedNftObjects implements TableObjects {
   readonly sets: TableObjects['sets'][number][] = []
   /** The chains, each after the chains that it jumps to. */
   readonly chains: TableChain[] = []
@@ -31,7 +31,7 @@ export class SharedObjects implements TableObjects {
   }
 
   /** Adds a set unless an equal set exists, and returns its name. */
-  set(kind: string, { type, elements, text, hash }: SetContents): string {
+  set(kind: string, { type, elements, text, hash }: HashedNftSet): string {
     const known = this.#byText.get(text)
     if (known) return known
     const name = this.#add(kind, text, hash)

@@ -11,7 +11,7 @@ export function addCommands({ program, run }: CommandRunner): void {
     .argument('[name]', 'only this service')
     .option('--forget', 'free the addresses of a service that has no containers any more')
     .helpGroup('See:')
-    .action(run(() => import('./list.ts'), 'services'))
+    .action(run(() => import('./list.ts'), 'servicesCommand'))
 }
 
 export const statusRows: Required<FeatureCommands>['statusRows'] = ({ services }) => [

@@ -7,7 +7,7 @@ import { toPrintable } from '../../../core/text/printable.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import type { ServiceMessage } from '../proto/starling.ts'
 
-export function services(
+export function servicesCommand(
   name: string | undefined,
   options: CommonOptions & { readonly forget?: boolean },
 ): Promise<number> {

@@ -5,7 +5,7 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import { listHeadOf } from '../../../core/lists/replicas.ts'
 import { legacyListOf, recordIn } from '../../../core/records/record.ts'
@@ -18,7 +18,7 @@ import { lanTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
   interface FeatureEvents {
-    dormant: { readonly type: 'services-loaded'; readonly createPart: CreatePart }
+    dormant: { readonly type: 'services-loaded'; readonly createPart: FeaturePartFactory }
   }
 }
 
@@ -36,7 +36,7 @@ declare module '../../../core/view.ts' {
   }
 }
 
-export const createPart: CreatePart = (context, base) => new Dormant(context, base)
+export const createPart: FeaturePartFactory = (context, base) => new Dormant(context, base)
 
 class Dormant implements FeaturePart {
   readonly view: FeaturePart['view']

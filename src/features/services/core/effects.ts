@@ -32,7 +32,7 @@ export interface ConntrackSweep {
   isStale(family: Family, flow: ConntrackFlow): boolean
 }
 
-export class ServiceEffects {
+export class ServiceEffectEmitter {
   readonly #context: Context
   readonly #ruleset: ServiceRuleset
   readonly #lan: LanAddresses

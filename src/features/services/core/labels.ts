@@ -7,7 +7,7 @@ import {
   splitLabelValue,
   splitPort,
 } from '../../../core/addresses/label-text.ts'
-import { toDnsNaming } from '../../../core/addresses/naming.ts'
+import { toDnsNames } from '../../../core/addresses/naming.ts'
 import type { Workload } from '../../../core/addresses/workload.ts'
 import { type Address, isLinkLocal, isUnroutable, parseAddress } from '../../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
@@ -99,7 +99,7 @@ export const describeAddressGracePeriod = (owner: string): string =>
   `the service ${serviceDisplayName(owner)} keeps it for ${serviceGraceSeconds / 60} minutes after its last container, unless you run starling services ${quoteShellWord(serviceDisplayName(owner))} --forget`
 
 export const dnsNameOf = (service: string): string =>
-  toDnsNaming([serviceDisplayName(service)])?.names[0] ?? ''
+  toDnsNames([serviceDisplayName(service)])?.names[0] ?? ''
 
 function parsePinned(entries: readonly string[], pools: readonly Prefix[]): Address[] | string {
   const pinned: Address[] = []

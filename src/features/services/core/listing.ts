@@ -14,8 +14,8 @@ export interface ServiceListing {
   /** The addresses claimed for the service, at most one per family. */
   readonly claims: readonly ServiceAddressClaim[]
   readonly containers: readonly ServiceContainer[]
-  readonly lan: readonly LanOffer[]
-  readonly requests: readonly LanRequest[]
+  readonly lan: readonly LanAddressOffer[]
+  readonly requests: readonly LanAddressRequest[]
   /** When the node will drop the listing if it has no containers. 0 while it has containers. */
   readonly until: number
   /**
@@ -44,7 +44,7 @@ export interface Backend {
 }
 
 /** A node's offer to hold a LAN address: the node is on that LAN and has a ready container. */
-export interface LanOffer {
+export interface LanAddressOffer {
   readonly address: Address
   /** Present while the node holds the address. */
   readonly tenure?: LanAddressHold | undefined
@@ -54,7 +54,7 @@ export interface LanOffer {
  * A service's request for a LAN address. It exists while a container's label names the address, and for `serviceGraceSeconds`
  * afterwards.
  */
-export interface LanRequest {
+export interface LanAddressRequest {
   readonly address: Address
   /** When the service first requested the address, on any node. */
   readonly since: number
@@ -97,7 +97,7 @@ export const serviceIdLengthMax = 400
 export const serviceGraceSeconds = 600
 
 /** Sorts listings by when they last had containers. Listings that still have containers come last. */
-export const byLastUse = (a: ServiceListing, b: ServiceListing): number =>
+export const compareByLastUse = (a: ServiceListing, b: ServiceListing): number =>
   Number(a.containers.length > 0) - Number(b.containers.length > 0) || a.until - b.until
 
 export const emptyListing = (service: string): ServiceListing => ({
@@ -145,8 +145,8 @@ export function parseServiceLine(line: string): ServiceListing | undefined {
   const [service = '', ...words] = line.split(' ')
   if (service.length > serviceIdLengthMax || !/^[\w%/.!~*'()-]+$/.test(service)) return undefined
   const claims: ServiceAddressClaim[] = []
-  const lan: LanOffer[] = []
-  const requests: LanRequest[] = []
+  const lan: LanAddressOffer[] = []
+  const requests: LanAddressRequest[] = []
   let until = 0
   let forgets = 0
   for (const word of words) {
@@ -179,13 +179,13 @@ export function parseContainerLine(line: string): ServiceContainer {
   return { name: name.slice(0, 200), backends }
 }
 
-function requestWord(request: LanRequest): string {
+function requestWord(request: LanAddressRequest): string {
   const { address, since, behind, ports, mac, takenAt, stranger } = request
   const portTexts = ports.map(formatPortWithProtocol).join('+')
   return [`&${address.text}`, since, behind, portTexts, mac, takenAt, stranger].join()
 }
 
-function requestIn(word: string, address: Address): LanRequest {
+function requestIn(word: string, address: Address): LanAddressRequest {
   const [, since = '', behind = '', ports = '', mac = '', takenAt = '', stranger = ''] = word.split(
     ',',
     7,

@@ -1,17 +1,17 @@
 /** Looks up services by DNS name or address, for the resolver and the API. */
 
 import type { Address } from '../../../core/ip/address.ts'
-import type { ServiceAnswer, ServicesView, ServiceView } from '../../offers.ts'
+import type { ServiceDnsAnswer, ServicesView, ServiceView } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
-import type { ServiceNames } from './names.ts'
+import type { ServiceNameResolver } from './names.ts'
 import type { ServiceViewBuilder } from './views.ts'
 
 interface ServiceLookupDeps {
   readonly directory: ServiceDirectory
   readonly backends: ServiceBackends
-  readonly names: ServiceNames
+  readonly names: ServiceNameResolver
   readonly views: ServiceViewBuilder
 }
 
@@ -42,7 +42,7 @@ export class ServiceLookup implements ServicesView {
       .flatMap(({ claims }) => claims.map(({ address }) => address))
   }
 
-  answerFor(name: string, turn: number): ServiceAnswer | undefined {
+  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
     return this.#deps.names.answerFor(name, turn)
   }
 

@@ -4,13 +4,13 @@ import type { Base } from '../../../core/feature-part.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Problem } from '../../../core/note.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import type { ServiceAnswer } from '../../offers.ts'
+import type { ServiceDnsAnswer } from '../../offers.ts'
 import type { ServiceBackends } from './backends.ts'
 import type { Service } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
 import type { LocalServiceContainer } from './own-containers.ts'
 
-export class ServiceNames {
+export class ServiceNameResolver {
   readonly #base: Base
   readonly #backends: ServiceBackends
 
@@ -23,7 +23,7 @@ export class ServiceNames {
    * Resolves a name. In order of precedence: a service with containers, other containers with that name, an empty
    * service, and a service without a project whose name merely looks like `service.project`.
    */
-  answerFor(name: string, turn: number): ServiceAnswer | undefined {
+  answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
     const services = this.#backends.named(name)
     if (services.length === 0) return undefined
     const genuine = services.filter((service) => !isImitation(service.name))

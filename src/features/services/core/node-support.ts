@@ -13,7 +13,7 @@ import { servicesListKind } from './list.ts'
 /** A node publishes its list only after it has seen a service, so it gets this long before it is reported. */
 const gracePeriodMs = 15_000
 
-export class NodeSupport {
+export class ServiceSupportTracker {
   readonly #context: Context
   readonly #base: Base
   readonly #withoutListSince = new Map<NodeId, Millis>()

@@ -7,7 +7,7 @@ import type { Base } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Pool } from '../../../core/ip/pool.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
@@ -30,10 +30,10 @@ const keptSeconds = 24 * 3_600
 /** Limit on the services without containers that one node remembers. */
 const rememberedMax = 100
 
-export interface OwnListingsDeps {
+export interface LocalServicePublisherDeps {
   readonly base: Base
   readonly directory: ServiceDirectory
-  readonly list: OwnList
+  readonly list: PublishedList
   readonly ranges: ServiceAddressRanges
   /** Brings the directory up to date. */
   settle(): void
@@ -43,11 +43,11 @@ export interface OwnListingsDeps {
 
 type LanWordsOf = (service: string) => Pick<ServiceListing, 'lan' | 'requests'>
 
-export class OwnListings {
+export class LocalServicePublisher {
   /** This host's containers, oldest first. */
   readonly byService = new Map<string, readonly LocalServiceContainer[]>()
   readonly #context: Context
-  readonly #deps: OwnListingsDeps
+  readonly #deps: LocalServicePublisherDeps
   readonly #listings: Map<string, ServiceListing>
   /** The services that the next update must review. */
   readonly #stale = new Set<string>()
@@ -59,7 +59,7 @@ export class OwnListings {
   /** The recent peak in the number of services that have containers on this host. */
   #peak: { readonly services: number; readonly at: Millis }
 
-  constructor(context: Context, deps: OwnListingsDeps) {
+  constructor(context: Context, deps: LocalServicePublisherDeps) {
     this.#context = context
     this.#deps = deps
     const stored = deps.directory.listingsOf(context.config.self)

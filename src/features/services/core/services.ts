@@ -5,11 +5,11 @@
 
 import type { ContainerLeases } from '../../../core/addresses/lease.ts'
 import type { FeatureEvent } from '../../../core/event.ts'
-import type { Base, CreatePart, FeaturePart } from '../../../core/feature-part.ts'
+import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
 import type { ListChange } from '../../../core/lists/lists.ts'
-import type { OwnList } from '../../../core/lists/own-list.ts'
+import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, changedLines } from '../../../core/lists/pages.ts'
 import { recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
@@ -19,22 +19,22 @@ import type { Timer } from '../../../core/step/timer.ts'
 import { ServiceBackends } from './backends.ts'
 import { type BridgeFacts, ContainerObservations } from './container-observations.ts'
 import { ServiceDirectory } from './directory.ts'
-import { ServiceEffects } from './effects.ts'
+import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
 import { LanAddresses, type LanEvent } from './lan/lan.ts'
 import { servicesListKind } from './list.ts'
 import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
-import { ServiceNames } from './names.ts'
-import { NodeSupport } from './node-support.ts'
+import { ServiceNameResolver } from './names.ts'
+import { ServiceSupportTracker } from './node-support.ts'
 import {
   backendsOf,
   type LocalServiceContainer,
   LocalServiceContainers,
   type OtherAddressPair,
 } from './own-containers.ts'
-import { OwnListings } from './own-listings.ts'
+import { LocalServicePublisher } from './own-listings.ts'
 import { isInRanges, ServiceAddressRanges } from './ranges.ts'
 import { ServiceRuleset } from './ruleset.ts'
 import { ServiceViewBuilder } from './views.ts'
@@ -64,7 +64,7 @@ interface LocalServices {
 }
 
 export const servicesPartFactory =
-  (facts: BridgeFacts & { readonly isolates: boolean }): CreatePart =>
+  (facts: BridgeFacts & { readonly isolates: boolean }): FeaturePartFactory =>
   (context, base) =>
     new Services(context, base, facts)
 
@@ -84,17 +84,17 @@ class Services implements FeaturePart {
   readonly #ranges: ServiceAddressRanges
   readonly #directory: ServiceDirectory
   readonly #backends: ServiceBackends
-  readonly #own: OwnListings
+  readonly #own: LocalServicePublisher
   readonly #calls: LocalBackendRules
   readonly #lan: LanAddresses
   readonly #ruleset: ServiceRuleset
   readonly #views: ServiceViewBuilder
-  readonly #names: ServiceNames
-  readonly #list: OwnList
+  readonly #names: ServiceNameResolver
+  readonly #list: PublishedList
   readonly #timer: Timer
   readonly #lookup: ServiceLookup
-  readonly #effects: ServiceEffects
-  readonly #support: NodeSupport
+  readonly #effects: ServiceEffectEmitter
+  readonly #support: ServiceSupportTracker
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
   #otherAddresses: readonly OtherAddressPair[] = []
@@ -121,7 +121,7 @@ class Services implements FeaturePart {
     list.isShownEmpty = true
     directory.update(self, { added: allLines(list.current), removed: [] })
     this.#observations = new ContainerObservations(context, facts, directory.listingsOf(self))
-    this.#support = new NodeSupport(context, base)
+    this.#support = new ServiceSupportTracker(context, base)
     this.#list = list
     this.#ranges = ranges
     this.#directory = directory
@@ -134,8 +134,8 @@ class Services implements FeaturePart {
       backends: this.#backends,
       requests: this.#lan.requests,
     })
-    this.#names = new ServiceNames(base, this.#backends)
-    this.#own = new OwnListings(context, {
+    this.#names = new ServiceNameResolver(base, this.#backends)
+    this.#own = new LocalServicePublisher(context, {
       base,
       directory,
       list,
@@ -144,7 +144,7 @@ class Services implements FeaturePart {
       inUse: () => this.#backends.subnets,
     })
     this.#ruleset = new ServiceRuleset(context, base, this.#backends, () => this.#rulesApplied())
-    this.#effects = new ServiceEffects(context, this.#ruleset, this.#lan)
+    this.#effects = new ServiceEffectEmitter(context, this.#ruleset, this.#lan)
     this.#lookup = new ServiceLookup({
       directory,
       backends: this.#backends,

@@ -12,7 +12,7 @@ import type { ServiceBackends } from './backends.ts'
 import type { Service, ServiceDirectory } from './directory.ts'
 import { serviceDisplayName } from './labels.ts'
 import type { LanRequestIndex } from './lan/requests.ts'
-import { type Backend, isHoldConfirmed, type LanOffer } from './listing.ts'
+import { type Backend, isHoldConfirmed, type LanAddressOffer } from './listing.ts'
 import { readyAddresses } from './own-containers.ts'
 
 const reasons = new Map([
@@ -108,7 +108,7 @@ export class ServiceViewBuilder {
    * Returns the nodes that most likely hold a LAN address, preferring live and confirmed holders. A stopped agent
    * cannot withdraw its claim, and an unconfirmed holder is probably cut off.
    */
-  #holdersAmong(offers: readonly (LanOffer & { readonly node: NodeId })[]): NodeId[] {
+  #holdersAmong(offers: readonly (LanAddressOffer & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources
     const all = offers.filter(({ node, tenure }) => tenure && !requests.isAway(node))
     const alive = all.filter(({ node }) => base.liveness.of(node) === 'alive')

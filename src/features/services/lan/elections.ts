@@ -8,10 +8,10 @@ import { runRepeatedly } from '../../../ports/clock.ts'
 import { type LanCandidacy, LanElection } from '../core/lan/election.ts'
 import type { LanElectionInput } from '../core/lan/lan.ts'
 import { isHoldConfirmed } from '../core/listing.ts'
-import type { LanKernel } from './kernel.ts'
+import type { LanAddressKernelAdapter } from './kernel.ts'
 
 interface ElectionDeps {
-  readonly kernel: LanKernel
+  readonly kernel: LanAddressKernelAdapter
   guarded(subject: string, task: () => Promise<void>): () => Promise<void>
 }
 

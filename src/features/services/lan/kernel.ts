@@ -49,7 +49,7 @@ const useWord = 1 << 16
 /** Tolerance for the granularity of the kernel's clock. */
 const tickMs = 10
 
-export class LanKernel {
+export class LanAddressKernelAdapter {
   readonly #deps: LanKernelDeps
   #netfilter: RequestSocket | undefined
 

@@ -11,7 +11,7 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2pOptions } from 'libp2p'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { PeerAccounts } from '../../../../src/adapters/libp2p/accounts.ts'
+import { PeerRateLimiters } from '../../../../src/adapters/libp2p/accounts.ts'
 import {
   ConnectionGate,
   type GateLimits,
@@ -19,7 +19,7 @@ import {
 } from '../../../../src/adapters/libp2p/gate.ts'
 import { asConnection, socketOf } from '../../../../src/adapters/libp2p/internals/connection.ts'
 import { handshakeTimeoutSetter } from '../../../../src/adapters/libp2p/internals/handshake-timeout.ts'
-import { assumeProtocol } from '../../../../src/adapters/libp2p/internals/identify.ts'
+import { staticIdentifyService } from '../../../../src/adapters/libp2p/internals/identify.ts'
 import { FakeClock } from '../fake-clock.ts'
 
 const protocol = '/test/1'
@@ -45,7 +45,13 @@ async function startNode(t: TestContext, options: Libp2pOptions = {}) {
 
 function gateWith(limits: Partial<GateLimits>, clock = new FakeClock()): ConnectionGate {
   const knows = () => true
-  const accounts = new PeerAccounts({ clock, knows, joins: () => false, nodesMax: 8, report() {} })
+  const accounts = new PeerRateLimiters({
+    clock,
+    knows,
+    joins: () => false,
+    nodesMax: 8,
+    report() {},
+  })
   return new ConnectionGate({ clock, accounts, knows }, { ...gateLimits, ...limits })
 }
 
@@ -131,7 +137,7 @@ test("a dial of the node's own identity fails with the error that the dialler ex
 })
 
 test('a protocol learns of peers that come and go, without the identify service', async (t) => {
-  const node = await startNode(t, { services: { identify: assumeProtocol(protocol) } })
+  const node = await startNode(t, { services: { identify: staticIdentifyService(protocol) } })
   const seen = new Set<string>()
   await node.register(protocol, {
     onConnect: () => void seen.add('connect'),

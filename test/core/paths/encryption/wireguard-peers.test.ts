@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../../../simulations/literal.ts'
 import type { WireguardPeer } from '../../../../src/core/kernel/resources.ts'
-import type { DevicePeer } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
+import type { WireguardDevicePeer } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 import { WireguardPeerPlanner } from '../../../../src/core/paths/encryption/wireguard-peers.ts'
 
 const at = (text: string) => ({ address: addressOf(text), port: 7873 })
@@ -13,10 +13,12 @@ const subnet = prefixOf('172.16.4.0/22')
 const extra = prefixOf('10.9.0.0/16')
 const common = { publicKey: 'a', allowed: [subnet], keepaliveSeconds: 0 }
 const wanted: WireguardPeer = { ...common, endpoints: [first, second], failures: 0 }
-const found: DevicePeer = { ...common, endpoint: learned, receivedBytes: 100 }
+const found: WireguardDevicePeer = { ...common, endpoint: learned, receivedBytes: 100 }
 
 /** Returns the endpoint that each round writes. */
-function endpointsWritten(...rounds: readonly [Partial<WireguardPeer>, Partial<DevicePeer>][]) {
+function endpointsWritten(
+  ...rounds: readonly [Partial<WireguardPeer>, Partial<WireguardDevicePeer>][]
+) {
   const changes = new WireguardPeerPlanner()
   assert.deepEqual(changes.take([wanted], [found]), [])
   return rounds.map(

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { until, unusedBlock } from '../../../e2e/lab.ts'
+import { until, unusedSlash24In } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually, type Machine } from '../../../runtimes/machine.ts'
 import {
-  addressIn,
+  containerIpv4Address,
   observedSourceAddress,
   runOnBothMachines,
   startAgentWithPrintedCommand,
-  withPair,
+  withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
 import { acquireNomadLock, configureNomad, startNomad } from '../../cni/runtimes/nomad.ts'
@@ -43,7 +43,7 @@ async function problemsOf(machine: Machine): Promise<string> {
 await acquireNomadLock()
 
 test('projects', (t) =>
-  withPair('projects', {}, async (pair, images) => {
+  withTwoMachines('projects', {}, async (pair, images) => {
     const [h1, h2] = pair
     await runOnBothMachines(pair, async (each) => {
       await startDockerd(each, images)
@@ -62,7 +62,7 @@ test('projects', (t) =>
     const addressOf = async (machine: Machine, name: string): Promise<string> =>
       /\d+\.\d+\.\d+\.\d+/.exec(await eventually(machine, `starling explain ${name}`))?.[0] ?? ''
     const { claims } = JSON.parse(await h2.sh('starling status --json'))
-    const block = unusedBlock(claims[0].prefix, '')
+    const block = unusedSlash24In(claims[0].prefix, '')
     const db = `${block}.200`
     const podmanDb = `${block}.201`
 
@@ -261,7 +261,7 @@ test('projects', (t) =>
       const [first, second] = (await eventually(h1, 'docker ps -q --filter name=^t-', /\n/)).split(
         '\n',
       )
-      const target = await addressIn(h1, `docker exec ${first}`)
+      const target = await containerIpv4Address(h1, `docker exec ${first}`)
       await observedSourceAddress(h1, { exec: `docker exec ${second}`, target })
       await assertDropped(h1, 'docker exec blog-web-1', target)
     })

@@ -30,14 +30,14 @@ import {
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
 import { type FakeAgent, healthyView, startFakeAgent } from '../../../cli/fake-agent.ts'
 import { runCliProcess } from '../../../cli/run.ts'
-import { fakePlugin, requireNative } from '../wire/plugins.ts'
+import { ensureNativePluginBuilt, fakePlugin } from '../wire/plugins.ts'
 
 let agent: FakeAgent
 let directory: string
 let binDir: string
 let confDir: string
 before(async () => {
-  await requireNative()
+  await ensureNativePluginBuilt()
   agent = await startFakeAgent({ ...healthyView(), uplink: 'lo' })
 })
 after(() => agent.stop())

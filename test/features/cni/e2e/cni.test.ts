@@ -25,15 +25,15 @@ import {
   parsePrefix,
 } from '../../../../src/core/ip/prefix.ts'
 import {
-  leasedTo,
-  leases,
+  addressesLeasedTo,
+  fetchLeases,
   ownSubnets,
   shell,
   startHosts,
   statusOf,
   subnetOf,
   until,
-  unusedBlock,
+  unusedSlash24In,
   waitForConvergence,
   waitUntilReady,
   withLab,
@@ -91,7 +91,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
           result.routes?.map(({ dst }) => dst),
           ['0.0.0.0/0', '::/0'],
         )
-        assert.deepEqual(await leasedTo(runtime.host, 'ping'), addresses)
+        assert.deepEqual(await addressesLeasedTo(runtime.host, 'ping'), addresses)
         assert.equal(await runtime.check(attachment, result), undefined)
         containers.push(new Container('c', nameOf(attachment), addresses[0] ?? ''))
         for (const address of addresses) await dadIsOver(nameOf(attachment), address)
@@ -104,7 +104,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       try {
         const { sent, received } = await from.ping(to, 3)
         assert.equal(received, sent)
-        const [, v6 = ''] = await leasedTo(h2, 'ping')
+        const [, v6 = ''] = await addressesLeasedTo(h2, 'ping')
         await until('IPv6 is answered', async () => (await from.ping(v6, 1)).received === 1)
       } finally {
         for (const each of containers) await each.stop()
@@ -118,16 +118,16 @@ test('containers get addresses through the bridge plugin, reach each other, and 
         const attachment = await namespaceFor(h1, 'two')
         const second = { ...attachment, ifname: 'net1' }
         const results = [await one.add(attachment), await one.add(second)]
-        const all = await leasedTo(h1, 'two')
+        const all = await addressesLeasedTo(h1, 'two')
         assert.equal(new Set(all).size, 4)
         assert.deepEqual(all.sort(), results.flatMap(addressesIn).sort())
         assert.equal(await one.del(second, results[1]), undefined)
         assert.deepEqual(
-          (await leasedTo(h1, 'two')).sort(),
+          (await addressesLeasedTo(h1, 'two')).sort(),
           addressesIn(results[0] as CniResult).sort(),
         )
         assert.equal(await one.del(attachment, results[0]), undefined)
-        assert.deepEqual(await leasedTo(h1, 'two'), [])
+        assert.deepEqual(await addressesLeasedTo(h1, 'two'), [])
       },
     )
     await t.test('an address that another container had is reached at once', async () => {
@@ -177,7 +177,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       const { exitCode, stdout } = await one.call('ADD', 'bridge', conf, attachment)
       assert.equal(exitCode, 1)
       assert.match(stdout, /10\.99\.0\.0/)
-      assert.deepEqual(await leasedTo(h1, 'failing'), [])
+      assert.deepEqual(await addressesLeasedTo(h1, 'failing'), [])
       // As a runtime does. The interface still has its address, and the agent's next start would find it.
       assert.equal(await one.del(attachment), undefined)
     })
@@ -186,7 +186,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       const result = await one.add(attachment)
       await ip(`netns del ${nameOf(attachment)}`)
       assert.equal(await one.del({ ...attachment, netns: '' }, result), undefined)
-      assert.deepEqual(await leasedTo(h1, 'gone'), [])
+      assert.deepEqual(await addressesLeasedTo(h1, 'gone'), [])
     })
     await t.test('CHECK succeeds after a restart of the agent, and with a new bridge', async () => {
       const attachment = await namespaceFor(h1, 'checked')
@@ -196,7 +196,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       await until('CHECK is answered by an agent', () => statusOf(h1))
       await waitForConvergence(h1)
       assert.equal(await one.check(attachment, result), undefined)
-      assert.deepEqual(await leasedTo(h1, 'checked'), addressesIn(result))
+      assert.deepEqual(await addressesLeasedTo(h1, 'checked'), addressesIn(result))
 
       await ip(`-n ${h1.namespace} link del starling0`)
       await until('the bridge is there again', async () =>
@@ -222,7 +222,7 @@ test('containers get addresses through the bridge plugin, reach each other, and 
       for (const runtime of runtimes) {
         const attachment = { id: 'ping', ifname: 'eth0', netns: '' }
         assert.equal(await runtime.del(attachment), undefined)
-        assert.deepEqual(await leases(runtime.host), [])
+        assert.deepEqual(await fetchLeases(runtime.host), [])
       }
     })
   }))
@@ -238,10 +238,10 @@ test('200 ADDs at once get 200 addresses, and every DEL frees one', () =>
     assert.deepEqual(failed(all), [])
     const given = all.flatMap(({ stdout }) => addressesIn(JSON.parse(stdout) as CniResult))
     assert.equal(new Set(given).size, 200)
-    assert.equal((await leases(host)).length, 200)
+    assert.equal((await fetchLeases(host)).length, 200)
     const gone = await Promise.all(ids.map((id) => burst(runtime, 'DEL', id)))
     assert.deepEqual(failed(gone), [])
-    await until('all are free', async () => (await leases(host)).length === 0)
+    await until('all are free', async () => (await fetchLeases(host)).length === 0)
   }))
 
 test('an agent that is stopped, killed or started late loses nothing, and frees nothing twice', () =>
@@ -268,7 +268,7 @@ test('an agent that is stopped, killed or started late loses nothing, and frees 
     for (const id of ['stopped', 'killed', 'anew']) {
       assert.equal((await ask('ADD', attachment(id))).exitCode, 0)
     }
-    const [former] = await leasedTo(host, 'anew')
+    const [former] = await addressesLeasedTo(host, 'anew')
 
     // The agent is stopped: calls get an answer in time, and are completed or undone when it continues.
     assert.ok(host.agentPid)
@@ -288,9 +288,12 @@ test('an agent that is stopped, killed or started late loses nothing, and frees 
     assert.equal((await readdir(queue)).length, 1)
     await killed()
     process.kill(host.agentPid, 'SIGCONT')
-    await until('the DEL is done', async () => (await leasedTo(host, 'stopped')).length === 0)
+    await until(
+      'the DEL is done',
+      async () => (await addressesLeasedTo(host, 'stopped')).length === 0,
+    )
     assert.equal((await ask('DEL', attachment('cut'))).exitCode, 0)
-    for (const id of ['late', 'cut']) assert.deepEqual(await leasedTo(host, id), [], id)
+    for (const id of ['late', 'cut']) assert.deepEqual(await addressesLeasedTo(host, id), [], id)
 
     // The agent is killed: DELs wait, and are done before the next agent answers.
     await host.stopAgent('SIGKILL')
@@ -307,8 +310,8 @@ test('an agent that is stopped, killed or started late loses nothing, and frees 
       await copyFile(join(queue, name), join(host.directory, `kept-${name}`))
     await restart()
     assert.equal((await ask('ADD', attachment('anew'))).exitCode, 0)
-    assert.deepEqual(await leasedTo(host, 'killed'), [])
-    const [renewed] = await leasedTo(host, 'anew')
+    assert.deepEqual(await addressesLeasedTo(host, 'killed'), [])
+    const [renewed] = await addressesLeasedTo(host, 'anew')
     assert.ok(renewed)
     assert.notEqual(renewed, former, 'a lease of its own')
     assert.deepEqual(await readdir(queue), [])
@@ -318,13 +321,17 @@ test('an agent that is stopped, killed or started late loses nothing, and frees 
       await copyFile(join(host.directory, `kept-${name}`), join(queue, name))
     await restart()
     await until('the files are gone', async () => (await readdir(queue)).length === 0)
-    assert.deepEqual(await leasedTo(host, 'anew'), [renewed], 'an older DEL frees no newer lease')
+    assert.deepEqual(
+      await addressesLeasedTo(host, 'anew'),
+      [renewed],
+      'an older DEL frees no newer lease',
+    )
 
     // Runtimes also keep working when an agent stops normally.
     assert.equal(await host.stopAgent(), 'SIGTERM')
     assert.equal((await ask('DEL', attachment('anew'))).exitCode, 0)
     await restart()
-    await until('it is free', async () => (await leases(host)).length === 0)
+    await until('it is free', async () => (await fetchLeases(host)).length === 0)
   }))
 
 test('STATUS fails with 50 until there is a subnet, and ADD says so at once', () =>
@@ -371,7 +378,7 @@ async function everyVersion(context: TestContext, runtime: CniRuntime): Promise<
         ips?: object[]
       }
       assert.ok(cniVersion < '0.3.0' ? result.ip4 : result.ips?.length === 2, added.stdout)
-      const addresses = await leasedTo(runtime.host, attachment.id)
+      const addresses = await addressesLeasedTo(runtime.host, attachment.id)
       assert.equal(addresses.length, 2)
       const inside = await addressesOf(nameOf(attachment))
       for (const address of addresses) assert.ok(inside.includes(address), inside.join())
@@ -384,7 +391,7 @@ async function everyVersion(context: TestContext, runtime: CniRuntime): Promise<
       }
       const deleted = await runtime.call('DEL', 'bridge', conf, attachment)
       assert.deepEqual([deleted.exitCode, deleted.stdout], [0, ''])
-      assert.deepEqual(await leasedTo(runtime.host, attachment.id), [])
+      assert.deepEqual(await addressesLeasedTo(runtime.host, attachment.id), [])
     })
   }
 }
@@ -392,7 +399,7 @@ async function everyVersion(context: TestContext, runtime: CniRuntime): Promise<
 /** Tests every way to ask for static addresses, and names. */
 async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void> {
   const { host } = runtime
-  const base = unusedBlock(await subnetOf(host), (await leasedTo(host, 'ping')).join())
+  const base = unusedSlash24In(await subnetOf(host), (await addressesLeasedTo(host, 'ping')).join())
   const annotation = 'io.kubernetes.cri.pod-annotations'
   const ways: readonly (readonly [string, string, Partial<CniAttachment>])[] = [
     ['capability', `${base}.201`, { capabilities: { ips: [`${base}.201/22`] } }],
@@ -414,7 +421,7 @@ async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void
       await assert.rejects(runtime.add(thief, 0), (error: Error) =>
         error.message.includes(`${address} is held by ${way}`),
       )
-      assert.deepEqual(await leasedTo(host, thief.id), [], 'not even the other family')
+      assert.deepEqual(await addressesLeasedTo(host, thief.id), [], 'not even the other family')
       assert.equal(await runtime.del(attachment, result), undefined)
     })
   }
@@ -422,7 +429,7 @@ async function askedFor(context: TestContext, runtime: CniRuntime): Promise<void
     const pod = { args: 'IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0' }
     const former = { ...(await namespaceFor(host, 'pod1')), ...pod }
     const result = await runtime.add(former)
-    const [lease] = (await leases(host)).filter(({ id }) => id === 'pod1')
+    const [lease] = (await fetchLeases(host)).filter(({ id }) => id === 'pod1')
     assert.equal(lease?.name, 'shop/web-0')
     await runtime.del(former, result)
     const other = await namespaceFor(host, 'between')
@@ -448,7 +455,7 @@ async function garbage(runtime: CniRuntime): Promise<void> {
     assert.deepEqual([exitCode, stdout], [0, ''])
   }
   const ids = async () => {
-    const all = (await leases(host)).filter(({ network }) => network.startsWith('gc'))
+    const all = (await fetchLeases(host)).filter(({ network }) => network.startsWith('gc'))
     return [...new Set(all.map(({ id }) => id))].sort()
   }
   for (const [name, id] of [
@@ -473,7 +480,7 @@ async function garbage(runtime: CniRuntime): Promise<void> {
 }
 
 async function wrongCalls(runtime: CniRuntime): Promise<void> {
-  const before = await leases(runtime.host)
+  const before = await fetchLeases(runtime.host)
   const good: CniAttachment = { id: 'wrong', ifname: 'eth0', netns: '/none' }
   const asked = (ips: unknown) => runtime.bridgeConf({ runtimeConfig: { ips } })
   const cases: readonly (readonly [object | string, Partial<CniAttachment>, number, RegExp])[] = [
@@ -502,7 +509,7 @@ async function wrongCalls(runtime: CniRuntime): Promise<void> {
     assert.deepEqual([exitCode, codeIn(stdout), stderr], [1, code, ''], stdout)
     assert.match(stdout, words)
   }
-  assert.deepEqual(await leases(runtime.host), before)
+  assert.deepEqual(await fetchLeases(runtime.host), before)
 }
 
 /** Calls the plugin directly: 200 `ip netns exec` at once would wait for each other. */

@@ -9,7 +9,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { waitForExit } from '../../../../simulations/lab/programs.ts'
-import { leasedTo, leases, problems, routeDestinations, statusOf, until } from '../../../e2e/lab.ts'
+import {
+  addressesLeasedTo,
+  fetchLeases,
+  fetchProblems,
+  routeDestinations,
+  statusOf,
+  until,
+} from '../../../e2e/lab.ts'
 import { withContainerds } from './containerds.ts'
 
 test('containers of two containerds ping each other, and disappear with their leases', () =>
@@ -21,7 +28,7 @@ test('containers of two containerds ping each other, and disappear with their le
     const containers = []
     for (const [index, containerd] of containerds.entries()) {
       const host = hosts[index] as LabHost
-      const lease = await until(`${host.name} leases`, async () => (await leases(host))[0])
+      const lease = await until(`${host.name} leases`, async () => (await fetchLeases(host))[0])
       assert.deepEqual([lease.id, lease.network], ['default-web', 'starling'])
       await until('the container runs', () => containerd.pidOf('web'))
       containers.push(await containerd.join('web', lease.address))
@@ -35,10 +42,10 @@ test('containers of two containerds ping each other, and disappear with their le
     await h2.stopAgent('SIGKILL')
     for (const containerd of containerds) await containerd.ctr('task', 'kill', '-s', 'KILL', 'web')
     for (const child of running) assert.equal(await waitForExit(child), 137)
-    assert.deepEqual(await leases(h1), [])
+    assert.deepEqual(await fetchLeases(h1), [])
     await h2.startAgent(['--seed', h1.address])
     await until('an agent answers', () => statusOf(h2))
-    await until('its lease ends', async () => (await leases(h2)).length === 0)
+    await until('its lease ends', async () => (await fetchLeases(h2)).length === 0)
   }))
 
 test('a new container with the name of one that nobody deleted gets its own lease', () =>
@@ -46,10 +53,10 @@ test('a new container with the name of one that nobody deleted gets its own leas
     assert.ok(host && containerd)
     // With --detach, ctr never calls DEL.
     assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
-    const [former] = await leases(host)
+    const [former] = await fetchLeases(host)
     await containerd.drop('db')
     assert.equal(await waitForExit(containerd.run('db', '--detach')), 0)
-    const [lease, ...more] = await leases(host)
+    const [lease, ...more] = await fetchLeases(host)
     assert.deepEqual(more, [])
     assert.equal(lease?.address, former?.address)
     const container = await containerd.join('db', lease?.address ?? '')
@@ -64,8 +71,8 @@ test("lost leases are adopted from CNI's cache", () =>
     assert.ok(h1 && h2 && one && two)
     for (const containerd of containerds)
       assert.equal(await waitForExit(containerd.run('web', '--detach')), 0)
-    const [kept = ''] = await leasedTo(h1, 'default-web')
-    const [remote = ''] = await leasedTo(h2, 'default-web')
+    const [kept = ''] = await addressesLeasedTo(h1, 'default-web')
+    const [remote = ''] = await addressesLeasedTo(h2, 'default-web')
     const web = await one.join('web', kept)
     const far = await two.join('web', remote)
     assert.equal(await h1.stopAgent(), 'SIGTERM')
@@ -76,18 +83,18 @@ test("lost leases are adopted from CNI's cache", () =>
     await h1.note('in-sync', { after })
 
     assert.notEqual(await waitForExit(one.run('refused', '--rm')), 0)
-    assert.match((await problems(h1)).get('leases-unreadable') ?? '', /starling ip adopt/)
-    assert.deepEqual(await leases(h1), [])
+    assert.match((await fetchProblems(h1)).get('leases-unreadable') ?? '', /starling ip adopt/)
+    assert.deepEqual(await fetchLeases(h1), [])
     assert.equal((await h2.cli('announce', '10.70.0.0/24')).exitCode, 0)
     await until('routes go on', async () => (await routeDestinations(h1)).includes('10.70.0.0/24'))
     assert.equal((await web.ping(far)).received, 3)
 
     const adopted = await h1.cli('ip', 'adopt', '--from', one.cacheDir)
     assert.equal(adopted.exitCode, 0, adopted.stderr)
-    assert.deepEqual(await leasedTo(h1, 'default-web'), [kept])
-    assert.equal((await problems(h1)).has('leases-unreadable'), false)
+    assert.deepEqual(await addressesLeasedTo(h1, 'default-web'), [kept])
+    assert.equal((await fetchProblems(h1)).has('leases-unreadable'), false)
     assert.equal(await waitForExit(one.run('next', '--detach')), 0)
-    const [next = ''] = await leasedTo(h1, 'default-next')
+    const [next = ''] = await addressesLeasedTo(h1, 'default-next')
     assert.notEqual(next, kept)
     assert.equal((await web.ping(await one.join('next', next))).received, 3)
   }))

@@ -15,9 +15,9 @@ import { ip } from '../../../../simulations/lab/iproute.ts'
 import { waitForExit } from '../../../../simulations/lab/programs.ts'
 import { readProto } from '../../../../src/api/read-proto.ts'
 import { loadService } from '../../../../src/api/service.ts'
-import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
+import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import {
-  leases,
+  fetchLeases,
   shell,
   startHosts,
   until,
@@ -36,7 +36,7 @@ const run = promisify(execFile)
 const soon = ['--leak-ms', '1s']
 
 // The kernel gives the inode of an ended network namespace to the next one, even to one of another test.
-if (await inNamespace(import.meta.url, '--pid')) {
+if (await rerunInNamespace(import.meta.url, '--pid')) {
   execFileSync('mount', ['-t', 'tmpfs', 'none', '/run/netns'])
   describe('leaks', suite)
 }
@@ -130,7 +130,7 @@ function suite(): void {
       await stage.passes()
       assert.deepEqual(await idsOn(host), ['unseen'])
       assert.equal(
-        (await host.cli('ip', 'release', (await leases(host))[0]?.address ?? '')).exitCode,
+        (await host.cli('ip', 'release', (await fetchLeases(host))[0]?.address ?? '')).exitCode,
         0,
       )
     }))
@@ -282,7 +282,7 @@ async function freed(host: LabHost, id: string): Promise<void> {
 }
 
 const idsOn = async (host: LabHost): Promise<string[]> =>
-  (await leases(host)).map(({ id }) => id).sort()
+  (await fetchLeases(host)).map(({ id }) => id).sort()
 
 async function allocateByGrpc(host: LabHost, id: string): Promise<void> {
   const definition = loadService(network, 'stellar.services.network.v1.Network')

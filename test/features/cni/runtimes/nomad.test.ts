@@ -13,9 +13,9 @@ import {
   exampleSeeds,
   prepareHost,
   runOnBothMachines,
-  withPair,
+  withTwoMachines,
 } from '../../../runtimes/pair.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 import { acquireNomadLock, configureNomad, startNomad } from './nomad.ts'
 
 const page = 'docs/guides/nomad.md'
@@ -41,7 +41,7 @@ const jobOf = (name: string, placement: string): string => `job "${name}" {
 await acquireNomadLock()
 
 test('Nomad', (t) =>
-  withPair('nomad', { [starlingImage]: project }, async (pair, images) => {
+  withTwoMachines('nomad', { [starlingImage]: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const start = guideCodeBlock(page, 'Start', 0, {
       IMAGE: starlingImage,

@@ -23,7 +23,7 @@ export const netconfWith = (fields: object = {}): object => ({
 })
 
 /** Encodes a call in the plugin's wire format, without the length prefix. */
-export function bodyOf(
+export function encodeCallBody(
   command: string,
   config: object | string = netconfWith(),
   given: EnvOverrides = {},
@@ -47,8 +47,8 @@ export function bodyOf(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function callOf(...given: Parameters<typeof bodyOf>): CniCall {
-  const call = parseCall(bodyOf(...given))
+export function callOf(...given: Parameters<typeof encodeCallBody>): CniCall {
+  const call = parseCall(encodeCallBody(...given))
   assert.ok(call)
   return call
 }

@@ -7,7 +7,7 @@ import { compileNative } from '../../../../packaging/native.ts'
 const project = join(import.meta.dirname, '../../../..')
 
 /** Builds the native plugin unless it is already built. The output is kept for other tests. */
-export async function requireNative(): Promise<void> {
+export async function ensureNativePluginBuilt(): Promise<void> {
   const built = join(project, 'dist/native')
   if (!existsSync(built)) await compileNative(project, built)
 }

@@ -8,10 +8,10 @@ import { cniVersions, responseVersionOf } from '../../../../src/features/cni/wir
 import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
-  bodyOf,
   bootId,
   callOf,
   type EnvOverrides,
+  encodeCallBody,
   failureOf,
   netconfWith,
   requestOf,
@@ -41,7 +41,7 @@ describe('the body of a call', () => {
 describe('the configuration of a call', () => {
   for (const [way, save] of textEncodings) {
     it(`may be saved ${way}`, () => {
-      const entries = Buffer.from(bodyOf('ADD', ''))
+      const entries = Buffer.from(encodeCallBody('ADD', ''))
       const call = parseCall(Buffer.concat([entries, save(JSON.stringify(netconfWith(), null, 2))]))
       assert.deepEqual(JSON.parse(call?.config ?? ''), netconfWith())
     })
@@ -369,7 +369,7 @@ describe('a wrong call', () => {
     for (const command of ['ADD', 'DEL', 'CHECK', 'GC', 'STATUS']) {
       for (const field of fields) {
         for (const value of values) {
-          const body = bodyOf(command, netconfWith({ [field]: value }))
+          const body = encodeCallBody(command, netconfWith({ [field]: value }))
           assert.doesNotThrow(() => callOf(command, body.toString()))
           assert.doesNotThrow(() => failureOrRequest(command, netconfWith({ [field]: value })))
         }

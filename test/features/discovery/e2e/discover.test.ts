@@ -10,8 +10,8 @@ import { promisify } from 'node:util'
 import { executable, type LabHost } from '../../../../simulations/lab/host.ts'
 import type { Lab } from '../../../../simulations/lab/topology.ts'
 import {
+  fetchProblems,
   peerNames,
-  problems,
   shell,
   subnetOf,
   until,
@@ -46,9 +46,12 @@ test('agents without seeds find each other on their uplink, and nowhere else', (
     assert.ok(onUplink.packets > 0 && onUplink.isMember)
 
     await stranger.note('claim-confirmed')
-    assert.match((await problems(stranger)).get('discovery-failed') ?? '', /eth0: .*EADDRINUSE/)
+    assert.match(
+      (await fetchProblems(stranger)).get('discovery-failed') ?? '',
+      /eth0: .*EADDRINUSE/,
+    )
     blocker.kill()
-    await until('the port is shared again', async () => !(await problems(stranger)).size)
+    await until('the port is shared again', async () => !(await fetchProblems(stranger)).size)
     assert.deepEqual(await peerNames(stranger), ['h3'])
     assert.deepEqual(await peerNames(h1), ['h1', 'h2'])
 

@@ -7,7 +7,7 @@ import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { importPrograms } from '../../../../simulations/chaos/image.ts'
+import { createImageFromPrograms } from '../../../../simulations/chaos/image.ts'
 import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
 import { LabDockerd, requireDocker } from '../../../../simulations/lab/dockerd.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
@@ -16,19 +16,19 @@ import { ip } from '../../../../simulations/lab/iproute.ts'
 import { parseAddress } from '../../../../src/core/ip/address.ts'
 import { containsAddress, parsePrefix } from '../../../../src/core/ip/prefix.ts'
 import {
+  fetchLeases,
+  fetchProblems,
   isHealthy,
-  leases,
   ownSubnets,
-  problems,
   shell,
   subnetOf,
   until,
-  unusedBlock,
+  unusedSlash24In,
   waitForConvergence,
   withLab,
 } from '../../../e2e/lab.ts'
-import { transfer } from '../../../e2e/pair.ts'
-import { sourceCheck } from '../../../e2e/underlays.ts'
+import { transferBulkData } from '../../../e2e/pair.ts'
+import { sourceCheckScript } from '../../../e2e/underlays.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']
@@ -64,7 +64,7 @@ async function withDockerds(
       if (order === 'agent first') await startDockerds()
       for (const [index, { docker }] of dockerds.entries()) {
         const root = join(lab.directory, `root${index}`)
-        await importPrograms(docker, image, { root, programs: ['sleep'] })
+        await createImageFromPrograms(docker, image, { root, programs: ['sleep'] })
       }
       await waitForConvergence(...lab.hosts)
       await use(lab.hosts, dockerds)
@@ -121,7 +121,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     const nat = await shell(h1, 'iptables -t nat -S POSTROUTING')
     assert.doesNotMatch(nat, /MASQUERADE/, 'others see the own addresses of containers')
 
-    const chosen = `${unusedBlock(subnets[0], here.address)}.77`
+    const chosen = `${unusedSlash24In(subnets[0], here.address)}.77`
     const fixed = await d1.run('fixed', ...onPods, '--ip', chosen, ...sleeps)
     assert.equal(fixed.address, chosen)
     const twice = await d1.docker.attempt(['run', ...onPods, '--ip', chosen, ...sleeps])
@@ -153,7 +153,7 @@ test('containers of two hosts get addresses and reach each other, even after res
     const withoutApi = ['--docker-plugin', d1.plugin, '--docker-socket', 'none']
     await h1.startAgent([...withoutApi, '--seed', h1.address])
     await waitForConvergence(h1)
-    assert.ok((await leases(h1)).some(({ address }) => address === chosen))
+    assert.ok((await fetchLeases(h1)).some(({ address }) => address === chosen))
     await d1.docker.run('start', 'fixed')
     const place = '{{.NetworkSettings.Networks.pods.IPAddress}}'
     const back = await d1.docker.run('inspect', 'fixed', '--format', place)
@@ -186,7 +186,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
-      await shell({ namespace: h1.switch }, sourceCheck())
+      await shell({ namespace: h1.switch }, sourceCheckScript())
       for (const [at, host] of hosts.entries()) {
         await until('status names the flag', async () =>
           (await host.cli('status')).stdout.includes('--open-forward'),
@@ -194,7 +194,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
         await restart(host, [...flagsFor(dockerds[at]), '--seed', h1.address, '--open-forward'])
       }
       await until('all is well', async () => (await isHealthy(h1)) && isHealthy(h2))
-      await transfer(here, there, there.address)
+      await transferBulkData(here, there, there.address)
       await until('the rule is there', async () =>
         (await shell(h1, 'iptables -S DOCKER-USER')).includes('--comment starling'),
       )
@@ -242,7 +242,7 @@ test('a dockerd that creates the bridge at boot, before the agent, leaves it to 
     const here = await d1.run('here', ...onPods, ...sleeps)
     assert.ok(isIn(subnet, here.address), here.address)
     assert.equal((await here.ping(there)).received, 3)
-    assert.deepEqual([...(await problems(h1)).keys()], [])
+    assert.deepEqual([...(await fetchProblems(h1)).keys()], [])
   }))
 
 test('a plugin socket that cannot be created is a problem, and the agent continues', () =>
@@ -253,7 +253,7 @@ test('a plugin socket that cannot be created is a problem, and the agent continu
     await host.note('bridge-configured')
     await host.note('door-shut')
     assert.match(
-      (await problems(host)).get('door-shut') ?? '',
+      (await fetchProblems(host)).get('door-shut') ?? '',
       /Docker gets no addresses from this agent: cannot listen on \/dev\/null/,
     )
     await waitForConvergence(host)
@@ -399,7 +399,7 @@ test("leases get their containers' names from Docker's API, whose absence is a p
     assert.ok(host && dockerd)
     const named = (...expected: string[]) =>
       until(`the names are ${expected}`, async () => {
-        const all = (await leases(host)).flatMap(({ names }) => names)
+        const all = (await fetchLeases(host)).flatMap(({ names }) => names)
         return all.sort().join() === expected.join()
       })
     await makeNetwork(host, dockerd)
@@ -428,5 +428,8 @@ test("leases get their containers' names from Docker's API, whose absence is a p
     await named('again', 'uno')
     await symlink(dockerd.endpoint.replace('unix://', ''), socket)
     await named('again', 'two', 'uno')
-    await until('the problem ends', async () => !(await problems(host)).has('docker-names-missing'))
+    await until(
+      'the problem ends',
+      async () => !(await fetchProblems(host)).has('docker-names-missing'),
+    )
   }))

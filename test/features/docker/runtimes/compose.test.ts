@@ -11,9 +11,9 @@ import {
   exampleSeeds,
   prepareHost,
   runOnBothMachines,
-  withPair,
+  withTwoMachines,
 } from '../../../runtimes/pair.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 
 const page = 'docs/guides/containers.md'
 const inWeb = 'docker exec web'
@@ -24,7 +24,7 @@ const names = 'STARLING_DNS=true\nSTARLING_DOCKER_SOCKET=/run/docker.sock'
 const key = 'c5'.repeat(32)
 
 test('hosts with only the image', (t) =>
-  withPair('compose', { starling: project }, async (pair, images) => {
+  withTwoMachines('compose', { starling: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
     const settings = start(1, { [exampleSeeds]: seed, '=KEY': `=${key}` })

@@ -86,7 +86,7 @@ export async function deployWeb(cluster: KubernetesCluster): Promise<void> {
   }
 }
 
-export const inPod = (
+export const runInPod = (
   cluster: KubernetesCluster,
   worker: KubernetesWorker,
   script: string,
@@ -137,7 +137,7 @@ export async function assertAllReachable(cluster: KubernetesCluster): Promise<nu
     await fetchAll(worker.name, (script) => worker.machine.sh(script))
     const [own] = await podAddresses(cluster, worker)
     for (const answer of await fetchAll(podOf(worker), (script) =>
-      inPod(cluster, worker, script),
+      runInPod(cluster, worker, script),
     )) {
       if (isPublished(answer) || answer.worker === worker || answer.source === own) continue
       faults.push(`${podOf(worker)} arrives at ${answer.kind} ${answer.place} as ${answer.source}`)
@@ -170,5 +170,5 @@ export async function assertNoLoss(
   const [first, ...others] = cluster.workers
   assert.ok(first && others.length > 0)
   const addresses = (await Promise.all(others.map((each) => podAddresses(cluster, each)))).flat()
-  await assertAllAnswered((script) => inPod(cluster, first, script), addresses, act)
+  await assertAllAnswered((script) => runInPod(cluster, first, script), addresses, act)
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoLoss,
@@ -24,7 +24,7 @@ describe('Kubernetes without node CIDRs, and kube-proxy with nftables', () => {
   let n3: KubernetesWorker
 
   before(async () => {
-    await cluster.up({ [starlingImage]: project })
+    await cluster.up({ [starlingImage]: projectRoot })
     n1 = await cluster.addWorker('n1', 1)
   })
   after(() => cluster.down())

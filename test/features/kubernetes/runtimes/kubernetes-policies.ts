@@ -20,7 +20,10 @@ export const webIngressPolicy = (worker: KubernetesWorker) =>
     ingress: [{ from: [selecting('friend')], ports: [{ port: 80 }] }],
   })
 
-export async function apply(cluster: KubernetesCluster, items: readonly object[]): Promise<void> {
+export async function kubectlApply(
+  cluster: KubernetesCluster,
+  items: readonly object[],
+): Promise<void> {
   await cluster.control.write(
     '/srv/policy.json',
     JSON.stringify({ apiVersion: 'v1', kind: 'List', items }),
@@ -77,7 +80,7 @@ export async function assertPoliciesHold(
       ],
     },
   })
-  await apply(cluster, [
+  await kubectlApply(cluster, [
     webIngressPolicy(server),
     policy('friend', {
       ...selecting('friend'),
@@ -97,7 +100,7 @@ export async function assertPoliciesHold(
     pod(`friend-${place}`, 'friend', worker, friendly),
     pod(`stranger-${place}`, 'stranger', worker, strange),
   ])
-  await apply(cluster, pods)
+  await kubectlApply(cluster, pods)
   for (const { metadata } of pods) {
     const printed = await eventually(cluster.control, `kubectl logs ${metadata.name}`, /ended/)
     assert.equal(printed.replaceAll('\n', ' '), expected.get(metadata.labels.app), metadata.name)

@@ -12,7 +12,7 @@ import {
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoLoss,
@@ -21,7 +21,7 @@ import {
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
 import { KubernetesCluster } from './kubernetes-cluster.ts'
-import { apply, webIngressPolicy } from './kubernetes-policies.ts'
+import { kubectlApply, webIngressPolicy } from './kubernetes-policies.ts'
 
 const guide = guideCodeBlock.bind(null, 'docs/guides/kubernetes.md')
 
@@ -34,7 +34,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   t.after(() => Promise.all([cluster.down(), rm(released, { recursive: true })]))
   if (!(await extractEarlierVersion(released, commitBeforeEncryption)))
     return t.skip('the released version is not in the history of this clone')
-  await cluster.up({ [starlingImage]: project, 'starling:released': released })
+  await cluster.up({ [starlingImage]: projectRoot, 'starling:released': released })
   // The released image brings no plugins.
   const plugins = 'cp /usr/lib/cni/{bridge,loopback,portmap,bandwidth} /opt/cni/bin'
   const n1 = await cluster.addWorker('n1', 1, plugins)
@@ -65,7 +65,7 @@ test('an open installation keeps its pool, subnets and admission, and takes a ke
   await cluster.kubectl('-n starling delete configmap starling')
   await cluster.addWorker('n3', 1)
   await deployWeb(cluster)
-  await apply(cluster, [webIngressPolicy(n1)])
+  await kubectlApply(cluster, [webIngressPolicy(n1)])
   await waitForStatus(n1, ({ problems }) =>
     problems.some(({ code }) => code === 'policies-ignored'),
   )

@@ -6,13 +6,13 @@ import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 import {
   assertAllReachable,
   assertNoLoss,
   deployWeb,
-  inPod,
   podAddresses,
+  runInPod,
   waitForStatus,
   waitUntilAllHealthy,
 } from './kubernetes-checks.ts'
@@ -34,7 +34,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
   const agentPid = '$(pgrep -f "^node .*starling agent")'
 
   before(async () => {
-    await cluster.up({ [starlingImage]: project })
+    await cluster.up({ [starlingImage]: projectRoot })
     const drop = 'iptables -P FORWARD DROP; ip6tables -P FORWARD DROP'
     const legacy =
       'for each in ip{,6}tables{,-save,-restore}; do ln -s /usr/sbin/xtables-legacy-multi /usr/local/bin/$each; done'
@@ -91,7 +91,7 @@ describe('Kubernetes with node CIDRs in both families, and kube-proxy with iptab
     for (const worker of [n1, n3]) {
       await eventually(worker.machine, 'iptables-save | grep -cF 10.96.9.9')
       assert.match(
-        await inPod(cluster, worker, 'timeout 20 wget 10.96.9.9 2>&1 || true'),
+        await runInPod(cluster, worker, 'timeout 20 wget 10.96.9.9 2>&1 || true'),
         /Connection refused/,
       )
     }

@@ -10,7 +10,7 @@ import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { ip } from '../../../../simulations/lab/iproute.ts'
 import { LabPrometheus, type PrometheusSample } from '../../../../simulations/lab/prometheus.ts'
-import { inNamespace } from '../../../adapters/netlink/in-namespace.ts'
+import { rerunInNamespace } from '../../../adapters/netlink/in-namespace.ts'
 import { alertRules, rulesFile } from '../../../deploy/alert-rules.ts'
 import {
   programOfVersion,
@@ -29,7 +29,7 @@ const soon = ['--watch-ms', '500ms', '--leak-ms', '1s']
 const port = 7_872
 
 // The inode of an ended network namespace must not be taken for one of another test.
-if (await inNamespace(import.meta.url, '--pid')) {
+if (await rerunInNamespace(import.meta.url, '--pid')) {
   execFileSync('mount', ['-t', 'tmpfs', 'none', '/run/netns'])
   test('metrics, alerts and the dashboard', { timeout: 180_000 }, (t) =>
     withLab('metrics', async (lab) => {

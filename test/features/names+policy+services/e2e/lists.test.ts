@@ -10,12 +10,12 @@ import {
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, until, withLab } from '../../../e2e/lab.ts'
-import { pools } from '../../../e2e/pair.ts'
+import { fetchProblems, until, withLab } from '../../../e2e/lab.ts'
+import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import {
   assertProblem,
   autoAddressLabel,
-  runtimeOn,
+  installCniRuntime,
   startServiceContainer,
   waitForBackends,
   waitForResult,
@@ -28,7 +28,7 @@ const leftOut = ['names-left-out', 'members-left-out', 'services-left-out']
 
 /** Gives a host leases as for groups of Nomad jobs. They have no namespaces, which would take minutes to make. */
 async function fill(host: LabHost, netns: string, count: number): Promise<void> {
-  const cni = await runtimeOn(host)
+  const cni = await installCniRuntime(host)
   for (let first = 0; first < count; first += startsAtOnce) {
     const calls = Array.from({ length: Math.min(startsAtOnce, count - first) }, (_, at) => {
       const job = `NOMAD_JOB_ID=customer-site-${first + at};NOMAD_GROUP_NAME=backend`
@@ -70,7 +70,7 @@ test('the lists of a full host', (t) =>
     const link = await lab.addHost()
     const far = await lab.addHost()
     const options = [
-      ...pools,
+      ...dualStackPoolFlags,
       ...`--seed ${link.address} --dns --dns-resolver none --isolate projects`.split(' '),
     ]
     const refusal = `ip saddr ${crowded.address} tcp dport 7871 reject with tcp reset`
@@ -127,7 +127,7 @@ test('the lists of a full host', (t) =>
         const counts = await Promise.all([countsOn(link), countsOn(far)])
         return counts.every((each) => JSON.stringify(each) === JSON.stringify(all))
       })
-      const codes = [...(await problems(crowded)).keys()]
+      const codes = [...(await fetchProblems(crowded)).keys()]
       assert.deepEqual(
         codes.filter((code) => leftOut.includes(code)),
         [],

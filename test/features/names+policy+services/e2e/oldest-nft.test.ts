@@ -14,9 +14,9 @@ import { activityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/fixtures.ts'
 import { shell, withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { starlingWithNft } from '../../../e2e/with-nft.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 import {
   assertProblem,
   autoAddressLabel,
@@ -29,13 +29,13 @@ import { ServiceTestPeer } from '../../services/peer.ts'
 const options =
   `--seed 10.1.0.71 --cluster-key ${'5a'.repeat(32)} --masquerade --dns --dns-resolver none --isolate projects`
     .split(' ')
-    .concat(pools)
+    .concat(dualStackPoolFlags)
 const many = { count: 40 }
 
 test('with the oldest nft', (t) =>
   withLab('oldest-nft', async (lab) => {
     const nft = await nftOf('bullseye')
-    const manual = await readFile(join(project, 'docs/guides/firewall.md'), 'utf8')
+    const manual = await readFile(join(projectRoot, 'docs/guides/firewall.md'), 'utf8')
     assert.ok(
       (await run([...nft, '--version'])).includes(` v${/need nft (\S+)/.exec(manual)?.[1]} `),
     )

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nftOf } from '../../../../setup/other-nft.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { starlingWithNft } from '../../../e2e/with-nft.ts'
 import { assertPasses, PolicyTestRuntime } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
-  ...pools,
+  ...dualStackPoolFlags,
   '--masquerade',
   '--tunnel',
   'always',
@@ -51,12 +51,12 @@ test('versions of nft', (t) =>
       async () => {
         const foreign = 'add table inet host; add set inet host blocked { type ipv4_addr; }'
         await runIn(old.namespace, ...nft, `${foreign}; delete table inet starling`)
-        await until('it is reported', async () => (await problems(old)).get('firewall-failed'))
+        await until('it is reported', async () => (await fetchProblems(old)).get('firewall-failed'))
         const { stdout } = await old.cli('status')
         assert.match(stdout, /nft crashes, as versions before 1\.1\.2 do once a later one has made/)
         assert.match(stdout, /upgrade the host's nftables/)
         await runIn(old.namespace, ...nft, 'delete table inet host')
-        await until('it ends', async () => (await problems(old)).size === 0)
+        await until('it ends', async () => (await fetchProblems(old)).size === 0)
         await waitUntilReady([old])
       },
     )

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { toDnsNaming } from '../../../../src/core/addresses/naming.ts'
+import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
 import {
   legacyListOf,
@@ -36,7 +36,7 @@ function started(options: TestHostOptions = dns): [TestCluster, TestHost] {
 }
 
 function run(cluster: TestCluster, host: TestHost, id: string, ...names: string[]): string {
-  const request = { ...requestOf(id, {}), naming: toDnsNaming(names) }
+  const request = { ...requestOf(id, {}), naming: toDnsNames(names) }
   const asked = host.command({ type: 'allocate', request })
   cluster.settle()
   return formatAllocationResult(host.replies.get(asked))

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
 import { addressOf } from '../../../core/fixtures.ts'
-import { costlyRules } from '../../../core/kernel/costly-rules.ts'
+import { findExpensiveRules } from '../../../core/kernel/costly-rules.ts'
 
 const contents = dnsTable.contents({
   gateways: ['172.16.0.1', 'fd00:10::1'].map(addressOf),
@@ -13,7 +13,7 @@ const contents = dnsTable.contents({
 })
 
 test('a packet that is not DNS costs only comparisons', () => {
-  assert.deepEqual(costlyRules(contents), [])
+  assert.deepEqual(findExpensiveRules(contents), [])
 })
 
 test('a packet passes at most one filter chain at each hook', () => {

@@ -15,18 +15,24 @@ import {
 } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
-import { LineProgram } from '../../../../simulations/lab/line-program.ts'
+import { LineBasedProcess } from '../../../../simulations/lab/line-program.ts'
 import { execute } from '../../../../simulations/lab/programs.ts'
 import {
+  fetchProblems,
   isHealthy,
-  problems,
   routeDestinations,
   shell,
   until,
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { addContainerTo, type HostWithContainer, listen, pools, send } from '../../../e2e/pair.ts'
+import {
+  addContainerTo,
+  dualStackPoolFlags,
+  type HostWithContainer,
+  listen,
+  send,
+} from '../../../e2e/pair.ts'
 
 const db = 'db.starling.internal'
 const common4 = '169.254.83.53'
@@ -58,7 +64,7 @@ test('names', (t) =>
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
     const outside = await lab.addHost()
-    const options = ['--seed', h1.address, ...pools]
+    const options = ['--seed', h1.address, ...dualStackPoolFlags]
     await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
     await startDnsAgent(h1, options)
     await startDnsAgent(h2, [...options, '--dns-resolver', 'none'])
@@ -115,11 +121,11 @@ test('names', (t) =>
 
     await t.test("outside go to the host's resolvers, as resolv.conf changes", async () => {
       assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
-      assert.match((await problems(h1)).get('dns-no-resolver') ?? '', /lists no resolver/)
+      assert.match((await fetchProblems(h1)).get('dns-no-resolver') ?? '', /lists no resolver/)
       assert.ok(await isHealthy(h2))
       await writeFile(resolvConfOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
       await until('it is reported', async () =>
-        (await problems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
+        (await fetchProblems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
       )
       await using _stub = await startDnsmasq(h1, '127.0.0.53', [
         '--listen-address=127.0.0.53',
@@ -147,7 +153,9 @@ test('names', (t) =>
       const status = async () => (await ask(near, 'many.test')).status
       const use = async (text: string) => {
         await writeFile(resolvConfOf(h1), '')
-        await until('no resolver is left', async () => (await problems(h1)).has('dns-no-resolver'))
+        await until('no resolver is left', async () =>
+          (await fetchProblems(h1)).has('dns-no-resolver'),
+        )
         await writeFile(resolvConfOf(h1), text)
         await until(`${text} works`, async () => (await status()) === 'NOERROR')
       }
@@ -278,7 +286,7 @@ test('names', (t) =>
 
     await t.test('that a firewall drops are reported', async () => {
       await shell(h1, 'iptables -A INPUT -i starling0 -p tcp --dport 53 -j DROP')
-      await until('it is reported', async () => (await problems(h1)).has('dns-dropped'))
+      await until('it is reported', async () => (await fetchProblems(h1)).has('dns-dropped'))
       await shell(h1, 'iptables -I INPUT -i starling0 -p tcp --dport 53 -j ACCEPT')
       await until('h1 is well', () => isHealthy(h1))
     })
@@ -286,7 +294,7 @@ test('names', (t) =>
     await t.test('of a stopped agent stay, and those of a dead host go', async () => {
       const here = await allocate(h1, 'db', { families: [4] })
       await h2.stopAgent()
-      await until('it is missed', async () => (await problems(h1)).has('node-down'))
+      await until('it is missed', async () => (await fetchProblems(h1)).has('node-down'))
       await answers(near, db, [...here, four])
       await h2.cutOff()
       await answers(near, db, here)
@@ -311,7 +319,7 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
     const h2 = await lab.addHost()
     const www = async (place: { namespace: string }, server: string) =>
       (await dig(place, server, 'www.test')).answers[0]
-    const blocker = await LineProgram.startIn(h1.namespace, [
+    const blocker = await LineBasedProcess.startIn(h1.namespace, [
       ...[
         process.execPath,
         '-e',

@@ -11,7 +11,14 @@ import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
 import { PortForwarder } from '../../../../simulations/lab/forward.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
-import { leasedTo, startHosts, subnetOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import {
+  addressesLeasedTo,
+  startHosts,
+  subnetOf,
+  until,
+  waitUntilReady,
+  withLab,
+} from '../../../e2e/lab.ts'
 import { accessibilityViolations, collectPageErrors, launchBrowser } from '../browser.ts'
 
 const port = 7_880
@@ -52,7 +59,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
       await t.test('an address is explained, by asking the node that has it', async () => {
         const { exitCode, stderr } = await h2.cli('ip', 'allocate', 'web-1')
         assert.equal(exitCode, 0, stderr)
-        const [address = ''] = await leasedTo(h2, 'web-1')
+        const [address = ''] = await addressesLeasedTo(h2, 'web-1')
         await search(page, address)
         await page.getByText(`${address} is held by web-1`).waitFor()
         assert.match(page.url(), new RegExp(`#${address}$`))

@@ -3,21 +3,21 @@
 import assert from 'node:assert/strict'
 import { basename } from 'node:path'
 import { test } from 'node:test'
-import { unusedBlock } from '../../../e2e/lab.ts'
+import { unusedSlash24In } from '../../../e2e/lab.ts'
 import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import type { Machine } from '../../../runtimes/machine.ts'
 import { eventually } from '../../../runtimes/machine.ts'
 import {
-  addressIn,
+  containerIpv4Address,
   observedSourceAddress,
   prepareHost,
   runOnBothMachines,
-  withPair,
+  withTwoMachines,
 } from '../../../runtimes/pair.ts'
 import { configurePodman } from '../../../runtimes/podman.ts'
-import { project } from '../../../tiers.ts'
+import { projectRoot } from '../../../tiers.ts'
 
 const page = 'docs/guides/podman.md'
 const pools = '--pool 172.16.0.0/12,fd00:10::/40'
@@ -26,7 +26,7 @@ const run = 'podman run --network starling'
 const named = { IMAGE: `--name web ${webImage}` }
 
 test('podman', (t) =>
-  withPair('podman', { starling: project }, async (pair, images) => {
+  withTwoMachines('podman', { starling: projectRoot }, async (pair, images) => {
     const [h1, h2] = pair
     const seed = h1.host.address
     const [agent, ...dockerSteps] = guideCodeBlock('docs/guides/docker.md', 'The network', 0, {
@@ -60,8 +60,10 @@ test('podman', (t) =>
 
     await t.test("reaches other hosts in both families, and Docker's containers", async () => {
       await h1.sh(dockerSteps.join('\n'))
-      const [first, second] = await runOnBothMachines(pair, (each) => addressIn(each, exec))
-      const target = await addressIn(h1, 'docker exec web')
+      const [first, second] = await runOnBothMachines(pair, (each) =>
+        containerIpv4Address(each, exec),
+      )
+      const target = await containerIpv4Address(h1, 'docker exec web')
       assert.equal(await observedSourceAddress(h2, { exec, target: first }), second)
       assert.equal(await observedSourceAddress(h2, { exec, target }), second)
       assert.equal(await observedSourceAddress(h1, { exec, target }), first)
@@ -74,8 +76,11 @@ test('podman', (t) =>
     })
 
     await t.test('gets the addresses and ports that it asks for, and releases them', async () => {
-      const taken = [await addressIn(h1, exec), await addressIn(h1, 'docker exec web')]
-      const four = `${unusedBlock('172.16.0.0/22', taken.join())}.99`
+      const taken = [
+        await containerIpv4Address(h1, exec),
+        await containerIpv4Address(h1, 'docker exec web'),
+      ]
+      const four = `${unusedSlash24In('172.16.0.0/22', taken.join())}.99`
       const wishes = `--ip ${four} --ip6 fd00:10::99 --mac-address 02:00:00:00:00:99`
       await h1.sh(`${run} -d --name fixed ${wishes} -p 8079-8080:79-80 -p 53:53/udp ${webImage}`)
       assert.match(
@@ -134,7 +139,10 @@ test('podman', (t) =>
     await t.test("leaves Docker's network working when it is removed", async () => {
       await h1.sh(guideCodeBlock(page, 'Remove'))
       assert.equal(await h1.sh('ls -A /usr/local/libexec/netavark'), '')
-      await observedSourceAddress(h2, { exec, target: await addressIn(h1, 'docker exec web') })
+      await observedSourceAddress(h2, {
+        exec,
+        target: await containerIpv4Address(h1, 'docker exec web'),
+      })
     })
   }))
 

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addServer, addSite } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   autoAddressLabel,
-  filterBridges,
+  setBridgeNetfilter,
   startServiceContainer,
   waitForBackends,
 } from '../../services/containers.ts'
@@ -21,11 +21,11 @@ test('isolation judges the callers of a service as those of its container', () =
     assert.ok(home && office)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts) {
-      await filterBridges(host, 0)
+      await setBridgeNetfilter(host, 0)
       await host.startAgent([
         '--seed',
         '198.18.1.2',
-        ...pools,
+        ...dualStackPoolFlags,
         ...encrypted,
         '--isolate',
         'projects',

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
-import { containerNaming, jobNaming } from '../../../../src/core/addresses/naming.ts'
+import { containerDnsNames, nomadJobDnsNames } from '../../../../src/core/addresses/naming.ts'
 import { nomadWorkload, type Workload } from '../../../../src/core/addresses/workload.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
 import type { LocalContainer } from '../../../../src/features/policy/core/layout.ts'
@@ -17,14 +17,14 @@ import {
   nodesInOrder,
   recordOf,
 } from '../../../core/fixtures.ts'
-import { linksRead } from '../links.ts'
+import { linksReadEvent } from '../links.ts'
 
 export const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
 export const policyHostOptions = { parts: [createPart], tables: [policyTable] }
 
 export function startHost(more: TestHostOptions = {}): [TestCluster, TestHost] {
   const cluster = new TestCluster()
-  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(linksRead())
+  const host = cluster.running(a, { ...policyHostOptions, ...more }).push(linksReadEvent())
   cluster.pass(5_000)
   return [cluster, host]
 }
@@ -33,7 +33,7 @@ export function startHostPair(more: TestHostOptions = {}): [TestCluster, TestHos
   const [cluster, host] = startHost(more)
   const other = cluster
     .running(b, { ...policyHostOptions, ...more, seeded: true })
-    .push(linksRead())
+    .push(linksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)
   return [cluster, host, other]
@@ -43,7 +43,7 @@ export type DescribedWorkload = Pick<LeaseRequest, 'naming'> & { readonly worklo
 
 export const describeContainer = (workload: Workload): DescribedWorkload => ({
   workload,
-  naming: containerNaming(workload),
+  naming: containerDnsNames(workload),
 })
 
 export function describeNomadJob(
@@ -51,7 +51,7 @@ export function describeNomadJob(
   { namespace = 'default', group = 'web' } = {},
 ): DescribedWorkload {
   const workload = nomadWorkload({ namespace, job: id, group })
-  return { workload, naming: jobNaming(workload) }
+  return { workload, naming: nomadJobDnsNames(workload) }
 }
 
 /**

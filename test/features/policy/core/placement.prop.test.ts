@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Lease } from '../../../../src/core/addresses/lease.ts'
 import {
   type AttachedLeases,
-  type Isolation,
+  type ContainerIsolation,
   openDirection,
 } from '../../../../src/features/policy/core/isolation.ts'
 import { ContainerPlacement } from '../../../../src/features/policy/core/placement.ts'
@@ -47,7 +47,7 @@ const leaseOf = (last: number, port: number | null, isReused: boolean): Lease =>
   ...(isReused && { former: { identity: 'other', releasedAtMs: 0 } }),
 })
 
-const isolationOf = (kind: string): Isolation => ({
+const isolationOf = (kind: string): ContainerIsolation => ({
   name: kind,
   identity: kind,
   ingress: {
@@ -69,7 +69,7 @@ const resultOf = (placement: ContainerPlacement) => ({
 test('the placement equals the one made afresh, whatever changes between two updates', () => {
   fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 3 }), { size: 'medium' }), (rounds) => {
-      const containers = new Map<number, readonly [AttachedLeases, Isolation]>()
+      const containers = new Map<number, readonly [AttachedLeases, ContainerIsolation]>()
       const ports = new Map<number, ObservedPort>()
       let hasSpread = false
       const create = () =>

@@ -3,8 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { recordIn } from '../../../../src/core/records/record.ts'
-import { createPart, type ObjectChange } from '../../../../src/features/policy/core/pods.ts'
-import { podReader, policyFacts } from '../../../../src/features/policy/kubernetes-facts.ts'
+import {
+  createPart,
+  type KubernetesObjectChange,
+} from '../../../../src/features/policy/core/pods.ts'
+import {
+  convertNetworkPolicy,
+  createPodConverter,
+} from '../../../../src/features/policy/kubernetes-facts.ts'
 import type { TestHost } from '../../../core/agent/harness.ts'
 import { claimOf, recordOf } from '../../../core/fixtures.ts'
 import { admits, c, runContainer, startHostPair, stopContainer } from './hosts.ts'
@@ -15,7 +21,7 @@ const nameOf = (host: TestHost): string => host.agent.view().own.name
 /** The Pod `db` on `near` admits Pods with the label `web`. */
 function cluster() {
   const [testCluster, near, far] = startHostPair({ parts: [createPart] })
-  const deliver = (changeOf: (host: TestHost) => ObjectChange) => {
+  const deliver = (changeOf: (host: TestHost) => KubernetesObjectChange) => {
     for (const host of [near, far])
       host.push({ type: 'objects-changed', changes: [changeOf(host)] })
     testCluster.pass(100)
@@ -32,7 +38,11 @@ function cluster() {
       spec: { nodeName, containers: [] },
       status: { podIPs: ip ? [{ ip }] : [] },
     }
-    deliver((host) => ({ kind: 'pod', key: `shop/${name}`, after: podReader(nameOf(host))(pod) }))
+    deliver((host) => ({
+      kind: 'pod',
+      key: `shop/${name}`,
+      after: createPodConverter(nameOf(host))(pod),
+    }))
   }
   const start = (host: TestHost, name: string, app = name): string => {
     put(name, app, nameOf(host))
@@ -48,7 +58,7 @@ function cluster() {
   deliver(() => ({
     kind: 'policy',
     key: 'shop/db',
-    after: policyFacts({ metadata: { namespace: 'shop' }, spec }),
+    after: convertNetworkPolicy({ metadata: { namespace: 'shop' }, spec }),
   }))
   start(near, 'db')
   return {

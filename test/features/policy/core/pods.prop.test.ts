@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../seed.ts'
-import { probesOf, sceneSequence } from '../random-scenes.ts'
+import { connectionProbesFor, sceneSequence } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
-import { CompilingNode } from '../scene.ts'
+import { PolicyCompilerFixture } from '../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {
   const verdicts = { true: 0, false: 0 }
   fc.assert(
     fc.property(sceneSequence(6), (scenes) => {
-      const nodes = [new CompilingNode(0), new CompilingNode(1)]
+      const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
       for (const scene of scenes) {
         for (const node of nodes) node.show(scene)
-        for (const probe of probesOf(scene, ['10.0.0.1', 'fd00:2::1'])) {
+        for (const probe of connectionProbesFor(scene, ['10.0.0.1', 'fd00:2::1'])) {
           const expected = isAllowedBySpec(scene, probe)
           verdicts[`${expected}`] += 1
           if (nodes.every((node) => node.passes(probe)) !== expected)

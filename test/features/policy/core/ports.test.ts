@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Lease, LeaseSource } from '../../../../src/core/addresses/lease.ts'
 import { matchNewPorts } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
-import { linksOf } from '../links.ts'
+import { fakeBridgeLinks } from '../links.ts'
 
 const leaseOf = (last: number, grantor: LeaseSource, more: Partial<Lease> = {}): Lease => ({
   attachment: { door: grantor, network: '', id: `${last}`, ifname: '' },
@@ -25,7 +25,7 @@ function found(
   ports: Record<string, string>,
   answers: Record<number, string> = {},
 ): string {
-  const links = linksOf({
+  const links = fakeBridgeLinks({
     ports: Object.entries(ports).map(([name, mac]) => ({ name, mac, isVeth: true, siblings: [] })),
     answers: Object.entries(answers).map(([last, mac]) => ({ address: `10.0.0.${last}`, mac })),
   })

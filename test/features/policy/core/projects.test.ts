@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toDnsNaming } from '../../../../src/core/addresses/naming.ts'
+import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import { legacyListOf, recordIn } from '../../../../src/core/records/record.ts'
-import { membersField } from '../../../../src/features/policy/core/fields.ts'
+import { legacyMemberListField } from '../../../../src/features/policy/core/fields.ts'
 import { decideStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
@@ -17,7 +17,7 @@ import {
   recordOf,
   tombstoneOf,
 } from '../../../core/fixtures.ts'
-import { linksRead } from '../links.ts'
+import { linksReadEvent } from '../links.ts'
 import {
   a,
   admits,
@@ -43,7 +43,7 @@ test('another host admits a container from its lease to its release, also after 
     [admits(other, 'db.shop', web), admits(other, 'db.shop', namesake)],
     [true, false],
   )
-  other.restart().push(linksRead())
+  other.restart().push(linksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)
   assert.ok(admits(other, 'db.shop', web))
@@ -81,7 +81,8 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    legacyListOf(recordIn(host.of('publish').at(-1)?.entry), membersField)?.split('\n') ?? []
+    legacyListOf(recordIn(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split('\n') ??
+    []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
   assert.equal(host.problems('members-left-out').length, 1)
@@ -93,7 +94,7 @@ test("Docker's container is closed until Docker has described it", () => {
   const { workload: _, ...request } = {
     ...requestOf('', {}),
     attachment,
-    naming: toDnsNaming(['plain']),
+    naming: toDnsNames(['plain']),
   }
   const asked = host.command({ type: 'allocate', request })
   cluster.pass(100)
@@ -111,7 +112,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
   const before = host.desired(policyTable).length
   cluster.pass(5_000)
   assert.equal(host.desired(policyTable).length, before)
-  host.push(linksRead())
+  host.push(linksReadEvent())
   cluster.pass(100)
   assert.ok(writtenRulesOf(host, 'db.shop'))
   host.command({ type: 'purge' })
@@ -122,7 +123,7 @@ test('the rules of the last run stay until the agent has read the links, and a p
 test('the rules of the last run stay until the agent has joined, even if a runtime describes a container anew', () => {
   const [cluster, , host] = startHostPair()
   const address = addressOf(runContainer([cluster, host], 'db.shop'))
-  host.restart().push(linksRead())
+  host.restart().push(linksReadEvent())
   const before = host.desired(policyTable).length
   const { attachment } = requestOf('db.shop', {})
   host.command({
@@ -156,7 +157,7 @@ test('the rules of the last run stay while the leases are unreadable', () => {
   const [cluster, host] = startHost()
   runContainer([cluster, host], 'db.shop')
   host.stored = { ...host.stored, leases: 'the file is damaged' }
-  host.restart().push(linksRead())
+  host.restart().push(linksReadEvent())
   const before = host.desired(policyTable).length
   cluster.pass(60_000)
   assert.equal(host.desired(policyTable).length, before)
@@ -167,7 +168,7 @@ test('the agent has not converged until its first rules are written', () => {
   const host = cluster.running(a, policyHostOptions)
   cluster.pass(5_000)
   host.kernelIsSlow = true
-  host.push(linksRead())
+  host.push(linksReadEvent())
   cluster.pass(100)
   assert.equal(host.agent.view().convergence.converged, false)
   host.kernelIsSlow = false
@@ -184,7 +185,7 @@ test('a port without a lease, or with another hardware address, is a problem whi
       isVeth: name !== 'tap',
       siblings: [],
     }))
-    host.push(linksRead({ ports }))
+    host.push(linksReadEvent({ ports }))
     cluster.pass(afterMs)
     return host.problems('container-cut-off').map(({ code: _, ...facts }) => facts)
   }

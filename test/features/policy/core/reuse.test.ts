@@ -6,7 +6,7 @@ import type { LeaseRequest } from '../../../../src/core/addresses/lease.ts'
 import { parseReservedRange } from '../../../../src/core/addresses/reserve.ts'
 import type { TestHostOptions } from '../../../core/agent/harness.ts'
 import { addressOf } from '../../../core/fixtures.ts'
-import { linksRead } from '../links.ts'
+import { linksReadEvent } from '../links.ts'
 import { runContainer, startHostPair, stopContainer, writtenRulesOf } from './hosts.ts'
 
 /** `web.shop` has the address at first. */
@@ -16,7 +16,7 @@ function reusing(more: TestHostOptions = {}) {
   const address = subnet.replace(/0\/\d+$/, '9')
   const start = (name: string, request: Partial<LeaseRequest> = {}) => {
     runContainer([cluster, host], name, { addresses: [addressOf(address)], ...request })
-    host.push(linksRead({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }))
+    host.push(linksReadEvent({ ports: [{ name: 'port', mac: 'm', isVeth: true, siblings: [] }] }))
   }
   start('web.shop')
   cluster.pass(60_000)
@@ -30,7 +30,7 @@ function reusing(more: TestHostOptions = {}) {
     restart(downMs = 0) {
       host.end()
       cluster.pass(downMs)
-      host.restart().push(linksRead())
+      host.restart().push(linksReadEvent())
       cluster.connectAll()
       cluster.pass(600)
     },

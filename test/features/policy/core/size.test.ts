@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import type { NetworkPolicy, NetworkPolicyPeer } from 'kubernetes-types/networking/v1.d.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import { buildPolicyTable } from '../../../../src/features/policy/core/connection-rules.ts'
-import { CompilingNode, type ScenePod } from '../scene.ts'
-import { networks, numbers, ports } from '../sizes.ts'
+import { PolicyCompilerFixture, type ScenePod } from '../scene.ts'
+import { integersBelow, manyIpBlocks, manyPorts } from '../sizes.ts'
 
 const selectors = (count: number): NetworkPolicyPeer[] =>
-  numbers(count).map((at) => ({ podSelector: { matchLabels: { app: `caller${at}` } } }))
+  integersBelow(count).map((at) => ({ podSelector: { matchLabels: { app: `caller${at}` } } }))
 
 const policyOf = (
   name: string,
@@ -18,15 +18,15 @@ const policyOf = (
   matchLabels = {},
 ): NetworkPolicy => ({
   metadata: { namespace: 'x', name },
-  spec: { podSelector: { matchLabels }, ingress: [{ from, ports: ports(portCount) }] },
+  spec: { podSelector: { matchLabels }, ingress: [{ from, ports: manyPorts(portCount) }] },
 })
 
 function compiled(
   podCount: number,
   policies: readonly NetworkPolicy[],
   portOf = (_: number) => 80,
-): CompilingNode {
-  const pods = numbers(podCount).map(
+): PolicyCompilerFixture {
+  const pods = integersBelow(podCount).map(
     (at): ScenePod => ({
       name: `x/p${at}`,
       labels: { app: `p${at}` },
@@ -35,7 +35,7 @@ function compiled(
       node: 0,
     }),
   )
-  const node = new CompilingNode(0)
+  const node = new PolicyCompilerFixture(0)
   node.show({ namespaces: { x: {} }, pods, policies })
   return node
 }
@@ -50,17 +50,20 @@ function sizeOf(podCount: number, policies: readonly NetworkPolicy[]): number {
 }
 
 const cases = {
-  'one policy with many networks and ports': [5_020, [policyOf('a', networks(5_000), 20)]],
+  'one policy with many networks and ports': [5_020, [policyOf('a', manyIpBlocks(5_000), 20)]],
   // A selector takes a rule for each family that has containers.
   'one policy with many selectors and ports': [520, [policyOf('a', selectors(500), 20)]],
-  'many policies': [300, numbers(300).map((at) => policyOf(`a${at}`, networks(1, at), 1))],
+  'many policies': [
+    300,
+    integersBelow(300).map((at) => policyOf(`a${at}`, manyIpBlocks(1, at), 1)),
+  ],
 } as const
 
 for (const [name, [entries, policies]] of Object.entries(cases)) {
   test(`${name}: the rules grow with their sum, and not with the Pods that share them`, () => {
     // Each Pod has a policy of its own too, so that no two have the same rules.
-    const own = numbers(30).map((at) =>
-      policyOf(`own${at}`, networks(1, 10_000 + at), 1, { app: `p${at}` }),
+    const own = integersBelow(30).map((at) =>
+      policyOf(`own${at}`, manyIpBlocks(1, 10_000 + at), 1, { app: `p${at}` }),
     )
     const added = sizeOf(30, [...policies, ...own]) - sizeOf(30, own)
     assert.ok(added <= entries + 2 * 30, `${added} rules and elements`)
@@ -68,12 +71,12 @@ for (const [name, [entries, policies]] of Object.entries(cases)) {
 }
 
 for (const [limit, peers] of Object.entries({
-  '50000 networks and ports': networks(50_001),
+  '50000 networks and ports': manyIpBlocks(50_001),
   '5000 rules, selectors and named ports': selectors(5_000),
 })) {
   test(`a policy with more than ${limit} closes its Pods, and leaves the others alone`, () => {
-    const large = policyOf('large', [...networks(1), ...peers], 1, { app: 'p0' })
-    const node = compiled(3, [large, policyOf('small', networks(2), 1, { app: 'p1' })])
+    const large = policyOf('large', [...manyIpBlocks(1), ...peers], 1, { app: 'p0' })
+    const node = compiled(3, [large, policyOf('small', manyIpBlocks(2), 1, { app: 'p1' })])
     const verdicts = [2, 3, 4].map((last) =>
       node.passes({ from: '11.0.0.1', to: `192.168.0.${last}`, protocol: 'tcp', port: 80 }),
     )
@@ -86,7 +89,7 @@ for (const [limit, peers] of Object.entries({
 
 test('policies that are too large only together lose the largest', () => {
   const policies = [20_000, 20_001, 19_999].map((count, at) =>
-    policyOf(`a${at}`, networks(count), 1),
+    policyOf(`a${at}`, manyIpBlocks(count), 1),
   )
   assert.deepEqual(compiled(1, policies).source.problems(), [
     { code: 'policy-too-large', policy: 'x/a1', limit: '50000 networks and ports' },
@@ -94,17 +97,17 @@ test('policies that are too large only together lose the largest', () => {
 })
 
 test('a policy gives way while its selectors match too many Pods, and those that share them count once', () => {
-  const node = new CompilingNode(0)
+  const node = new PolicyCompilerFixture(0)
   const callers = 101
-  const everybody = numbers(callers).map((at) => ({
+  const everybody = integersBelow(callers).map((at) => ({
     podSelector: { matchExpressions: [{ key: `no${at}`, operator: 'DoesNotExist' }] },
   }))
   const policies = [
     policyOf('wide', everybody, 1),
-    ...numbers(200).map((at) => policyOf(`a${at}`, everybody.slice(0, 1), 1)),
+    ...integersBelow(200).map((at) => policyOf(`a${at}`, everybody.slice(0, 1), 1)),
   ]
   const problemsAmong = (count: number) => {
-    const pods = numbers(count).map(
+    const pods = integersBelow(count).map(
       (at): ScenePod => ({
         name: `x/p${at}`,
         labels: {},
@@ -124,7 +127,7 @@ test('a policy gives way while its selectors match too many Pods, and those that
 })
 
 test('a rule with a named port counts once for each number that Pods give the name', () => {
-  const ingress = networks(200).map((peer) => ({ from: [peer], ports: [{ port: 'http' }] }))
+  const ingress = manyIpBlocks(200).map((peer) => ({ from: [peer], ports: [{ port: 'http' }] }))
   const policies = [
     { metadata: { namespace: 'x', name: 'named' }, spec: { podSelector: {}, ingress } },
   ]

@@ -18,7 +18,7 @@ export interface PolicyTestContainer {
   stop(): Promise<unknown>
 }
 
-export const ports = [80, 5432]
+export const testedPorts = [80, 5432]
 
 let count = 0
 
@@ -70,7 +70,7 @@ export class PolicyTestRuntime {
       args: `IgnoreUnknown=1;${args}`,
       ...more,
     }
-    const caller = await ConnectivityTester.start(namespace, ports)
+    const caller = await ConnectivityTester.start(namespace, testedPorts)
     const result = await this.#cni.add(attachment, 0)
     const addresses = result.ips.map(({ address }) => address.replace(/\/.*/, ''))
     return {
@@ -92,7 +92,7 @@ export async function assertPasses(
   passing: string,
 ): Promise<void> {
   const calls = to.addresses.flatMap((address) =>
-    ports.flatMap((port) =>
+    testedPorts.flatMap((port) =>
       (['tcp', 'udp'] as const).map((protocol) => ({
         to: address,
         port,

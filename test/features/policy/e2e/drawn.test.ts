@@ -4,21 +4,26 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { fc } from '../../../seed.ts'
-import { addressesAt, podsMax, probesOf, sceneSequence } from '../random-scenes.ts'
+import {
+  connectionProbesFor,
+  podAddressesForSlot,
+  podsMax,
+  sceneSequence,
+} from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyTestbed } from '../stage.ts'
 
 test('packets pass exactly where the policies allow', () =>
   withLab('drawn', async (lab) => {
     const places = Array.from({ length: podsMax }, (_, slot) => ({
-      addresses: addressesAt(slot),
+      addresses: podAddressesForSlot(slot),
       node: slot % 2 ? (1 as const) : (0 as const),
     }))
     const stage = await PolicyTestbed.build(lab, places)
     const verdicts = { true: 0, false: 0 }
     for (const scene of fc.sample(sceneSequence(40), { numRuns: 1 }).flat()) {
       await stage.show(scene)
-      const probes = probesOf(scene).map((probe) => ({
+      const probes = connectionProbesFor(scene).map((probe) => ({
         ...probe,
         isExpected: isAllowedBySpec(scene, probe),
       }))

@@ -8,8 +8,8 @@ import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { ownSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { pools } from '../../../e2e/pair.ts'
-import { assertPasses, PolicyTestRuntime, ports } from './containers.ts'
+import { dualStackPoolFlags } from '../../../e2e/pair.ts'
+import { assertPasses, PolicyTestRuntime, testedPorts } from './containers.ts'
 
 const mac = '02:42:00:00:00:07'
 
@@ -30,7 +30,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
     const h1 = await lab.addHost()
     const h2 = await lab.addHost()
     const plugin = join(h1.directory, 'plugin.sock')
-    const options = ['--seed', h1.address, ...pools, '--isolate', 'projects']
+    const options = ['--seed', h1.address, ...dualStackPoolFlags, '--isolate', 'projects']
     await h1.startAgent([...options, '--docker-plugin', plugin, '--docker-socket', 'none'])
     await h2.startAgent(options)
     await waitUntilReady([h1, h2])
@@ -39,7 +39,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
     const free = await near.run('free')
     const db = await near.run('db.shop')
     const remote = await far.run('remote')
-    await ConnectivityTester.start(h1.namespace, ports)
+    await ConnectivityTester.start(h1.namespace, testedPorts)
     const subnets = await ownSubnets(h1)
     const gateways = subnets.map((subnet) => subnet.replace(/0?\/\d+$/, '1'))
     const granted: string[] = []
@@ -57,7 +57,7 @@ test("Docker's container calls out before the agent has found its port, and nobo
       ]
       await shell({ namespace }, lines.join('\n'))
       return {
-        caller: await ConnectivityTester.start(namespace, ports),
+        caller: await ConnectivityTester.start(namespace, testedPorts),
         addresses: granted.map((each) => each.replace(/\/.*/, '')),
       }
     }

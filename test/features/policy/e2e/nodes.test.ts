@@ -8,8 +8,8 @@ import {
   FakeKubernetes,
   type ResourcePlural,
 } from '../../../../simulations/lab/fake-kubernetes.ts'
-import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { networks, ports } from '../sizes.ts'
+import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { manyIpBlocks, manyPorts } from '../sizes.ts'
 import { assertPasses, eventually, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
@@ -93,8 +93,8 @@ test('Pods of two nodes', (t) =>
     )
 
     await t.test('take a policy with 5,000 networks and 20 ports in a few rules', async () => {
-      const from = [...networks(4_999), { ipBlock: { cidr: `${other.addresses[0]}/32` } }]
-      await put('networkpolicies', [policyOf('api', { from, ports: ports(20) })])
+      const from = [...manyIpBlocks(4_999), { ipBlock: { cidr: `${other.addresses[0]}/32` } }]
+      await put('networkpolicies', [policyOf('api', { from, ports: manyPorts(20) })])
       await eventually(() =>
         Promise.all([assertPasses(other, api, '80/tcp'), assertPasses(web, api, 'none')]),
       )
@@ -106,10 +106,10 @@ test('Pods of two nodes', (t) =>
 
     await t.test('lose only a policy beyond the limit, which status names', async () => {
       await put('networkpolicies', [
-        policyOf('api', { from: [...networks(50_001), selecting('other')] }),
+        policyOf('api', { from: [...manyIpBlocks(50_001), selecting('other')] }),
       ])
       const problem = await until('status names it', async () =>
-        (await problems(h1)).get('policy-too-large'),
+        (await fetchProblems(h1)).get('policy-too-large'),
       )
       assert.match(problem, /shop\/api/)
       await put('networkpolicies', [policyOf('db', { from: [selecting('other')] })])

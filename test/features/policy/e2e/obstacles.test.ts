@@ -5,7 +5,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { executable } from '../../../../simulations/lab/host.ts'
-import { leases, problems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchLeases, fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { PolicyTestRuntime } from './containers.ts'
 
 const hidden = {
@@ -17,7 +17,7 @@ test('obstacles', (t) =>
   withLab('obstacles', async (lab) => {
     const host = await lab.addHost()
     const options = ['--isolate', 'projects']
-    const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
+    const problem = (code: string) => until(code, async () => (await fetchProblems(host)).get(code))
     const wrapper = join(host.directory, 'hiding')
     await mkdir(host.directory, { recursive: true })
 
@@ -34,7 +34,7 @@ test('obstacles', (t) =>
           runtime.run('db.shop'),
           new RegExp(`cannot isolate the container, because ${cause}`),
         )
-        assert.deepEqual(await leases(host), [])
+        assert.deepEqual(await fetchLeases(host), [])
         await (await runtime.run('free')).stop()
         await host.stopAgent()
       })

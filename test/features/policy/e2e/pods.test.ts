@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
-import { problems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { assertPasses, eventually, isAnswered, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
@@ -28,7 +28,7 @@ test('Pods', (t) =>
       runtime.attach(`K8S_POD_NAMESPACE=shop;K8S_POD_NAME=${name};K8S_POD_UID=${uid}`)
     const web = await run('web')
     const db = await run('db')
-    const problem = (code: string) => until(code, async () => (await problems(host)).get(code))
+    const problem = (code: string) => until(code, async () => (await fetchProblems(host)).get(code))
     const restart = async () => {
       await host.stopAgent()
       const after = host.lines.length
@@ -60,7 +60,7 @@ test('Pods', (t) =>
         await api.answer('namespaces')
         await waitUntilReady([host])
         assert.equal(await readiness(), 'ok\n')
-        assert.ok(!(await problems(host)).has('policy-unlisted'))
+        assert.ok(!(await fetchProblems(host)).has('policy-unlisted'))
         await run('late')
       },
     )
@@ -80,7 +80,7 @@ test('Pods', (t) =>
         const { stdout } = await host.cli('explain', 'shop/web', 'db', '--port', '5432')
         assert.match(stdout, /ok +NetworkPolicy shop\/db lets shop\/db admit/)
       })
-      assert.equal((await problems(host)).get('policies-ignored'), undefined)
+      assert.equal((await fetchProblems(host)).get('policies-ignored'), undefined)
     })
 
     await t.test('lose their connections with the permission', async () => {

@@ -5,16 +5,16 @@ import { test } from 'node:test'
 import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tester.ts'
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import {
+  fetchProblems,
   ownSubnets,
-  problems,
   shell,
   subnetOf,
   until,
-  unusedBlock,
+  unusedSlash24In,
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertPasses,
   eventually,
@@ -22,7 +22,7 @@ import {
   type PolicyTestContainer,
   PolicyTestRuntime,
   policyOf,
-  ports,
+  testedPorts,
 } from './containers.ts'
 
 const flat = (text: string): string => text.replace(/\s+/g, ' ')
@@ -37,7 +37,7 @@ test('projects', (t) =>
     const plain = [
       '--seed',
       seed,
-      ...pools,
+      ...dualStackPoolFlags,
       '--metrics-listen',
       '127.0.0.1:7872',
       '--log-level',
@@ -73,13 +73,13 @@ test('projects', (t) =>
         await shell(h1, 'nft list ruleset; ip -d link show starling0'),
         /policy {|nf_call_iptables 1/,
       )
-      assert.match((await problems(h1)).get('label-ignored') ?? '', /db\.shop/)
+      assert.match((await fetchProblems(h1)).get('label-ignored') ?? '', /db\.shop/)
       assert.match(
-        (await problems(h1)).get('isolation-differs') ?? '',
+        (await fetchProblems(h1)).get('isolation-differs') ?? '',
         /off here but projects on h2/,
       )
       assert.match(
-        (await problems(h2)).get('isolation-differs') ?? '',
+        (await fetchProblems(h2)).get('isolation-differs') ?? '',
         /projects here but off on h1/,
       )
       assert.match((await h1.cli('policy')).stderr, /isolates nothing/)
@@ -142,7 +142,7 @@ test('projects', (t) =>
         metrics,
         /^starling_policy_dropped_packets_total\{container="db.shop",.*"ingress"\} [1-9]/m,
       )
-      assert.deepEqual([...(await problems(h1))], [])
+      assert.deepEqual([...(await fetchProblems(h1))], [])
     })
 
     await t.test('admit another host by its own address, also through the tunnel', async () => {
@@ -159,7 +159,7 @@ test('projects', (t) =>
       const wrong = await near.run('wrong', 'starling.allow=ops, blog:99999')
       await assertPasses(backup, wrong, 'none')
       assert.match(
-        (await problems(h1)).get('label-wrong') ?? '',
+        (await fetchProblems(h1)).get('label-wrong') ?? '',
         /^wrong .*"blog:99999": ports go from 1 to 65535/,
       )
       await wrong.stop()
@@ -225,9 +225,9 @@ test('projects', (t) =>
         machine,
         `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
       )
-      const guest = { caller: await ConnectivityTester.start(machine.namespace, ports) }
+      const guest = { caller: await ConnectivityTester.start(machine.namespace, testedPorts) }
       await assertPasses(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
-      const manual = { caller: await ConnectivityTester.start(namespace, ports) }
+      const manual = { caller: await ConnectivityTester.start(namespace, testedPorts) }
       const target = { addresses: free.addresses.slice(0, 1) }
       await Promise.all([
         assertPasses(manual, target, 'none'),
@@ -250,7 +250,7 @@ test('projects', (t) =>
 
     await t.test('keep no packet waiting for an address that has no container yet', async () => {
       const taken = (await h1.ask('Leases')).leases.map(({ address }) => address)
-      const block = unusedBlock(await subnetOf(h1), taken.join())
+      const block = unusedSlash24In(await subnetOf(h1), taken.join())
       const unused = [`${block}.128`, six.replace(/[^:]+$/, 'beef')]
       await Promise.all(
         [backup, free].map((from) => assertPasses(from, { addresses: unused }, 'none')),
@@ -317,7 +317,7 @@ test('projects', (t) =>
         await h1.ip(`link add other${last} up master other type veth peer eth0 netns ${namespace}`)
         await shell({ namespace }, `ip addr add 10.7.0.${last}/24 dev eth0; ip link set eth0 up`)
         others.push({
-          caller: await ConnectivityTester.start(namespace, ports),
+          caller: await ConnectivityTester.start(namespace, testedPorts),
           addresses: [`10.7.0.${last}`],
         })
       }

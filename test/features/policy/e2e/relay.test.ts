@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addServer, addSite } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { assertPasses, PolicyTestRuntime } from './containers.ts'
 
 test('a project admits only itself through WireGuard and a relay', () =>
@@ -18,7 +18,7 @@ test('a project admits only itself through WireGuard and a relay', () =>
       await host.startAgent([
         '--seed',
         '198.18.1.2',
-        ...pools,
+        ...dualStackPoolFlags,
         ...encrypted,
         '--isolate',
         'projects',

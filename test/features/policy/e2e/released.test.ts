@@ -8,7 +8,7 @@ import {
   commitBeforePolicy,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import {
-  problems,
+  fetchProblems,
   routeDestinations,
   subnetOf,
   until,
@@ -42,5 +42,5 @@ test('a release without isolation passes members on', (t) =>
     await first.ip(`route add ${await subnetOf(second)} via ${second.address}`)
     const db = await (await PolicyTestRuntime.on(second)).run('db.shop')
     await Promise.all([assertPasses(web, db, 'all'), assertPasses(blog, db, 'none')])
-    assert.match((await problems(second)).get('isolation-differs') ?? '', /off on h1/)
+    assert.match((await fetchProblems(second)).get('isolation-differs') ?? '', /off on h1/)
   }))

@@ -8,7 +8,7 @@ import {
   commitBeforeExactProjects,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import {
   assertPasses,
   eventually,
@@ -115,7 +115,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
       ]),
     )
     const problem = await until('status names both', async () =>
-      (await problems(hosts[0])).get('names-collide'),
+      (await fetchProblems(hosts[0])).get('names-collide'),
     )
     assert.match(problem, /"Billing", "billing" share the DNS name billing/)
   }))

@@ -1,6 +1,6 @@
 /** Runs agent cores with service addresses enabled, and starts containers on them. */
 
-import { containerNaming } from '../../../../src/core/addresses/naming.ts'
+import { containerDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../../src/core/addresses/workload.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import type { Problem } from '../../../../src/core/note.ts'
@@ -73,7 +73,7 @@ export function runWorkload(
 ): FakeServiceContainer {
   count += 1
   const attachment = attachmentOf(`c${count}`)
-  const request = { ...requestOf(attachment.id, {}), workload, naming: containerNaming(workload) }
+  const request = { ...requestOf(attachment.id, {}), workload, naming: containerDnsNames(workload) }
   const commandId = host.command({ type: 'allocate', request })
   cluster.pass(100)
   const address = formatAllocationResult(host.replies.get(commandId))
@@ -95,11 +95,11 @@ export function runWorkload(
   }
 }
 
-export const addressIn = (host: TestHost, name: string): string | undefined =>
+export const serviceAddressOn = (host: TestHost, name: string): string | undefined =>
   host.agent.view().services?.addressesOf(name)[0]?.text
 
 /** Returns the DNAT targets for the address in the host's latest rules, or undefined if the rules do not contain it. */
-export function targetsIn(host: TestHost, address: string | undefined): string[] | undefined {
+export function dnatTargetsOn(host: TestHost, address: string | undefined): string[] | undefined {
   const { contents = { sets: [], chains: [] } } = host.desired(servicesTable).at(-1) ?? {}
   const { sets, chains } = flattenTableParts(contents)
   const valueIn = (map: string) =>

@@ -9,13 +9,13 @@ import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
 import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/fixtures.ts'
 import { storedLines } from '../../../core/lists/stored-lines.ts'
 import {
-  addressIn,
   collidingServiceNames,
   createPart,
+  dnatTargetsOn,
   problemsOf,
   runContainer,
+  serviceAddressOn,
   startCluster,
-  targetsIn,
 } from './hosts.ts'
 
 const hourMs = 3_600_000
@@ -48,10 +48,10 @@ describe('the address of a service', () => {
       runContainer(cluster, b, 'api.shop'),
     ].map(({ address }) => address)
     cluster.pass(5_000)
-    const address = addressIn(a, 'api.shop')
+    const address = serviceAddressOn(a, 'api.shop')
     assert.match(address ?? '', /^172\.31\.(19[2-9]|2\d\d)\./)
     for (const host of [a, b, c]) {
-      assert.deepEqual(targetsIn(host, address), containers.sort())
+      assert.deepEqual(dnatTargetsOn(host, address), containers.sort())
       assert.deepEqual(
         host.agent.view().own.exclusions.map(({ text }) => text),
         ['172.31.192.0/18'],
@@ -67,8 +67,8 @@ describe('the address of a service', () => {
     const [first = '', second = ''] = collidingServiceNames(2)
     const earlier = runContainer(cluster, a, first)
     const later = runContainer(cluster, c, second)
-    const address = addressIn(a, second)
-    assert.notEqual(address, addressIn(a, first))
+    const address = serviceAddressOn(a, second)
+    assert.notEqual(address, serviceAddressOn(a, first))
     earlier.stop()
     a.push({ type: 'service-forgotten', name: first })
     later.stop()
@@ -77,9 +77,9 @@ describe('the address of a service', () => {
     cluster.pass(5_000)
     c.command({ type: 'leave' })
     cluster.pass(5_000)
-    assert.equal(addressIn(b, first), undefined)
+    assert.equal(serviceAddressOn(b, first), undefined)
     const moved = runContainer(cluster, b, second)
-    assert.deepEqual(targetsIn(a, address), [moved.address])
+    assert.deepEqual(dnatTargetsOn(a, address), [moved.address])
   })
 
   it('stays for a day after the last container, and then leaves nothing', () => {
@@ -88,7 +88,7 @@ describe('the address of a service', () => {
     passHours(cluster, 12)
     a.restart()
     passHours(cluster, 11.75)
-    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop') ?? 'none'), [])
+    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop') ?? 'none'), [])
     passHours(cluster, 0.5)
     assert.equal(a.desired(servicesTable).at(-1), undefined)
     assert.deepEqual([a.routes, a.agent.view().own.exclusions, problemsOf(a)], [[], [], []])
@@ -105,8 +105,8 @@ describe('the address of a service', () => {
       [a, b].map(({ agent }) => agent.view().services?.size),
       [100, 100],
     )
-    assert.equal(addressIn(b, 'preview49.shop'), undefined)
-    assert.ok(addressIn(b, 'preview50.shop'))
+    assert.equal(serviceAddressOn(b, 'preview49.shop'), undefined)
+    assert.ok(serviceAddressOn(b, 'preview50.shop'))
   })
 
   it('is remembered for more if their containers have stopped together, while they may be replaced', () => {
@@ -144,13 +144,13 @@ describe('the address of a service', () => {
       const first = runContainer(cluster, b, older)
       cluster.pass(10_000)
       const second = runContainer(cluster, a, younger)
-      const address = addressIn(b, older)
-      assert.equal(addressIn(a, younger), address)
+      const address = serviceAddressOn(b, older)
+      assert.equal(serviceAddressOn(a, younger), address)
       cluster.connectAll()
       cluster.pass(20_000)
       for (const host of [a, b]) {
-        assert.deepEqual(targetsIn(host, address), [first.address])
-        assert.deepEqual(targetsIn(host, addressIn(host, younger)), [second.address])
+        assert.deepEqual(dnatTargetsOn(host, address), [first.address])
+        assert.deepEqual(dnatTargetsOn(host, serviceAddressOn(host, younger)), [second.address])
       }
     }
   })
@@ -159,16 +159,16 @@ describe('the address of a service', () => {
     const [cluster, a] = startCluster(1)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 #db +172.20.0.5')
     const own = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), ['172.20.0.5'])
     assert.match(JSON.stringify(problemsOf(a)), /"container":"new-db-1".*the service db.old has it/)
     receive(cluster, a, 'db/old =172.24.0.10,99999999999 ~1')
-    assert.deepEqual(targetsIn(a, '172.24.0.10'), [own.address])
+    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [own.address])
   })
 
   it('stays with its owner through an update, and goes to a refused rival only ten minutes after the last container', () => {
     const [cluster, a, b] = startCluster(2, slow)
     const pinned = { address: '172.24.0.10' }
-    const targets = () => [a, b].map((host) => targetsIn(host, pinned.address))
+    const targets = () => [a, b].map((host) => dnatTargetsOn(host, pinned.address))
     const old = runContainer(cluster, a, 'db.shop', pinned)
     const rival = runContainer(cluster, b, 'db.blog', pinned)
     old.stop()
@@ -192,10 +192,10 @@ describe('the address of a service', () => {
     const [cluster, a, b] = startCluster(2)
     runContainer(cluster, a, 'db.old', { address: '172.24.0.10' }).stop()
     const renamed = runContainer(cluster, b, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(targetsIn(a, '172.24.0.10'), [renamed.address])
+    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [renamed.address])
     renamed.stop()
     const moved = runContainer(cluster, a, 'db.new', { address: '172.24.0.10' })
-    assert.deepEqual(targetsIn(a, '172.24.0.10'), [moved.address])
+    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), [moved.address])
   })
 
   it('follows a changed label once the containers with the old one have gone', () => {
@@ -204,7 +204,7 @@ describe('the address of a service', () => {
     const old = runContainer(cluster, a, 'db.shop', { address: '172.24.0.10' })
     runContainer(cluster, b, 'db.shop', { address: '172.24.0.11' })
     cluster.pass(1_000)
-    assert.equal(targetsIn(b, '172.24.0.10')?.length, 3)
+    assert.equal(dnatTargetsOn(b, '172.24.0.10')?.length, 3)
     assert.match(
       JSON.stringify(problemsOf(b)),
       /an older container of that service asks for 172.24.0.10/,
@@ -212,7 +212,7 @@ describe('the address of a service', () => {
     old.stop()
     cluster.pass(1_000)
     assert.deepEqual(
-      [targetsIn(a, '172.24.0.10'), targetsIn(a, '172.24.0.11')?.length, problemsOf(b)],
+      [dnatTargetsOn(a, '172.24.0.10'), dnatTargetsOn(a, '172.24.0.11')?.length, problemsOf(b)],
       [undefined, 2, []],
     )
   })
@@ -220,11 +220,11 @@ describe('the address of a service', () => {
   it('moves out of a subnet that a host has taken, whose containers are then not refused', () => {
     const [cluster, a] = startCluster(1)
     const own = runContainer(cluster, a, 'api.shop')
-    const before = addressOf(addressIn(a, 'api.shop') ?? '')
+    const before = addressOf(serviceAddressOn(a, 'api.shop') ?? '')
     const subnet = `172.31.${Number((before.value >> 8n) & 0xfcn)}.0/22`
     receive(cluster, a, '', { claims: [claimOf(subnet)] })
-    assert.equal(targetsIn(a, before.text), undefined)
-    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
+    assert.equal(dnatTargetsOn(a, before.text), undefined)
+    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
     assert.ok(!a.routes.includes('172.31.192.0/18'))
   })
 
@@ -232,16 +232,19 @@ describe('the address of a service', () => {
     const [cluster, a] = startCluster(1)
     receive(cluster, a, '', { exclusions: [prefixOf('172.31.0.0/16')] })
     runContainer(cluster, a, 'api.shop')
-    assert.match(addressIn(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
+    assert.match(serviceAddressOn(a, 'api.shop') ?? '', /^172\.30\.(19[2-9]|2\d\d)\./)
   })
 
   it('stays when the pool is widened', () => {
     const [cluster, a] = startCluster(1, { pools: [poolOf('10.48.0.0/13', 22)] })
     const own = runContainer(cluster, a, 'api.shop')
-    const address = addressIn(a, 'api.shop')
+    const address = serviceAddressOn(a, 'api.shop')
     a.restart({ pools: [poolOf('10.48.0.0/12', 22)] })
     cluster.pass(5_000)
-    assert.deepEqual([addressIn(a, 'api.shop'), targetsIn(a, address)], [address, [own.address]])
+    assert.deepEqual(
+      [serviceAddressOn(a, 'api.shop'), dnatTargetsOn(a, address)],
+      [address, [own.address]],
+    )
   })
 
   it('is reported as missing if hosts hold the whole pool', () => {
@@ -255,7 +258,7 @@ describe('the containers of a service', () => {
   it('get connections only while their runtime and their port say that they are ready', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, a, 'api.shop', { check: '8080' })
-    const targets = () => targetsIn(b, addressIn(b, 'api.shop'))
+    const targets = () => dnatTargetsOn(b, serviceAddressOn(b, 'api.shop'))
     assert.deepEqual(targets(), [])
     assert.match(
       JSON.stringify(problemsOf(b)),
@@ -287,13 +290,13 @@ describe('the containers of a service', () => {
     const [cluster, a, b] = startCluster(2)
     const [first] = Array.from({ length: 12 }, () => runContainer(cluster, a, 'api.shop'))
     first?.change({ state: 'stopping' })
-    assert.equal(targetsIn(b, addressIn(b, 'api.shop'))?.length, 11)
+    assert.equal(dnatTargetsOn(b, serviceAddressOn(b, 'api.shop'))?.length, 11)
   })
 
   it('count while only their agent is down, and keep their connections for a while after their host', () => {
     const [cluster, a, b] = startCluster(2)
     const own = runContainer(cluster, b, 'api.shop')
-    const address = addressOf(addressIn(a, 'api.shop') ?? '')
+    const address = addressOf(serviceAddressOn(a, 'api.shop') ?? '')
     const isStale = (more: object) =>
       a
         .featureEffects('remove-stale-flows')
@@ -308,13 +311,16 @@ describe('the containers of a service', () => {
     const stale = () => [{}, { isAnswered: false }, { protocol: 17 }].map(isStale)
     b.end()
     cluster.pass(10_000)
-    assert.deepEqual([targetsIn(a, address.text), stale()], [[own.address], [false, false, false]])
+    assert.deepEqual(
+      [dnatTargetsOn(a, address.text), stale()],
+      [[own.address], [false, false, false]],
+    )
     b.restart()
     cluster.connectAll()
     cluster.pass(5_000)
     cluster.cut(a, b)
     cluster.pass(10_000)
-    assert.deepEqual([targetsIn(a, address.text), stale()], [[], [false, true, true]])
+    assert.deepEqual([dnatTargetsOn(a, address.text), stale()], [[], [false, true, true]])
     cluster.pass(15_000)
     assert.deepEqual(stale(), [true, true, true])
   })
@@ -327,7 +333,7 @@ describe('the containers of a service', () => {
       a,
       `api/shop @172.24.0.10,1 #x +172.20.0.5 +172.20.0.5 #y +${own.address} +10.0.0.1 +172.21.0.5 ?later`,
     )
-    assert.deepEqual(targetsIn(a, '172.24.0.10'), ['172.20.0.5'])
+    assert.deepEqual(dnatTargetsOn(a, '172.24.0.10'), ['172.20.0.5'])
   })
 
   it("cannot take a container's address, or one outside the pool, for their service", () => {
@@ -339,7 +345,7 @@ describe('the containers of a service', () => {
       `x =${own.address},1 #x +172.20.0.5\ny =8.8.8.8,1 #y +172.20.0.5\n"; drop =172.24.0.1,1 #z +172.20.0.5`,
     )
     assert.deepEqual(
-      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => targetsIn(a, each)),
+      [own.address, '8.8.8.8', '172.24.0.1'].map((each) => dnatTargetsOn(a, each)),
       [undefined, undefined, undefined],
     )
   })
@@ -373,7 +379,7 @@ describe('an agent', () => {
     const [cluster, a, b] = startCluster(2)
     const all = Array.from({ length: 1_021 }, () => runContainer(cluster, a, 'api.shop').address)
     cluster.pass(1_000)
-    assert.deepEqual(targetsIn(b, addressIn(b, 'api.shop')), all.sort())
+    assert.deepEqual(dnatTargetsOn(b, serviceAddressOn(b, 'api.shop')), all.sort())
   })
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
@@ -402,7 +408,8 @@ describe('an agent', () => {
     const all = Array.from({ length: 500 }, () => runContainer(cluster, a, 'api.shop'))
     const db = runContainer(cluster, a, 'db.shop')
     cluster.pass(5_000)
-    const targets = (host: TestHost, name: string) => targetsIn(host, addressIn(host, name)) ?? []
+    const targets = (host: TestHost, name: string) =>
+      dnatTargetsOn(host, serviceAddressOn(host, name)) ?? []
     assert.deepEqual(targets(b, 'db.shop'), [db.address])
     const { length } = targets(b, 'api.shop')
     assert.ok(length > 400 && length < 500, `${length}`)
@@ -425,7 +432,7 @@ describe('an agent', () => {
     assert.equal(a.featureEffects('load-services').length, 1)
     a.push({ type: 'services-loaded', createPart })
     cluster.pass(1_000)
-    assert.deepEqual(targetsIn(a, addressIn(a, 'api.shop')), [own.address])
+    assert.deepEqual(dnatTargetsOn(a, serviceAddressOn(a, 'api.shop')), [own.address])
     const written = a.desired(servicesTable).length
     const listed = recordIn(a.stored.own.entry)?.lists?.[0]?.root ?? assert.fail()
     a.restart()

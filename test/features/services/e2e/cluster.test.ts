@@ -5,19 +5,19 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { fetchProblems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
   autoAddressLabel,
-  filterBridges,
+  setBridgeNetfilter,
   startServiceContainer,
   waitForBackends,
   waitForResult,
 } from '../containers.ts'
 import { ServiceTestPeer } from '../peer.ts'
 
-const options = ['--seed', '10.1.0.71', ...pools, '--refuse-unclaimed']
+const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--refuse-unclaimed']
 const many = { count: 60 }
 const api = { service: 'api.shop', labels: `${autoAddressLabel};starling.check=8080` }
 
@@ -30,7 +30,7 @@ test('a service', (t) =>
     const { hosts } = lab
     for (const host of hosts) {
       await lab.move(host, host === h3 ? 2 : 1)
-      await filterBridges(host, 0)
+      await setBridgeNetfilter(host, 0)
       await host.startAgent(options)
     }
     await waitUntilAllHealthy(lab)
@@ -58,7 +58,7 @@ test('a service', (t) =>
       async () => {
         assert.match(addresses.join(' '), /^172\.31\.(19[2-9]|2\d\d)\.\d+ fd00:10:0:ffc0::\w+$/)
         for (const filters of [1, 0] as const) {
-          await filterBridges(h1, filters)
+          await setBridgeNetfilter(h1, filters)
           await inBoth(async (address, at) => {
             const seen = ['a', 'b', 'c'].map((name) => `${name}<${web.addresses[at]}`).join(' ')
             for (const more of [{}, { port: 81 }, { isUdp: true }])
@@ -234,7 +234,7 @@ test('a service', (t) =>
         await assertProblem(h3, code, text)
         assert.equal(await web.peer.reaches('172.20.0.10', many), 'db')
         await other.stop()
-        await until('it ends', async () => !(await problems(h3)).has(code))
+        await until('it ends', async () => !(await fetchProblems(h3)).has(code))
       }
       await h2.ip('address add 172.20.0.1/24 dev eth0')
       await assertProblem(h2, 'services-shadowed', /172.20.0.0\/22/)

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { runIn } from '../../../../simulations/lab/iproute.ts'
-import { problems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { assertProblem, startServiceContainer, waitForResult } from '../containers.ts'
 import { ServiceTestPeer } from '../peer.ts'
 
-const options = ['--seed', '10.1.0.71', ...pools, '--masquerade']
+const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--masquerade']
 const addresses = ['10.1.0.200', 'fd00:1::200']
 const labelled = (service: string, ports: string) => ({
   service,
@@ -127,7 +127,7 @@ test('a LAN address', (t) =>
         const loose = 'sysctl -w net.ipv4.conf.all.rp_filter=2'
         await Promise.all([inside(loose), shell(h2, loose)])
         await answers('b')
-        await until('it ends', async () => !(await problems(h2)).has('lan-answers-dropped'))
+        await until('it ends', async () => !(await fetchProblems(h2)).has('lan-answers-dropped'))
       },
     )
 

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { problems, shell, until, withLab } from '../../../e2e/lab.ts'
+import { fetchProblems, shell, until, withLab } from '../../../e2e/lab.ts'
 import { injectNetlinkFailures } from '../../../e2e/netlink-failures.ts'
-import { pools, waitUntilAllHealthy } from '../../../e2e/pair.ts'
+import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
   assertProblem,
   startServiceContainer,
@@ -15,7 +15,7 @@ import {
 } from '../containers.ts'
 import { ServiceTestPeer } from '../peer.ts'
 
-const options = ['--seed', '10.1.0.71', ...pools, '--metrics-listen', '127.0.0.1:7872']
+const options = ['--seed', '10.1.0.71', ...dualStackPoolFlags, '--metrics-listen', '127.0.0.1:7872']
 const addresses = ['10.1.0.200', 'fd00:1::200']
 const clientAddresses = ['10.1.0.74', 'fd00:1::74']
 const web = {
@@ -199,14 +199,14 @@ test('a LAN address', (t) =>
         'lan-address-refused',
         /no host with a ready container is on that LAN/,
       )
-      assert.ok(!(await problems(h2)).has('lan-address-refused'))
+      assert.ok(!(await fetchProblems(h2)).has('lan-address-refused'))
     })
 
     await t.test('stays while the kernel refuses the agent, which is reported', async () => {
       const recover = await injectNetlinkFailures(h2)
       await assertProblem(h2, 'services-failed', /cannot (hold a LAN address|read or set).*ENOMEM/)
       await recover()
-      await until('it ends', async () => !(await problems(h2)).has('services-failed'))
+      await until('it ends', async () => !(await fetchProblems(h2)).has('services-failed'))
       await answers('b')
     })
 

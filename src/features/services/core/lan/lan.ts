@@ -9,7 +9,7 @@ import type { Context } from '../../../../core/step/context.ts'
 import { isEqual } from '../../../../core/step/equal.ts'
 import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
-import { byLastUse, isHoldConfirmed, type ServiceListing } from '../listing.ts'
+import { compareByLastUse, isHoldConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
 import type { ServiceRulesLayout } from '../rules.ts'
 import { lanTable, type RevisionedTableState } from '../table.ts'
@@ -265,7 +265,7 @@ function outcomesIn(listings: readonly ServiceListing[]): Map<string, LanElectio
   const outcomes = new Map<string, LanElectionOutcome>()
   // If several services list an address, the most recently used service wins.
   for (const { address, takenAt, stranger: mac } of listings
-    .toSorted(byLastUse)
+    .toSorted(compareByLastUse)
     .flatMap(({ requests }) => requests)) {
     const stranger = mac === '' ? undefined : { mac, freeAt: undefined }
     outcomes.set(address.text, { tenure: undefined, takenAt, stranger })

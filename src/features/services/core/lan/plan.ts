@@ -11,7 +11,7 @@ import type { NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
 import { describeAddressGracePeriod, serviceDisplayName } from '../labels.ts'
-import type { LanRequest } from '../listing.ts'
+import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
 import type { LanCandidacy, LanElectionOutcome, LanRival } from './election.ts'
 import type { LanRequestIndex, PublishedLanRequest } from './requests.ts'
@@ -26,7 +26,7 @@ import {
 export interface LanAddressPlan {
   readonly address: Address
   /** This node's requests for the address, indexed by service. */
-  readonly requests: ReadonlyMap<string, LanRequest>
+  readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The services that this host serves while it holds the address. */
   readonly forwards: readonly LanForward[]
   readonly candidacy: Omit<LanCandidacy, 'isCutOff'> | undefined
@@ -131,7 +131,7 @@ function ownRequests(
   { context, requests: all }: PlanDeps,
 ): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressSharing } {
   const { self } = context.config
-  const requests = new Map<string, LanRequest>()
+  const requests = new Map<string, LanAddressRequest>()
   // This node's listings may lag behind its containers.
   const applicants: LanApplicant[] = published
     .filter(({ node }) => all.keepsPlace(node))

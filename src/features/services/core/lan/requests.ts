@@ -8,17 +8,17 @@ import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import {
-  type LanOffer,
-  type LanRequest,
+  type LanAddressOffer,
+  type LanAddressRequest,
   type ServiceListing,
   serviceGraceSeconds,
 } from '../listing.ts'
 import { lanAddressLifetimeMs } from './election.ts'
 import type { LanApplicant } from './sharing.ts'
 
-export interface PublishedLanRequest extends LanRequest, LanApplicant {
+export interface PublishedLanRequest extends LanAddressRequest, LanApplicant {
   readonly node: NodeId
-  readonly offer: LanOffer | undefined
+  readonly offer: LanAddressOffer | undefined
 }
 
 const allPorts = (['tcp', 'udp', 'sctp'] as const).map(
@@ -101,7 +101,7 @@ export class LanRequestIndex {
  * Derives a request from the offer of a version 0.2.0 agent, which publishes no requests. Such an agent never shares an
  * address, and gives priority to the service that holds it.
  */
-const impliedRequest = ({ address, tenure }: LanOffer): LanRequest => ({
+const impliedRequest = ({ address, tenure }: LanAddressOffer): LanAddressRequest => ({
   address,
   since: tenure ? 1 : 2 ** 32,
   behind: 2 ** 32,

@@ -5,10 +5,10 @@
 
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import { compareStrings } from '../../../../core/text/order.ts'
-import type { LanRequest } from '../listing.ts'
+import type { LanAddressRequest } from '../listing.ts'
 
 /** One service's request for a LAN address, from one node or merged across all nodes. */
-export interface LanApplicant extends Pick<LanRequest, 'since' | 'ports' | 'behind'> {
+export interface LanApplicant extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
