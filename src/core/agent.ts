@@ -213,10 +213,12 @@ export class Agent {
   #enteredSync(): void {
     const { keeping, liveness, kernel, rotation } = this.#parts
     rotation.review()
-    // Addresses assigned to other nodes were frozen until this point, so recompute them.
+    // Recompute which of our addresses are left to other nodes' containers. That assignment is frozen until the node is
+    // in sync.
     keeping.changed()
     liveness.enteredSync()
-    // The last message may have announced routes that the kernel already has. Evaluate it before allowing removals.
+    // Process pending record changes before allowing removals. Otherwise a route that was just announced could be
+    // removed as stale.
     this.#evaluateChangedPrefixes()
     if (this.#context.phase === 'in-sync') kernel.allowRemovals()
     else kernel.removeRoutes()
@@ -362,8 +364,8 @@ export class Agent {
   }
 
   #settleContents(): void {
-    // An eviction raises the fences (reclaim counters) of our subnets. The record that refutes the eviction must
-    // already use the new values, before another node takes the subnets.
+    // Renew our claims before publishing. An eviction marks our subnets as freed, so the record that refutes the
+    // eviction must claim them again before another node does.
     this.#parts.claimant.refence()
     this.#evaluateChangedPrefixes()
     this.#parts.keeping.flush()

@@ -108,7 +108,7 @@ export interface FirewallConfig {
 
 /** Limits on the resources that other nodes can consume on this node. At the limit, new nodes are ignored. */
 export interface CoreLimits {
-  /** Maximum number of known nodes. The limits on tombstones and on freed-prefix counters (fences) are twice this. */
+  /** The maximum number of known nodes. Twice as many tombstones and freed prefixes are remembered. */
   readonly nodes: number
   readonly routes: number
   /** Maximum total size of all other nodes' lists, in characters. */
@@ -122,15 +122,15 @@ export interface CoreTiming {
   /** How long a tentative claim must go unopposed before it is confirmed. */
   readonly settleMs: number
   /**
-   * How long a node must be seen holding a prefix before its claim is protected. Also how long other nodes have to
-   * report the holder in a conflict.
+   * How long a node must hold a prefix before its claim is protected against rivals. In a conflict, other nodes have
+   * the same time to vote for the holder.
    */
   readonly tenureMs: number
   readonly joinTimeoutMs: number
   readonly discoveryMs: number
   readonly antiEntropyMs: number
   readonly watchMs: number
-  /** How long a node must be gone before it is evicted if another node has its address. */
+  /** The delay before a node is evicted after another node has taken over its address. */
   readonly displacedMs: number
   /** How long a node and its host must be gone before the node is evicted. */
   readonly reclaimMs: number

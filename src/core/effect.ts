@@ -70,7 +70,7 @@ export type CommandResult =
       /** The health of each node, in reply to the `survey` command. */
       readonly health?: readonly NodeHealth[]
     }
-  /** `code` is stable. `message` names the fix. */
+  /** A failure. `code` is a stable identifier for programs, and `message` tells the operator what to do. */
   | { readonly ok: false; readonly code: FailureCode; readonly message: string }
 
 export type RefusedCommand = Extract<CommandResult, { ok: false }>
@@ -87,7 +87,10 @@ export interface WantedPeer {
   readonly addresses: readonly string[]
   /** This node watches the peer and must notice its loss within seconds. */
   readonly watched: boolean
-  /** This node dials even if it has the higher id, because the peer may be unable to. */
+  /**
+   * Normally the node with the lower id dials. If this is set, this node dials anyway, because the peer may be unable
+   * to reach it.
+   */
   readonly mustDial?: true
 }
 
@@ -128,7 +131,7 @@ export type Effect =
   | { readonly type: 'scan-bridge'; readonly questions: readonly NeighbourQuery[] }
   /** Flushes the neighbour cache entries of these addresses, because they have been granted to new containers. */
   | { readonly type: 'forget-neighbours'; readonly addresses: readonly Address[] }
-  /** Whether this node connects to others. It is offline until the first of these effects, but always listens. */
+  /** Enables or disables connections to other nodes. The transport starts offline, but always listens on its port. */
   | { readonly type: 'go-online'; readonly isOnline: boolean }
   | { readonly type: 'publish'; readonly entry: Entry }
   | { readonly type: 'verdict'; readonly id: number; readonly verdict: GossipVerdict }

@@ -48,7 +48,7 @@ export type Command =
   | { readonly type: 'switch-key'; readonly keyring: Keyring }
   /** Asks every node for its health. */
   | { readonly type: 'survey' }
-  /** Compares digests with every connected peer whose digest is not known to match ours. */
+  /** Compares records with every connected peer that is not known to be in sync. */
   | { readonly type: 'probe' }
   /** Answered with the attachment's leases once they are stored. Repeating the request gives the same answer. */
   | { readonly type: 'allocate'; readonly request: LeaseRequest }
@@ -172,7 +172,10 @@ export interface InventoryHost {
   readonly addresses: readonly string[]
   /** The subnets that the orchestrator assigned to the host. */
   readonly subnets: readonly Prefix[]
-  /** `serving` means that the host is ready and that an agent has served containers there. */
+  /**
+   * The host's state according to the orchestrator. `serving` means that the host is ready and that starling has run on
+   * it.
+   */
   readonly state: 'serving' | 'ready' | 'unready'
 }
 

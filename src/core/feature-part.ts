@@ -67,8 +67,11 @@ export interface FeaturePart {
    */
   conditionsChanged?(): void
   /**
-   * Called when this host's leases may have changed, its published lists were truncated, the other nodes' lists have
-   * arrived, or a command starts waiting for the kernel.
+   * Called in any of these cases:
+   * - this host's leases may have changed;
+   * - the lists that it publishes were truncated;
+   * - the other nodes' lists have arrived;
+   * - a command has started to wait for the kernel.
    */
   flush(): void
 }

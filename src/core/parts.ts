@@ -58,7 +58,7 @@ export interface AgentConfig extends CoreConfig {
 interface AgentCallbacks {
   changed(change: RecordChange): void
   entered(): void
-  /** Completes pending changes of the contents of this node's record. */
+  /** Applies pending changes that affect this node's record. */
   settle(): void
   ownHealth: HealthSurveyDeps['ownHealth']
 }

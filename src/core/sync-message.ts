@@ -19,8 +19,8 @@ export interface VersionStamp {
 export interface EntryWithTtl {
   readonly entry: Entry
   /**
-   * The tombstone's remaining lifetime, or 0 if it has expired and only proves that prefixes were freed. For a record
-   * it is Infinity, and is omitted on the wire.
+   * A tombstone's remaining lifetime. It is 0 for an expired tombstone, which is still sent as proof that its prefixes
+   * were freed. For a record it is Infinity.
    */
   readonly remainMs: number
 }
@@ -44,24 +44,30 @@ export type SyncMessage =
       readonly carried: readonly EntryWithTtl[]
       readonly want: readonly string[]
       readonly last: boolean
-      /** The sender passes entries on for a newcomer, so connections to and from that node can wait. */
+      /**
+       * True if the sender is relaying entries for a joining node. The receiver can then postpone dialling new
+       * neighbours.
+       */
       readonly isSponsored?: true
     }
   /** Offers a joining node free subnets that the sender has offered to no other node. */
   | { readonly type: 'welcome'; readonly subnets: readonly Prefix[] }
-  /** Informs a joining node that every live node has had this digest, so that it may confirm its claim. */
+  /**
+   * Tells a joining node that all live nodes have reported this digest. They have all seen its claim, so it may confirm
+   * the claim.
+   */
   | { readonly type: 'agreed'; readonly root: string }
   /**
-   * Carries the sender's wall clock in ms since 1970. It is sent when a connection opens; any later message also
-   * requests the receiver's time.
+   * Carries the sender's wall clock in ms since 1970. Both sides send it when a connection opens. If it is sent again
+   * later, the receiver replies with its own time.
    */
   | { readonly type: 'clock'; readonly wallMs: number }
   /** Carries the digest of the sender's credentials. If the receiver's digest differs, it replies with `papers`. */
   | { readonly type: 'trust'; readonly digest: string; readonly asks: boolean }
   | { readonly type: 'papers'; readonly credentials: readonly Uint8Array[] }
   /**
-   * The result of dialling the receiver back, starting at the multiaddr `dialled`. If the dial failed, `outside` is the
-   * receiver's external address.
+   * The result of dialling the receiver back. `dialled` is the first multiaddr that was tried. `outside` is set only if
+   * the dial failed, and holds the receiver's external address.
    */
   | { readonly type: 'nat'; readonly dialled: string; readonly outside: Address | undefined }
   | PathTestMessage

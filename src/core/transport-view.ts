@@ -8,13 +8,13 @@ export interface TransportView {
   /** True if this node has an entry for `node`. Unknown nodes are dropped first whenever a limit is reached. */
   knows(node: NodeId): boolean
   /**
-   * True if the node is a dialable member, which its ring neighbours will connect to. False if a different node answers
-   * at its address, because that node may not have joined yet.
+   * True if the node is a known member with an address that can be dialled. False if a different node now answers at
+   * that address.
    */
   hasMember(node: NodeId): boolean
   /**
-   * Returns the other member that has this multiaddr. Always undefined in a small cluster, where redundant dials cannot
-   * overload a seed.
+   * Returns the member that has this multiaddr, so that a seed need not be dialled again. Always undefined in a small
+   * cluster, where extra dials do no harm.
    */
   memberAt(address: string): NodeId | undefined
   /** True for the address of a host in the inventory. */

@@ -72,7 +72,7 @@ export interface DiscoveryView {
 
 export interface KeptLeaseView {
   readonly lease: Lease
-  /** The node whose container also has the address and keeps it. Empty if this node keeps it. */
+  /** If another node's container has won this address, that node. Empty if the address remains ours. */
   readonly lostTo: string
 }
 

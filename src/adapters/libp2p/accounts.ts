@@ -29,10 +29,11 @@ export const peerRateLimits: PeerRateLimits = {
 }
 
 /**
- * The higher limits that apply while this node joins. A joining node treats the first response as the state of the
- * whole cluster: it claims a subnet that appears free, and removes routes to missing nodes. So no part of that response
- * may be dropped. A cluster has up to `nodesMax` nodes, and twice as many tombstones and fences (records of freed
- * prefixes), with two signatures each.
+ * Returns the higher limits that apply while this node joins.
+ *
+ * A joining node treats the first response as the state of the whole cluster: it claims a subnet that appears free, and
+ * removes routes to missing nodes. The limits must therefore let the largest possible response through. That response
+ * has `nodesMax` records, plus entries for removed nodes and freed prefixes, which carry two signatures each.
  */
 export const rateLimitsWhileJoining = (nodesMax: number): PeerRateLimits => ({
   ...peerRateLimits,

@@ -13,8 +13,8 @@ export interface HandshakeCredentials {
   readonly required: boolean
   readonly own: () => Uint8Array | undefined
   /**
-   * Explains why a peer with this certificate is not admitted, or returns undefined. An empty certificate means
-   * none.
+   * Returns why a peer with this certificate is refused, or undefined if it is admitted. An empty array means that the
+   * peer has no certificate.
    */
   readonly refusal: (peer: NodeId, certificate: Uint8Array) => string | undefined
 }

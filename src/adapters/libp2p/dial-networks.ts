@@ -14,7 +14,9 @@ import { containsAddress, type Prefix, prefix } from '../../core/ip/prefix.ts'
 
 /** Nodes near a seed are assumed to be in the same /24 or /64. */
 const lengthOfSeeds = { 4: 24, 6: 64 } as const
-/** Limit on networks derived from seeds. More must be configured. */
+/**
+ * The maximum number of networks that are allowed because they contain a seed. The operator must configure any others.
+ */
 const networksMax = 256
 
 export class DialAllowlist {
@@ -34,7 +36,7 @@ export class DialAllowlist {
     this.#configured = configured
   }
 
-  /** Called with each address of a seed. */
+  /** Allows dials to the network around this address of a seed. */
   seedAt(ip: string): void {
     const address = parseAddress(ip)
     if (!address || this.#ofSeeds.size >= networksMax) return

@@ -56,7 +56,10 @@ interface ReachOptions {
 
 /** Limit on simultaneous dials. More handshakes would slow each other down until they time out. */
 const dialsMax = 16
-/** After a handshake that took longer than `handshakeMs`, concurrent dials are limited to `dialsMax` for `forMs`. */
+/**
+ * When a handshake takes longer than `handshakeMs`, only `dialsMax` dials may run at once. That limit lasts for
+ * `forMs`.
+ */
 const slow = { handshakeMs: 1_000, forMs: 10_000, dialsMax: 2 }
 
 export class Dialler {
@@ -107,8 +110,9 @@ export class Dialler {
   }
 
   /**
-   * Makes new connections to all addresses at once, and returns the best result. Does not wait for other dials.
-   * `silentMs`: the time limit for TCP. The addresses contain no peer id, so that any node that answers is noticed.
+   * Probes a peer by connecting to all its addresses at once, and returns the best result. Probes bypass the dial
+   * queue. `silentMs` is the TCP connect timeout. The addresses must not contain a peer id, so that a different node at
+   * the address is detected too.
    */
   async probe(
     peer: NodeId,
@@ -120,8 +124,8 @@ export class Dialler {
     this.#probed.set(peer, needless)
     try {
       const answer = await this.identify(peer, addresses, silentMs, needless.signal)
-      // The result `connected` means that there is a new connection for the caller to close. Any other result of an
-      // aborted probe is inconclusive.
+      // An aborted probe is inconclusive. If it has already connected, report that anyway, so that the caller closes
+      // the new connection.
       return needless.signal.aborted && answer.type !== 'connected' ? { type: 'unknown' } : answer
     } finally {
       this.#probed.delete(peer)

@@ -37,8 +37,8 @@ export function seedDiallerFactory(
       clock,
       resolver,
       dialler,
-      // Do not dial a seed that is a known member while we have other connections; the nodes that monitor it dial it.
-      // Otherwise the seed of a large cluster would be connected to every node.
+      // Skip a seed that is a known member, unless this node has no connections at all. Otherwise every node of a large
+      // cluster would stay connected to the seed.
       needs: (peer) => !links.has(peer) && !(hasMember(peer) && links.any),
       isOwn: (ip, at) => at === port && (publicAddresses.includes(ip) || isListening(ip, listen)),
       report: (report) => deliver({ type: 'problem-reported', report }),

@@ -33,11 +33,12 @@ export const gossipService =
     return router
   }
 
-/** Configures gossipsub. The defaults of several limits could silence a whole cluster. */
+/** Configures gossipsub. Several of its default limits could stop gossip in a whole cluster. */
 const limited = (topic: string) =>
   gossipsub({
-    // Entries are already signed by their authors. Without gossipsub's own signatures a message costs a third less, but
-    // needs an id derived from its content. The same bytes count as one message for two minutes (`seenTTL`).
+    // Entries are already signed by their authors, so gossipsub's signatures are disabled, which saves a third of a
+    // message's cost. Unsigned messages are identified by a hash of their content. Identical messages are therefore
+    // dropped as duplicates for two minutes (`seenTTL`).
     globalSignaturePolicy: 'StrictNoSign',
     msgIdFn: ({ data }) => hash('sha256', data, 'buffer').subarray(0, 20),
     ignoreDuplicatePublishError: true,
@@ -79,12 +80,14 @@ const limited = (topic: string) =>
     doPX: false,
     tagMeshPeers: false,
     scoreParams: {
-      // Pods, test hosts and NAT give many nodes the same address. By default 13 of them would block each other.
+      // Do not penalize nodes that share an IP address, as Pods, test hosts and hosts behind NAT do. With the default
+      // weight, 13 such nodes would block each other.
       IPColocationFactorWeight: 0,
       // An overloaded host fails to deliver messages that it has advertised. Penalizing the host would make matters
       // worse.
       behaviourPenaltyWeight: 0,
-      // A constant bonus, so that a few rejected messages do no harm, for example between different versions.
+      // Give every peer a constant positive score. A few rejected messages, as between different versions, then do no
+      // harm.
       appSpecificScore: () => 1,
       appSpecificWeight: 10,
       retainScore: 60_000,
@@ -134,8 +137,8 @@ interface Pending {
 }
 
 /**
- * Limit on messages waiting for the core to validate them, which takes one batch of events. Further messages are
- * ignored and left to anti-entropy.
+ * The maximum number of messages that wait for validation by the core. Further messages are ignored, and anti-entropy
+ * delivers them later.
  */
 const pendingMax = 1_024
 const pendingMsMax = 10_000

@@ -199,7 +199,9 @@ export class HeartbeatMonitor {
     if (isNew) for (const peer of this.#links.keys()) this.#pingSoon(peer, now)
   }
 
-  /** Makes an idle peer due for a ping rather than overdue, because the peer has not been pinged yet. */
+  /**
+   * Shortens the recorded idle time of a newly watched peer. The peer then gets a ping before it can count as overdue.
+   */
   #pingSoon(peer: NodeId, now: Millis): void {
     const idleMs = this.#deps.watchMs * factors.firstPing
     for (const lane of this.#links.get(peer)?.lanes.values() ?? []) {

@@ -8,7 +8,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { SyncMessage } from '../../core/sync-message.ts'
 import type { Clock } from '../../ports/clock.ts'
 
-/** Processes one message in steps. Each step yields its cost, measured in entries. */
+/** Processes one message in steps. Each step yields its cost, where validating one entry costs 1. */
 export type MessageReadSteps = Iterator<number, void>
 
 /**
@@ -17,7 +17,8 @@ export type MessageReadSteps = Iterator<number, void>
  */
 export const entriesPerTurn = 4
 /**
- * After a long gap between turns of the event loop, the next turn may process one entry per this many ms of the gap.
+ * A turn of the event loop that comes late gets a larger budget: one entry for every this many ms since the previous
+ * turn.
  */
 const pauseMsPerEntry = 2
 /** When more bytes than this are queued, messages are processed without yielding, which makes the senders wait. */

@@ -214,7 +214,7 @@ export class PeerLinks {
   #lose(link: PeerLink, lane: PeerConnection, reason: string): void {
     const [first] = link.lanes.values()
     if (lane === first || lane.hasReceived) {
-      // A leaving node closes its connections right after its last messages.
+      // Process the queued messages first, because a leaving node disconnects right after sending its last messages.
       if (this.#links.get(link.peer) === link) this.#deps.inbox.drain(link.peer)
       return this.#drop(link, reason)
     }

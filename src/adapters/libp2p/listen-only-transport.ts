@@ -35,7 +35,7 @@ export function createListenOnlyTransport(transport: Transport, self: NodeId): T
       root = latest
       if (!isMute) transport.digest(latest)
     },
-    // Members that the seeds mention are not dialled.
+    // A dry run connects only to the seeds, and not to the other nodes that it learns about.
     connect: () => undefined,
     probe(peer, addresses) {
       if (peer === self) transport.probe(peer, addresses)

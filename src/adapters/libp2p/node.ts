@@ -80,10 +80,10 @@ export function createNode(options: NodeOptions) {
       // High enough never to apply. `ConnectionGate` limits connections per address and prefers known nodes.
       inboundConnectionThreshold: 100_000,
       maxIncomingPendingConnections: 100_000,
-      // With the limit on unknown nodes in `ConnectionGate`, this leaves room for all nodes that dial the seed of a large
-      // cluster.
+      // Large enough for all nodes of a large cluster to dial their seed, in addition to the unknown nodes that
+      // `ConnectionGate` allows.
       maxConnections: 8_192,
-      // `RedialScheduler` keeps trying. libp2p would give up after five attempts.
+      // Disable libp2p's reconnects, which stop after five attempts. `RedialScheduler` retries indefinitely.
       reconnectRetries: 0,
       // `Dialler` has a lower limit.
       maxParallelDials: 32,
@@ -92,7 +92,7 @@ export function createNode(options: NodeOptions) {
       addressDialTimeout: handshakeTimeoutMs.usual,
       dialTimeout: 30_000,
       inboundUpgradeTimeout: handshakeTimeoutMs.usual,
-      // Giving up sooner would waste the handshake.
+      // Use the longest timeout, because giving up at this point would waste a completed handshake.
       inboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
       outboundStreamProtocolNegotiationTimeout: handshakeTimeoutMs.max,
     },

@@ -1,4 +1,7 @@
-/** libp2p's pre-shared key (pnet 1.0.0 on the wire) with several keys at once, so that a cluster can change its key. */
+/**
+ * Implements libp2p's pre-shared key protocol (pnet 1.0.0). Unlike libp2p, it accepts several keys, so that a cluster
+ * can rotate its key.
+ */
 
 import { randomBytes } from 'node:crypto'
 import type { AbortOptions, ConnectionProtector, MultiaddrConnection } from '@libp2p/interface'
@@ -9,7 +12,10 @@ import xsalsa20, { type Xor } from 'xsalsa20'
 import { asConnection, socketOf } from './internals/connection.ts'
 
 const nonceBytes = 24
-/** Both sides start with this header of multistream-select, which shows whether the key is right. */
+/**
+ * The multistream-select header, which both sides send first. A key is correct if it decrypts the first bytes to this
+ * header.
+ */
 const header = Buffer.from('\x13/multistream/1.0.0\n')
 
 /**
@@ -17,7 +23,10 @@ const header = Buffer.from('\x13/multistream/1.0.0\n')
  */
 const refusalMsMax = 3_000
 
-/** After this time, the first key is offered again. A peer may accept an older key and still refuse this node. */
+/**
+ * How long a fallback key is remembered for an address. Afterwards the first key is tried again, because a peer may
+ * accept the older key and still refuse this node.
+ */
 const offerMs = 10_000
 
 /** Follows the handshakes of connections. */

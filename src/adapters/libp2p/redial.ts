@@ -6,7 +6,7 @@ import type { Clock } from '../../ports/clock.ts'
 
 export interface RedialTask {
   readonly key: string
-  /** How long to wait after a success. Infinity: until `wake` is called. */
+  /** The delay before the task runs again after a success. Infinity means that only `wake` restarts the task. */
   readonly restMs: number
   /** Never rejects. True if nothing is left to dial. */
   attempt(): Promise<boolean>

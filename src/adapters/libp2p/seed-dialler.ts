@@ -34,8 +34,8 @@ type Fault = Pick<ProblemReport, 'code' | 'reason' | 'keysDiffer'>
  */
 const toleranceMs = 1_000
 /**
- * A handshake is reported as slow after this time, which is half its timeout. A joining node may not wait for the full
- * timeout.
+ * A handshake is reported as slow after this time, which is half its timeout. Reporting only at the timeout could be
+ * too late for a joining node.
  */
 const handshakeMs = 2_500
 /** How often to resolve the seed's name again, because its addresses may change. */
@@ -92,7 +92,7 @@ export class SeedDialler implements RedialTask {
     const outcomes = await Promise.all(addresses.map((ip) => this.#seek(ip)))
     this.#remember(addresses, outcomes)
     this.#self = outcomes.every(({ type }) => type === 'self')
-    // A name with many hosts works as long as one of them is connected.
+    // A seed name may resolve to many hosts. The seed counts as working if any of them is connected.
     const works = this.#self || outcomes.some(({ type }) => type === 'connected')
     const failures = outcomes.filter((outcome) => outcome.type === 'failed')
     if (works) {
@@ -144,7 +144,7 @@ export class SeedDialler implements RedialTask {
   #report(fault: Fault | undefined): void {
     const before = this.#reported
     const isSame = before?.code === fault?.code
-    // The result of the handshake is more informative than its slowness, so it is reported too.
+    // If the handshake was reported as slow, replace that report once the actual result is known.
     const isExplained =
       before === unanswered ? fault !== unanswered : before?.keysDiffer !== fault?.keysDiffer
     if (this.#ended || (isSame && !isExplained)) return

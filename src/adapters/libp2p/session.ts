@@ -243,9 +243,9 @@ export async function openTransportSession(
       const hadLink = links.has(peer)
       const before = links.connection(peer)
       void dialler.probe(peer, targets, setting.watchMs * connectTimeoutFactor).then((answer) => {
-        // The old connection is useless if the peer is gone, or answers only on a new connection. Keep it if the agent
-        // hangs: the agent may just be slow, and a new handshake would slow it further. Also keep a connection that was
-        // opened during the probe, because it may use an address that was not probed.
+        // Close the old connection if the probe shows that the peer is gone. A hung agent may just be slow, so its
+        // connection stays. A connection that was opened during the probe stays too, because it may use an address that
+        // was not probed.
         const isGone = ['refused', 'silent', 'displaced'].includes(answer.type)
         if (isGone && links.connection(peer) === before) links.disconnect(peer)
         // If both nodes dialled at once, both connections stay. The peer might drop the link if we closed one.

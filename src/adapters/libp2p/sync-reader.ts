@@ -35,8 +35,8 @@ export function* readSyncFrame(
   const { link, lane } = source
   const { peer } = link
   const { verified, traffic, deliver } = deps
-  // A joining node does not yield. It has nothing more urgent to do, and would request the same entries from other
-  // peers in the meantime.
+  // A joining node processes the whole frame without pausing for other work. If it paused, it would request the
+  // remaining entries again from other peers.
   const pauses = !deps.joins()
   for (const [at, part] of (pauses ? splitDelta(frame, entriesPerTurn) : [frame]).entries()) {
     if (!source.isConnected()) return
@@ -48,8 +48,8 @@ export function* readSyncFrame(
     if (account.isBanned) return source.disconnect('the peer forges')
     if (!decoded.ok) return
     const message = decoded.value
-    // Charge for the signatures here, although the core verifies them. Dropped credentials are sent again in the next
-    // anti-entropy round.
+    // Count the credentials against the peer's signature rate limit, and drop the message if the peer exceeds it.
+    // Anti-entropy resends dropped credentials later.
     if (message.type === 'papers' && !account.mayCheckCredentials(message.credentials.length))
       return
     deliver({ type: 'sync-received', peer, message })

@@ -60,8 +60,8 @@ export class ContainerAddresses {
   }
 
   /**
-   * True if the claim is both published and stored as confirmed, and no other node holds the prefix. This remains true
-   * while this node refutes its own eviction.
+   * True if this node may allocate from the prefix: its confirmed claim is published and stored, and no other node
+   * holds the prefix. A false eviction of this node does not change the result.
    */
   #mayServe(prefix: Prefix): boolean {
     const { self } = this.#context.config

@@ -16,7 +16,7 @@ export class AddressAllocator {
   readonly #book: LeaseIndex
   readonly #writes: LeaseWriteQueue
   readonly #subnets = new Map<Family, FreeAddresses>()
-  /** Released addresses whose subnet is not served yet. */
+  /** Released addresses that are waiting for their subnet to become available for allocation. */
   #restored: readonly ReleasedAddress[]
   #withheld: readonly Address[] = []
 
@@ -58,7 +58,10 @@ export class AddressAllocator {
       free.withhold(addressesWithin(free.subnet, addresses))
   }
 
-  /** Takes the addresses that a request needs in addition to `held`. If the request is refused, nothing is taken. */
+  /**
+   * Reserves the addresses that a request still needs. `held` lists the leases that the container already has. A
+   * refused request reserves nothing.
+   */
   plan(request: LeaseRequest, held: readonly Lease[]): readonly TakenAddress[] | RefusedCommand {
     const missing = request.addresses.filter(
       (requested) => !held.some(({ address }) => address.text === requested.text),
@@ -89,8 +92,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Removes the placeholder lease of an address that was discovered on the bridge, because the container has requested
-   * that address.
+   * Removes the placeholder lease that a bridge scan created for this address, so that the address can be granted to
+   * its container.
    */
   vacate(address: Address): void {
     const found = this.#book.holder(address.text)

@@ -29,8 +29,8 @@ export class FreeAddresses {
   /** The number of usable addresses after the gateway. */
   readonly #size: bigint
   /**
-   * The random offset at which allocation of unused addresses starts. Two hosts that hold the same subnet in turn
-   * therefore rarely grant the same addresses.
+   * The random offset in the subnet at which allocation starts. If the subnet passes to another host, the two hosts are
+   * then unlikely to have granted the same addresses.
    */
   readonly #start: bigint
   /** How many addresses, counting from `#start`, the search for unused addresses has visited. */
@@ -132,8 +132,8 @@ export class FreeAddresses {
   }
 
   /**
-   * Appends a released address to the reuse queue. May return an address whose stored history should be deleted: this
-   * address if it is reserved or withheld, or the oldest address if the queue is full.
+   * Queues a released address for reuse. Returns an address that the caller should delete from the store, if any. That
+   * is the given address if it is reserved or withheld, or the oldest queued address if the queue is full.
    */
   release(rest: ReleasedAddress): Address | undefined {
     this.#end(rest.lease.address)

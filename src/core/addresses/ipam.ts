@@ -114,8 +114,8 @@ export class Ipam {
   }
 
   /**
-   * The subnets with at least one address in use. Empty until leases have been stored, because at startup a used subnet
-   * without stored leases is treated as data loss.
+   * The subnets that have at least one address in use. Empty until the first leases are stored. Otherwise, after a
+   * crash, the agent could find a used subnet without leases and assume that they were lost.
    */
   get used(): readonly Prefix[] {
     if (!this.#hasStored) return []
@@ -177,7 +177,7 @@ export class Ipam {
       if (!free || this.allocator.refusal(found.address)) continue
       this.allocator.vacate(found.address)
       takes.push(free.claim(found.address))
-      // The container is running, so its lease ends with the next boot.
+      // The container is running, so tag its lease with the current boot id. The lease is then released after a reboot.
       const witness = { ...found.witness, bootId: this.#context.config.bootId }
       const lease = { ...found, witness, subnet: free.subnet, sinceMs: this.#wallMs, seenBy: '' }
       leases.push(lease)
@@ -208,7 +208,7 @@ export class Ipam {
     })
     for (const lease of leases) this.#book.beginGrant(lease)
     const changes = leases.map((lease) => ({ type: 'grant', lease }) as const)
-    // If the disk fails, the leases last until the next start, which searches again.
+    // Keep the leases in memory even if the write fails. The next start scans the bridge again.
     const done = () => this.#endGrant(leases)
     this.#writes.add(changes, { done, undo: done })
   }
@@ -250,7 +250,7 @@ export class Ipam {
     const lease = this.#book.at(address)
     if (!lease || lease.seenBy === by) return
     this.#book.replace(lease, { ...lease, seenBy: by })
-    // If the write fails, the container will be seen again.
+    // A failed write is harmless, because a later check sees the container again.
     this.#writes.add([{ type: 'seen', address, by }])
   }
 

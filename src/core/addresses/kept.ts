@@ -126,14 +126,14 @@ export class KeptAddressTracker {
   #keep(isDue: boolean): void {
     const { ipam } = this.#deps
     const before = this.#kept
-    // The containers' addresses are unknown, so the published lists stay.
+    // The leases are unreadable, so keep publishing the addresses from before the restart.
     if (ipam.isUnreadable) {
       this.#kept = { leases: [], lists: this.#before }
       return
     }
     const strays = this.#context.isMet('membership') ? ipam.strays(this.#claimed) : []
     if (strays.length + before.leases.length + before.lists.length === 0) return
-    // Usually only leases in this node's present subnet have changed.
+    // Skip the work in the common case, where only leases in this node's current subnet have changed.
     if (!isDue && isSame(strays, before.leases)) return
     const lists = listsOf(strays)
     const listed = new Set(lists.flatMap((list) => [...addressesIn(list)]).map(({ text }) => text))
@@ -227,7 +227,8 @@ export class KeptAddressTracker {
     const { records, keepers } = cluster
     const { self } = this.#context.config
     const keeping = new Map<string, { address: Address; nodes: NodeId[] }>()
-    // Containers of a node that is no longer known may still be running.
+    // Keep the addresses that were assigned to a node whose record has disappeared, because its containers may still be
+    // running.
     for (const award of this.#awarded) {
       if (award.prefix.text !== prefix.text || records.get(award.node)) continue
       for (const address of addressesIn(award)) {
@@ -282,7 +283,7 @@ export class KeptAddressTracker {
     return awards
   }
 
-  /** Logs each node to which addresses were assigned, once for as long as that node has any. */
+  /** Logs each node that has newly been assigned addresses in this node's subnets. */
   #reportLeft(left: readonly Owned[]): void {
     const before = this.#leftTo
     this.#leftTo = new Set(left.map(({ owner }) => owner))

@@ -48,7 +48,7 @@ export class LeaseLeakDetector {
     this.#ipam = ipam
     this.#leakMs = leakMs
     this.#wireCheck = new NeighbourProbeCheck(leakMs, context.now)
-    // The agent first has to observe the host for a while.
+    // Delay the first check, so that the agent has observed the host for a full interval.
     this.#checkAt = context.now + leakMs
     this.#timer = context.timer('leaks', () => context.wake('leases'))
   }
@@ -142,8 +142,8 @@ export class LeaseLeakDetector {
     const isMissed = ({ address, life, by }: ContainerLivenessResult): boolean => {
       const lease = this.#ipam.lease(address)
       if (!lease) return false
-      // Interface names are unique within a namespace. If a live container has the same inode and interface name, the
-      // kernel has reused the inode.
+      // The namespace's inode still exists, but the kernel may have reused it. That is certain if a live container has
+      // the same inode and interface name, because names are unique within a namespace.
       if (life === 'elsewhere') return lives.has(interfaceOf(lease))
       return life === 'gone' && by !== '' && lease.seenBy === by
     }

@@ -17,8 +17,8 @@ export class LeaseIndex {
   /** The leases in `#leases`, by attachment. */
   readonly #byAttachment = new Map<string, readonly Lease[]>()
   /**
-   * The leases in address order and, below, grouped by container. Both are maintained incrementally, because features
-   * read them at each change.
+   * The leases sorted by address. This list and the grouping by container are updated incrementally, because features
+   * read them after each change.
    */
   readonly #sorted: Lease[] = []
   readonly #byContainer = new Map<string, ContainerLeases>()
@@ -50,8 +50,8 @@ export class LeaseIndex {
   }
 
   /**
-   * Returns all leases whose address is unavailable, each once. A release that follows its grant closely appears in two
-   * maps.
+   * Returns the leases that are active, being granted or being released. A lease can be in two of those states, so
+   * duplicates are removed.
    */
   taken(): Lease[] {
     return [...new Map([...this.#leases, ...this.#granting, ...this.#leaving]).values()]
@@ -122,7 +122,7 @@ export class LeaseIndex {
     this.remember(lease)
   }
 
-  /** Returns false if the address is already being released again. */
+  /** Completes a grant. Returns false if the lease's release has already begun. */
   endGrant(lease: Lease): boolean {
     this.#granting.delete(lease.address.text)
     if (this.#leaving.has(lease.address.text)) return false
@@ -147,7 +147,7 @@ export class LeaseIndex {
 
   cancelRelease(lease: Lease): void {
     this.#leaving.delete(lease.address.text)
-    // A lease that is still being granted is undone separately.
+    // Restore the lease, unless its grant is still pending. `cancelGrant` handles that case.
     if (!this.#granting.has(lease.address.text)) this.hold(lease)
   }
 

@@ -37,7 +37,7 @@ export interface Lease {
   readonly subnet: Prefix
   /** The next request with this name gets the same address if it is free. May be empty. */
   readonly name: string
-  /** Wall clock in ms. */
+  /** When the lease was granted, in ms since 1970. */
   readonly sinceMs: number
   readonly witness: NamespaceIdentity
   /**
@@ -53,7 +53,10 @@ export interface Lease {
   readonly workload?: Workload
   /** The bridge port on which the network policy feature found the container. */
   readonly port?: BridgePort
-  /** The previous holder of the address. Cleared once network policy finds that other hosts know of the release. */
+  /**
+   * The previous holder of the address. The field is cleared once other hosts have had time to learn that the holder is
+   * gone.
+   */
   readonly former?: PreviousAddressHolder | undefined
 }
 
@@ -62,7 +65,7 @@ export type ContainerLeases = readonly [Lease, ...Lease[]]
 
 /** The previous holder of an address. Other hosts may still mistake the current holder for that container. */
 export interface PreviousAddressHolder {
-  /** Containers with the same identity get the same access on other hosts. */
+  /** The previous container's identity for network policy. Containers with the same identity get the same access. */
   readonly identity: string
   readonly releasedAtMs: number
 }
@@ -139,8 +142,8 @@ export type LeaseRefusal =
   | 'leases-unreadable'
 
 /**
- * True for a placeholder lease, created for an address that was found in use on the bridge. The first request for that
- * address takes it over. Otherwise the lease is freed when the address stops answering.
+ * True for a placeholder lease, which protects an address that was found in use on the bridge. A request for that
+ * address replaces the placeholder. Otherwise the placeholder is freed when the address stops answering.
  */
 export const isPlaceholderLease = ({
   attachment: { door, id },
@@ -164,8 +167,8 @@ export const attachmentKey = ({ door, network, id, ifname }: Attachment): string
   [door, network, id, ifname].join('\0')
 
 /**
- * Returns a key that all leases of one container share. Docker requests each address family separately, so the MAC
- * address is preferred.
+ * Returns a key that all leases of one container share. The key is the MAC address if known, because a Docker container
+ * has a different attachment for each address family.
  */
 export const containerKey = ({ mac, attachment }: Lease): string => mac || attachmentKey(attachment)
 

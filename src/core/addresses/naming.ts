@@ -24,7 +24,7 @@ export interface DnsNames {
 
 export const dnsNamesMax = 16
 const labelLengthMax = 63
-/** Leaves room for the domain. */
+/** The maximum length of a name, which leaves room to append the cluster domain. */
 export const nameLengthMax = 200
 
 /** Converts strings to DNS names. Returns undefined if none of them yields a valid name. */

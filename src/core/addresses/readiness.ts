@@ -10,9 +10,10 @@ export interface ReadinessProblem {
 }
 
 /**
- * Returns why this node cannot serve containers, or undefined if it can. When CNI STATUS fails, kubelet marks the node
- * as not ready and evicts its pods, and Nomad stops calling DEL. STATUS therefore fails only for lasting problems that
- * affect all containers. A full subnet is reported by ADD.
+ * Returns why this node cannot serve containers, or undefined if it can.
+ *
+ * Only problems that affect all containers count, because a failed CNI STATUS is drastic: kubelet evicts the node's
+ * Pods, and Nomad stops calling DEL. A full subnet does not count, and makes only ADD fail.
  */
 export function findReadinessProblem(view: AgentView): ReadinessProblem | undefined {
   if (view.phase === 'left') return { reason: 'this node has left the cluster', isTemporary: false }

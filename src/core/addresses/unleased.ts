@@ -22,7 +22,8 @@ const probesPerScanMax = 400
  */
 const sizeMax = 4_096n
 /**
- * How long after startup lease requests wait for the search. Searching the largest subnet takes a third of this time.
+ * The time after startup at which waiting lease requests are refused. Searching the largest subnet takes a third of
+ * this time.
  */
 const requestTimeoutMs = 25_000
 const scanBackoff: Backoff = { minMs: 250, maxMs: 10_000 }
@@ -39,7 +40,7 @@ export class UnleasedAddressScanner {
    */
   #stage: 'unread' | 'comparing' | 'searching' | 'done' = 'unread'
   #open: NeighbourQuery[] = []
-  /** The ports behind which no leased address has answered so far. */
+  /** The bridge ports that have not been matched to a lease yet. */
   #unmatchedPorts: readonly number[] | undefined
   #found: Address[] = []
   /** When the next scan may start. Infinity while one runs. */

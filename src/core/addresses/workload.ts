@@ -20,7 +20,10 @@ export interface Workload {
   readonly service?: string
   /** The labels that begin with `starling.`, as the operator has set them. */
   readonly labels?: readonly Label[]
-  /** The `starling.` labels that the container's image has too, and that the operator therefore may not have set. */
+  /**
+   * The `starling.` labels that also appear in the container's image. They may come from the image's author rather than
+   * the operator.
+   */
   readonly imageLabels?: readonly Label[]
   readonly podUid?: string
   /** The container's addresses on the runtime's other networks. */
@@ -82,8 +85,8 @@ export function parseComposeName(
 }
 
 /**
- * Returns the aliases without the short id and the generated container name, which runtimes add. A name that Compose
- * did not generate is kept, because it may also be the service name.
+ * Returns the aliases that the operator chose. Removes the aliases that runtimes add: the short id, and a container
+ * name that Compose generated. A custom container name stays, because it may also be the service name.
  */
 export function explicitAliases(
   aliases: readonly string[],

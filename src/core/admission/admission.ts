@@ -79,8 +79,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Returns why another node's entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which
-   * only proves that its prefixes were freed.
+   * Returns why another node's entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining
+   * lifetime, which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis): TrustFault | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
@@ -127,7 +127,7 @@ export class AdmissionControl {
     const { trust } = this
     if (trust.mode !== 'signed' || digest === trust.digest) return
     this.#sendCredentials(peer, trust.credentials)
-    // Lets the peer see whether this node lacks credentials too.
+    // Reply with our digest, so that the peer can send any credentials that this node lacks.
     if (asks) this.#context.send(peer, { type: 'trust', digest: trust.digest, asks: false })
   }
 
@@ -155,7 +155,7 @@ export class AdmissionControl {
     const isKnown = this.#refusedAt.has(host)
     if (!isKnown && this.#refusedAt.size >= refusedMax) return
     this.#refusedAt.set(host, { peer, at: this.#context.now })
-    // A peer that keeps changing its name is reported once per address.
+    // Report each address only once, even if the peer there keeps changing its name.
     if (isKnown) return
     const credential = this.trust.certificateOf(peer, shown)
     const name = typeof credential === 'object' ? credential.name : ''
@@ -209,7 +209,7 @@ export class AdmissionControl {
   checkOpenAdmission(): void {
     const { admission } = this.#context.config
     const listen = admission?.listen ?? []
-    // An agent that listens on :: does not accept IPv4 there.
+    // Check each family separately, because the socket on :: is IPv6-only.
     const isEverywhere = (family: Family) =>
       listen.some((at) => at.family === family && at.value === 0n)
     const reachable = [

@@ -26,7 +26,10 @@ import {
   rosterTag,
 } from './keyring.ts'
 
-/** The roster stays in force for this long after the last host has switched, because records may still be in transit. */
+/**
+ * How long the roster of permitted nodes is still enforced after the last host has switched keys. Records may still be
+ * in transit during that time.
+ */
 const lingerMs = 60_000
 
 export interface KeyRotationDeps {
@@ -56,7 +59,7 @@ export class KeyRotation {
   #awaited = new Map<string, NodePendingRotation>()
   /** The nodes whose records lack the proof of the new key. */
   readonly #unswitched = new Set<NodeId>()
-  /** The nodes that have a newer key than this one. */
+  /** The nodes whose key is newer than this node's key. */
   readonly #ahead = new Set<NodeId>()
   /** The nodes that have the new key and no longer accept the old key. */
   readonly #finished = new Set<NodeId>()
@@ -124,14 +127,14 @@ export class KeyRotation {
   }
 
   /**
-   * True if another node's entry must not be merged. `remainMs` is 0 for an expired tombstone, which only proves that
-   * its prefixes were freed.
+   * True if another node's entry must not be merged. `remainMs` is the entry's remaining lifetime, which is 0 for an
+   * expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis): boolean {
     if (!this.hasRotated) return false
     if (body.kind === 'record') return !this.#admitsRecord(body)
-    // A tombstone is harmful only if it evicts a current member. Accept all others, whoever wrote them, because all
-    // nodes must agree on the fences (how often each prefix was freed).
+    // Check a tombstone's author only if the tombstone evicts a current member. Other tombstones are harmless, and all
+    // nodes need them to agree on which prefixes were freed.
     if (body.reason === 'left' || remainMs <= 0 || !this.#admitsRecord(body.ended.body))
       return false
     const { author } = body
@@ -161,8 +164,8 @@ export class KeyRotation {
   }
 
   /**
-   * True if either `node` or this node has switched keys, but not both. Their record maps then differ by the locked-out
-   * nodes.
+   * True if `node` uses a different cluster key than this node. The two nodes then have different records, because only
+   * one of them has removed the locked-out nodes.
    */
   hasOtherKey(node: NodeId): boolean {
     return this.#unswitched.has(node) || this.#ahead.has(node)
@@ -190,8 +193,8 @@ export class KeyRotation {
   /** Retires the old keys once no node needs them. */
   review(): void {
     if (!this.#keyring || this.#unfinished.length === 0 || this.#unswitched.size > 0) return
-    // Any nodes still awaited have no record here. If another node has finished the rotation, it has seen them switch
-    // or leave for good.
+    // This node has no record of the nodes that it still waits for. It can stop waiting if another node has finished
+    // the rotation, because that node has seen them switch or leave.
     const isVouchedFor = this.#finished.size > 0 && this.#context.isInSync
     if (this.#awaited.size > 0 && !isVouchedFor) return
     this.#sharedKeyId = this.#keyring.key.id
@@ -236,7 +239,8 @@ export class KeyRotation {
     this.#unfinished = rotations.slice(lastFinished + 1)
     this.#enforced = this.#unfinished
     this.#awaited = byTag([...(this.#unfinished.at(-1)?.roster ?? [])].map(unseen))
-    // A rotation that began on another host may list a node that an earlier rotation has locked out here.
+    // Do not wait for nodes that an earlier rotation has locked out. They can still be on the roster if another host
+    // began this rotation.
     const lockedOut = this.#unfinished.flatMap((rotation) => rotation.lockedOut)
     for (const node of [this.#context.config.self, ...lockedOut])
       this.#awaited.delete(rosterTag(key, node))

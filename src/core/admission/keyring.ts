@@ -16,7 +16,7 @@ export interface Rotation {
   readonly key: ClusterKey
   /** The key that this host had before. */
   readonly former: ClusterKey
-  /** The tags of the nodes that may go on using the former key until they switch. */
+  /** The nodes that may keep using the former key until they switch, each identified by its `rosterTag`. */
   readonly roster: ReadonlySet<string>
   readonly lockedOut: readonly NodeId[]
 }
@@ -45,8 +45,8 @@ export interface NodePendingRotation {
 }
 
 /**
- * The length of a node's tag in characters, which gives 48 bits. That is enough, because an attacker without the new
- * key can test an identity against a roster only by connecting.
+ * The length of a node's tag in characters, which gives 48 bits. An attacker without the new key cannot search for a
+ * matching identity offline, so 48 bits are enough.
  */
 export const rosterTagLength = 8
 

@@ -169,8 +169,8 @@ export class TrustStore {
   }
 
   /**
-   * Returns why an entry is not admitted, or undefined. `remainMs` is 0 for an expired tombstone, which only proves
-   * that its prefixes were freed.
+   * Returns why an entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining lifetime,
+   * which is 0 for an expired tombstone.
    */
   refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
     if (this.mode !== 'signed') return undefined
@@ -178,8 +178,8 @@ export class TrustStore {
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
     if (wasMember && !wasOnceAdmitted(wasMember)) return wasMember
     const fault = this.standing(body.author, body.certificate, wallMs)
-    // An expelled node may still publish its own tombstone. Its expired tombstones stay valid too, or the nodes' record
-    // maps would differ forever.
+    // An expelled node may still publish its own tombstone. Expired tombstones that it wrote stay valid too, because
+    // nodes that already have them would otherwise never agree with the rest.
     return fault && wasOnceAdmitted(fault) && (body.reason === 'left' || remainMs <= 0)
       ? undefined
       : fault

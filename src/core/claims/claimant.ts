@@ -55,9 +55,9 @@ export class SubnetClaimant {
   readonly #choice: SubnetChooser
   readonly #timer: Timer
   readonly #claims = new Map<Family, OwnClaim>()
-  /** When this node began to wait for higher-ranking nodes to choose among the remaining free subnets. */
+  /** When this node began to wait for other nodes, which get to choose among the last free subnets first. */
   readonly #waitingFrom = new Map<Family, Millis>()
-  /** When this node's claim began to lose because more nodes reported a different holder. */
+  /** When this node's claim began to lose a vote on who held the subnet first. */
   readonly #outvotedAt = new Map<Family, Millis>()
   /** Families in which the operator has withdrawn this node's claim. */
   readonly #resigned = new Set<Family>()
@@ -115,9 +115,10 @@ export class SubnetClaimant {
   }
 
   /**
-   * Recomputes the parts of the pools that this node asks others not to claim. The `reserved` prefixes are published,
-   * but do not restrict this node's own choice: other nodes control them, and could otherwise leave this node without a
-   * subnet.
+   * Recomputes this node's exclusions: the parts of the pools that it asks others not to claim.
+   *
+   * The `reserved` prefixes are published as exclusions too, but this node may still claim a subnet inside them.
+   * Otherwise other nodes could reserve so much that this node gets no subnet.
    */
   exclude(reserved: readonly Prefix[]): void {
     const context = this.#context
@@ -137,7 +138,9 @@ export class SubnetClaimant {
     context.wake('record')
   }
 
-  /** Updates each uncontested claim to its prefix's current fence, the count of how often the prefix was freed. */
+  /**
+   * Renews each claim whose prefix was freed by an eviction, provided that no other node has claimed the prefix since.
+   */
   refence(): void {
     for (const own of this.#claims.values()) {
       if (this.#isFencedAlone(own.claim)) this.#raiseFence(own)
@@ -251,8 +254,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if a lost claim may still win, because it loses only on other nodes' reports of the previous holder and more
-   * reports may arrive.
+   * True if a losing claim may still win. That is the case while it loses only the vote on the previous holder, and
+   * more votes may arrive.
    */
   #mayStillWin(prefix: Prefix): boolean {
     const { now, config } = this.#context
@@ -345,8 +348,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * True if the prefix was freed after the claim was made (its fence is higher), but no other node claims it. This
-   * happens when this node refutes its eviction before anyone takes the prefix.
+   * True if the prefix was freed after the claim was made, and no other node has claimed it since. This happens when
+   * this node refutes its eviction in time.
    */
   #isFencedAlone({ fence, prefix }: Claim): boolean {
     const { records, ownership } = this.#deps.cluster
@@ -357,8 +360,8 @@ export class SubnetClaimant {
   }
 
   /**
-   * Renews the claim at the prefix's current fence (reclaim counter). The timestamp is reset, so a node that confirmed
-   * the prefix in the meantime wins.
+   * Renews a claim after its prefix was freed. The claim gets a new timestamp, so it loses to any node that confirmed
+   * the prefix in the meantime.
    */
   #raiseFence(own: OwnClaim): true {
     const fence = this.#deps.cluster.records.fenceOf(own.claim.prefix)

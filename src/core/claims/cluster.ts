@@ -1,7 +1,4 @@
-/**
- * Derives from all nodes' records who holds each subnet, who announces each extra prefix, and who keeps individual
- * addresses of a lost subnet.
- */
+/** Derives the ownership of subnets, extra prefixes and individual addresses from the records of all nodes. */
 
 import type { TrustStore } from '../admission/trust.ts'
 import type { Address } from '../ip/address.ts'
@@ -25,7 +22,7 @@ import { KeptAddressIndex } from './kept-address-index.ts'
 import { type ClaimStanding, type OwnedClaim, PrefixOwnership } from './ownership.ts'
 import { type ContestedClaim, HolderTenure, WitnessReportIndex } from './tenure.ts'
 
-/** Minimum interval between time-triggered re-evaluations of contested prefixes. */
+/** Minimum interval between periodic re-evaluations of contested prefixes. */
 const pollMs = 1_000
 
 /** Everything that other nodes publish about one prefix. */
@@ -54,7 +51,7 @@ export class ClusterState implements ExtraPrefixDeps {
   readonly #contestTimer: Timer
   /** Prefixes whose holder may have changed since `flush`. */
   readonly #reevaluated = new Map<string, Prefix>()
-  /** Prefixes for which the announcing node, or the node that keeps the address, may have changed since `flush`. */
+  /** Prefixes whose route must be re-evaluated in the next `flush`, although their claims have not changed. */
   readonly #touched = new Map<string, Prefix>()
   /** When `timePassed` last re-evaluated the contested prefixes. */
   #checkedAt = Number.NEGATIVE_INFINITY
@@ -196,7 +193,7 @@ export class ClusterState implements ExtraPrefixDeps {
 
   /**
    * Processes all changes since the last call, and returns the prefixes whose routes may change. `isContested` is true
-   * if this node's reports on contested prefixes have changed and need publishing.
+   * if this node must publish a changed vote on who holds a prefix.
    */
   flush(): { readonly prefixes: readonly Prefix[]; readonly isContested: boolean } {
     const { now } = this.#context
@@ -218,8 +215,8 @@ export class ClusterState implements ExtraPrefixDeps {
   }
 
   /**
-   * Adds the extra prefixes and individually kept addresses inside `touched`, because their validity depends on who
-   * holds the enclosing subnet.
+   * Returns `touched` plus all announced prefixes and single addresses inside those prefixes. Their routes depend on
+   * who holds the enclosing subnet.
    */
   #withInner(touched: readonly Prefix[]): Prefix[] {
     const all = new Map(touched.map((prefix) => [prefix.text, prefix]))

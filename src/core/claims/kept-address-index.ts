@@ -9,8 +9,8 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { AddressAward, EntryBody, NodeId } from '../records/record.ts'
 
 /**
- * The valid `kept` and `awarded` lists of one record: kept addresses must be in our pools, and awarded addresses in a
- * subnet that the node claims.
+ * The valid address lists of one record. `kept` holds addresses that the node still uses in subnets that it lost.
+ * `awarded` assigns addresses in the node's own subnet to their owners.
  */
 interface Assignments {
   readonly kept: readonly AddressList[]
@@ -33,10 +33,10 @@ export class KeptAddressIndex {
   #counted: ReadonlySet<NodeId> = new Set()
   /** For each address, the nodes that want to keep it. */
   readonly #kept = new Map<string, Set<NodeId>>()
-  /** For each address, maps the node that made an award to the node that received it. */
+  /** For each address, maps the subnet holder that assigned the address to the node that it chose as the owner. */
   readonly #awarded = new Map<string, Map<NodeId, NodeId>>()
   /**
-   * Nodes that awarded addresses and have since left or been evicted. Their awards apply until another node holds the
+   * Subnet holders that have left or been evicted. Their address assignments stay valid until another node holds the
    * subnet.
    */
   readonly #ended = new Set<NodeId>()
@@ -98,7 +98,7 @@ export class KeptAddressIndex {
     return this.#awarded.get(text)?.get(holder)
   }
 
-  /** Returns the node to which the address was awarded by a holder that has since left or been evicted. */
+  /** Returns the owner that a departed subnet holder chose for the address. */
   formerAwardee({ text }: Pick<Address, 'text'>): NodeId | undefined {
     const authors = [...(this.#awarded.get(text)?.keys() ?? [])]
     const last = authors.filter((author) => this.#ended.has(author)).sort()[0]
@@ -106,9 +106,10 @@ export class KeptAddressIndex {
   }
 
   /**
-   * Returns the node that may keep the single address `prefix`. Normally this is the node to which the subnet's current
-   * or last holder awarded it. If there is no holder or its host is gone, the lowest id among the nodes that list the
-   * address wins. Until the holder publishes an award, `self` keeps using its address, but no other node routes to it.
+   * Returns the node that owns the single address `prefix` in a subnet that has changed hands.
+   * - Normally, the subnet's current or last holder chooses the owner.
+   * - If there is no holder, or its host is gone, the lowest id wins among the nodes that use the address.
+   * - Until the holder has chosen, a node that uses the address keeps it locally, but other nodes do not route to it.
    */
   keeper(
     prefix: Prefix,

@@ -1,4 +1,4 @@
-/** Reports events of other nodes to the operator: joins, claims, departures and oddities. */
+/** Tells the operator when other nodes join, claim a subnet, leave or appear misconfigured. */
 
 import type { Address } from '../ip/address.ts'
 import { formatPool, type Pool } from '../ip/pool.ts'

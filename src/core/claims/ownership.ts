@@ -200,18 +200,22 @@ export interface ClaimRankingRules {
   isOurs(prefix: Prefix): boolean
   /** True if the operator assigned the prefix to the claiming node. */
   isPinned(owned: OwnedClaim): boolean
-  /** True if this node has long seen the claimant hold the prefix, and is still waiting for other nodes' reports. */
+  /**
+   * True if the claimant has held the prefix for a long time. This protects the claim until other nodes have voted on
+   * the conflict.
+   */
   isHeld(owned: OwnedClaim): boolean
   /** The number of nodes that saw the claim's node hold the prefix before a rival claimed it. */
   support(owned: OwnedClaim): number
 }
 
 /**
- * Ranks overlapping claims and marks each as a winner or a loser. Other nodes' observations outweigh a claim's own
- * fields.
+ * Ranks overlapping claims, and marks each as a winner or a loser. What other nodes have observed counts for more than
+ * what a claim says about itself.
  *
- * A prefix's fence counts how often the prefix was freed. A claim below the fence ranks lower, but still wins if it has
- * no rival. A claim above the fence gains nothing, or the highest number would win every prefix.
+ * Each prefix has a fence, which counts how often the prefix was freed. A claim with an outdated fence ranks lower, but
+ * still wins if it has no rival. A claim with too high a fence gets no advantage, because an attacker could otherwise
+ * win every prefix.
  *
  * `isTaken` returns true for prefixes that are already lost to a claim outside `claims`.
  */
@@ -278,7 +282,10 @@ function firstDifference(a: Ranked, b: Ranked): Difference | undefined {
 /** Start of 2020. An earlier time comes from a clock that was never set. */
 export const earliestValidClockMs = 1_577_836_800_000
 
-/** A total order: confirmed, used, earlier confirmation, lower node id, prefix. */
+/**
+ * Orders claims by precedence. Confirmed claims come first, then used claims, then earlier confirmations. Node id and
+ * prefix break ties.
+ */
 export const compareClaims = (a: OwnedClaim, b: OwnedClaim): number => byClaim(a, b)?.order ?? 0
 
 /** Compares only what the claims state about themselves. */

@@ -18,9 +18,9 @@ export interface SubnetChooserDeps {
 }
 
 /**
- * Thresholds for honouring other nodes' exclusions, tried in order until a subnet is free. At each step, nodes that
- * exclude a larger share of the pool are ignored. A node that excludes too much thus cannot starve the cluster, or
- * cause small exclusions to be ignored.
+ * The largest fraction of the pool that another node may exclude before its exclusions are ignored. The values are
+ * tried in order until a subnet is free. So the largest exclusions are dropped first, and small exclusions are
+ * respected for as long as possible.
  */
 const respectedShares = [1, 15 / 16, 1 / 2, 0] as const
 
@@ -51,8 +51,8 @@ export class SubnetChooser {
   }
 
   /**
-   * Returns a free subnet. Subnets that other nodes exclude, have been assigned, or claim as part of a different pool
-   * are chosen last.
+   * Returns a free subnet. Prefers subnets that no other node has excluded, been assigned, or claimed under a different
+   * pool setting.
    */
   free(pool: Pool, rank: number): Prefix | undefined {
     for (const shareMax of respectedShares) {

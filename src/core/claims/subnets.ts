@@ -51,7 +51,10 @@ export function exclusionTrie(exclusions: Iterable<Prefix>): PrefixTrie<Prefix> 
   return trie
 }
 
-/** Returns a node's exclusions in the pool, or none if they cover all of it or more than `shareMax`. */
+/**
+ * Returns a node's exclusions that lie in the pool. Returns none if they cover the whole pool, or a larger fraction of
+ * it than `shareMax`.
+ */
 export function effectiveExclusions(
   exclusions: readonly Prefix[],
   pool: Pool,
@@ -69,7 +72,7 @@ export const effectiveExclusionsInPools = (
   exclusions: readonly Prefix[],
 ): readonly Prefix[] => [...new Set(pools.flatMap((pool) => effectiveExclusions(exclusions, pool)))]
 
-/** Returns the share of the pool's subnets that the prefixes touch: 1 or more for all of them. */
+/** Returns the fraction of the pool's subnets that overlap the prefixes. A result of 1 or more means all subnets. */
 export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool): number {
   const shares = prefixes
     .filter((each) => overlaps(each, pool.prefix))
@@ -78,9 +81,11 @@ export function excludedFractionOfPool(prefixes: readonly Prefix[], pool: Pool):
 }
 
 /**
- * Returns the parts of the pool that overlap `locals` (host addresses and other programs' routes), as sorted, disjoint
- * prefixes made of whole subnets. Ignores local prefixes that cover the whole pool, because our routes are more
- * specific. Also ignores those inside `held`, this node's confirmed subnets.
+ * Returns the subnets of the pool that this host's own addresses and routes (`locals`) overlap, merged into sorted
+ * prefixes.
+ *
+ * Two kinds of local prefixes are ignored. A prefix that covers the whole pool is harmless, because our routes are more
+ * specific. A prefix inside one of this node's subnets (`held`) cannot be claimed by others anyway.
  */
 export function computeExclusions(
   pool: Pool,
@@ -102,7 +107,7 @@ function joinSiblings(sorted: readonly Prefix[]): Prefix[] {
   for (const next of sorted) {
     joined.push(next)
     while (joinLastTwo(joined)) {
-      // Each merge may create a new sibling of the previous prefix.
+      // Repeat, because a merged prefix may in turn be mergeable with the prefix before it.
     }
   }
   return joined

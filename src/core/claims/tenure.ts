@@ -1,10 +1,10 @@
 /**
  * Protects long-standing holders of prefixes against rival claims, whose timestamps could be forged.
  *
- * This node tracks who holds each prefix and since when (the holder's tenure). If a rival would displace a node that
- * has held a prefix for `tenureMs`, this node publishes a witness report that names the holder. It keeps that holder
- * for another `tenureMs` so that other nodes can report too, unless most long-known nodes name a different holder.
- * After that, the claim with the most witnesses wins, so all nodes reach the same result.
+ * Each node tracks who holds each prefix, and since when. If a rival would displace a holder of at least `tenureMs`,
+ * the node votes for the holder by publishing a witness report. It then protects the holder for another `tenureMs`,
+ * which gives the other nodes time to vote. The protection ends early if most established nodes vote for a different
+ * holder. In the end, the claim with the most votes wins on every node.
  */
 
 import type { Prefix } from '../ip/prefix.ts'
@@ -81,7 +81,10 @@ export class HolderTenure {
     this.#metAt.delete(node)
   }
 
-  /** Restores the witness reports of the previous run. Restored nodes and undisputed holders count as long known. */
+  /**
+   * Restores the votes that this node published before it restarted. Nodes and uncontested holders from the stored
+   * state count as long established.
+   */
   restored(published: readonly WitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
@@ -90,7 +93,7 @@ export class HolderTenure {
       this.#holdings.set(each.prefix.text, { holder: each.holder, since, isRestored: true })
     }
     for (const [text, { holder }] of this.#holdings) {
-      // If others claim the prefix too, the holder is known only from a report.
+      // Skip contested prefixes. Only a stored vote can show which claimant was the holder.
       if (this.#testimonies.has(text) || !this.#isAlone(text, holder)) continue
       this.#holdings.set(text, { holder, since, isRestored: true })
     }
@@ -160,7 +163,7 @@ export class HolderTenure {
     }
   }
 
-  /** Returns the contest in which a long-standing holder would lose its prefix without this node's report. */
+  /** Returns the conflict over the prefix if a long-standing holder needs this node's vote to keep it. */
   #contest(prefix: Prefix, now: Millis): ContestedClaim | undefined {
     const standings = this.#deps.ownership.standings(prefix)
     if (standings.length < 2) return undefined
@@ -184,8 +187,8 @@ export class HolderTenure {
   }
 
   /**
-   * True if all rivals are about to be evicted. The holder stays protected meanwhile, because nodes that have already
-   * applied the eviction withdraw their reports.
+   * True if all rivals are about to be evicted. The holder must stay protected during that time: nodes that have
+   * already evicted the rivals withdraw their votes, which could make the holder lose.
    */
   #areEnding({ text }: Prefix, holder: NodeId): boolean {
     const rivals = this.#deps.ownership.claimants(text).filter((origin) => origin !== holder)

@@ -4,8 +4,8 @@ import type { Problem, ProblemCode } from '../note.ts'
 import type { NodeId } from '../records/record.ts'
 
 /**
- * Maps each cause (`from`) to the problems that it explains (`to`). With `same`, both must concern the same node. The
- * broadest causes come first.
+ * Rules that say which problem (`from`) causes which other problems (`to`). If `same` is set, both problems must
+ * concern the same node. The broadest causes come first.
  */
 export const problemCauseRules: readonly {
   readonly from: ProblemCode

@@ -31,8 +31,8 @@ type DeviceFailure = Readonly<{
 }>
 
 /**
- * Describes an encrypted path that gets no replies. `port` and `ownPort` must be open for inbound packets, and are 0
- * for a host that only initiates. `relay` is the relay's name, or empty.
+ * Describes an encrypted path that gets no replies. `port` is the peer's WireGuard port and `ownPort` is ours; a port
+ * is 0 if that host accepts no inbound packets. `relay` is the relay's name, or empty.
  */
 type EncryptedSilence = Readonly<
   {

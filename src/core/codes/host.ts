@@ -234,7 +234,10 @@ export const hostCodes = {
   }),
 }
 
-/** Describes each set of firewall rules, keyed by the message's `part` field. Other parts get a generic description. */
+/**
+ * A description of each group of firewall rules, for use in messages. Groups that are not listed get a generic
+ * description.
+ */
 const rules: Readonly<Record<string, string>> = {
   masquerade: 'the rules that masquerade',
   opening: 'the rule that opens the firewall',

@@ -256,7 +256,7 @@ export const nodeCodes = {
   }),
   'duplicate-identity': defineProblem<{
     name: string
-    /** The addresses of the other host and of this one. */
+    /** `at` holds the addresses of the other host, and `here` the addresses of this host. */
     at: string
     here: string
     yielding: boolean
@@ -327,7 +327,7 @@ export const nodeCodes = {
     node: NodeId
     name: string
     author: NodeId
-    /** The author's id if its name is unknown. */
+    /** The name of the evicting node, or its id if the name is unknown. */
     authorName: string
     inMs: number
     /** The connection that brought the eviction. Empty if this node wrote it. */
@@ -423,7 +423,7 @@ export const nodeCodes = {
     fix: 'Restart the wrong one with the right `pool` and `prefixLength`. While you [widen](../guides/operations.md#widen-the-pool) or change the pool, the problem lasts until the last host is done.',
   }),
   'clock-skew': defineProblem<{
-    /** Undefined for this node's own clock, compared with those of most peers. */
+    /** The node with the wrong clock, or undefined if this node's own clock is wrong. */
     node: NodeId | undefined
     name: string
     /** Negative if the clock is behind. */

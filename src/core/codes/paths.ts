@@ -77,7 +77,10 @@ export const pathCodes = {
     check: '`starling peers` on both hosts',
     fix: 'Let the pool or the tunnel pass: see [networks.md](../guides/networks.md).',
   }),
-  /** The route's `mtu` is too high. It comes from the setting, or is the least that the address family allows. */
+  /**
+   * The route's `mtu` is higher than the path carries. The agent cannot lower it, because it is configured or already
+   * at the minimum for the address family.
+   */
   'path-mtu': defineProblem<
     { measured: number; mtu: number; isSetting: boolean } & PathProblemSubject
   >({

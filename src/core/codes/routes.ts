@@ -36,7 +36,7 @@ type Shadowing = Readonly<{
   isInPool: boolean
   /** The pool that holds the prefix, if any. */
   pool?: string
-  /** The table with the right route, unless it is main. */
+  /** The routing table that contains our route. Absent for the main table. */
   table?: number
 }>
 
@@ -209,8 +209,8 @@ function dockerFix(route = ''): string | undefined {
  */
 function shadowFix(note: Shadowing): string {
   const { prefix, pool, table = 'main', by, isInPool } = note
-  // Without a priority, the rule is inserted before the others. `suppress_prefixlength 0` lets addresses that match
-  // only a default route fall through to those rules.
+  // A rule without a priority is inserted before the existing rules. `suppress_prefixlength 0` makes the rule ignore
+  // default routes, so that other traffic still reaches the existing rules.
   const rule = `ip${prefix.includes(':') ? ' -6' : ''} rule add to ${pool ?? prefix} lookup ${table} suppress_prefixlength 0`
   if (by.startsWith('no route'))
     return `a rule or a route may reject these packets (ip rule, ip route show table all); to skip a rule, run: ${rule}`

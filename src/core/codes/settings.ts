@@ -6,7 +6,7 @@ import { defineEvent, defineProblem, exampleName, exampleOtherName, info, warn }
 const example = { setting: 'encrypt', value: 'required' }
 
 export const settingCodes = {
-  /** `nodes` is empty if only this host is not ready. */
+  /** `nodes` lists the other nodes that are not ready. It is empty if this host is the only one. */
   'setting-staged': defineProblem<{ setting: string; value: string; nodes: readonly string[] }>({
     meaning:
       'A setting from `starling set` [takes full effect](../guides/operations.md#change-settings) once all hosts can follow.',

@@ -20,7 +20,9 @@ interface FullPool {
   readonly pool: string
   readonly wider: string
   readonly prefixLength: number
-  /** The pool of the other address family, which the new value of the setting must keep. */
+  /**
+   * The pool of the other address family. The suggested command must repeat it, because one setting holds both pools.
+   */
   readonly other?: { readonly pool: string; readonly prefixLength: number }
 }
 

@@ -40,14 +40,17 @@ export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMe
     (part, index, parts) => ({
       type: 'summary',
       buckets: part.map(([bucket]) => bucket),
-      // An oversized bucket is truncated. The peer may then offer entries that this node already has, but none is lost.
+      // Truncate an oversized bucket. That is safe: at worst, the peer sends entries that this node already has.
       stamps: part.flatMap(([, stamps]) => stamps).slice(0, syncLimits.stamps),
       last: index === parts.length - 1,
     }),
   )
 }
 
-/** Returns the entries that the sender of the summary lacks and the list of those that this node wants. */
+/**
+ * Builds the reply to a summary. The reply carries the entries that the peer lacks, and requests the entries that this
+ * node lacks.
+ */
 export function answerSummary(
   set: RecordMap,
   summary: Extract<SyncMessage, { type: 'summary' }>,
@@ -79,7 +82,8 @@ export function buildDeltaMessages(
   exchange: { give: readonly string[]; want: readonly string[]; last: boolean },
   now: Millis,
 ): DeltaMessage[] {
-  // Keyed by hash because a tombstone may be requested both as itself and as proof of its fences.
+  // Deduplicate by hash, because the same tombstone can be requested twice: by its node's id, and by a prefix that it
+  // freed.
   const byHash = new Map<string, EntryWithTtl>()
   for (const id of exchange.give) {
     const item = set.carried(id, now)

@@ -36,8 +36,8 @@ import type { JoinSponsor } from './sponsor.ts'
 const agreementMs = 1_000
 const spreadMs = 200
 /**
- * Digests rarely match while containers start and stop. If only container lists have changed since the last match, the
- * peer is queried again after `askMs`, and counts as agreeing for `agreesMs`.
+ * Digests rarely match while containers start and stop. If only container lists have changed since the last match, a
+ * peer still counts as in sync for `agreesMs`. It is compared again after `askMs`.
  */
 const despiteLists = { askMs: 20_000, agreesMs: 60_000 }
 
@@ -174,9 +174,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares with every peer that is not known to have the same records, until all agree. A node thus knows within
-   * seconds whether it agrees with its peers, however large the cluster. Of two peers, the one with the lower id asks
-   * first, since the answer informs both.
+   * Compares records with every peer that may differ, and repeats until all agree. A node therefore knows within
+   * seconds whether it is in sync, in a cluster of any size. The node with the lower id starts the comparison, because
+   * the result informs both sides.
    */
   #seekAgreement(): void {
     const { records, peers, rotation } = this.#deps
@@ -223,8 +223,8 @@ export class AntiEntropy {
       case 'buckets':
         return this.#answer(peer, answerBuckets(records, message.buckets))
       case 'summary':
-        // A summary never puts this node in sync, because replies to earlier parts may still be in flight. This node
-        // relies on its own probe for that.
+        // Answering a summary does not complete our join, because entries may still be in flight. Only an exchange that
+        // this node started does.
         return this.#answer(peer, answerSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)

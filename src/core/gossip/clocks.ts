@@ -48,8 +48,8 @@ export class PeerClocks {
   }
 
   /**
-   * True if the peer's clock appears to be behind, possibly because of delayed messages. Delays also shift the median,
-   * so the reference is the clock that is furthest ahead.
+   * True if the peer's clock appears to be behind, possibly because of delayed messages. It is compared with the
+   * fastest known clock, because delays would distort the median too.
    */
   seemsBehind(peer: NodeId): boolean {
     const fastest = Math.max(0, ...[...this.#readings.values()].map(({ aheadMs }) => aheadMs))

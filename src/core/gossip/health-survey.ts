@@ -1,9 +1,9 @@
 /**
- * Asks every node for its health.
+ * Queries the health of every node.
  *
- * The query floods the existing connections, so it reaches other NAT sites and costs no handshake. Each node remembers
- * the peer from which the query came first, and sends its signed report there, along with the reports that it gets from
- * others. Nothing is published or stored, so a fault that every node notices causes no traffic until somebody asks.
+ * The query is flooded over the existing connections, so it reaches nodes behind NAT and needs no handshake. Signed
+ * reports travel back along the same paths. Nothing is published or stored, so even a cluster-wide fault causes no
+ * traffic until somebody asks.
  */
 
 import type { HealthCodec, HealthReport, MissingReportReason, NodeHealth } from '../health.ts'
@@ -17,7 +17,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { type HealthMessage, syncLimits } from '../sync-message.ts'
 
-/** How long to wait for a node that counts as alive. Checking the signatures of a large cluster takes time too. */
+/** The timeout for reports. It grows with the cluster, because each report's signature must be checked. */
 const timeout = { baseMs: 2_000, perNodeMs: 1 }
 /** Minimum interval between this node's queries. Callers that arrive in between share the next query. */
 const spacingMs = 500
@@ -176,7 +176,8 @@ export class HealthSurvey {
     if (!query || this.#context.now - query.startedAt > this.#timeoutMs) return
     const count = (query.counts.get(peer) ?? 0) + reports.length
     query.counts.set(peer, count)
-    // The margin is for nodes that this node does not know yet.
+    // Ignore a peer that sends too many reports. Twice the cluster size is allowed, because some nodes may not be known
+    // here yet.
     if (count > 2 * this.#deps.records.size) return
     if (query.upstream) {
       query.unsent.push(...reports)

@@ -30,8 +30,8 @@ const probesAfterwards = 6
 /** A clone keeps probing this host, so a clone that has been silent for this long is gone. */
 const metMs = 3 * laterMs
 /**
- * How long a host must run at new addresses before it outranks a host with the same identity at the old addresses, in
- * multiples of `tenureMs`.
+ * How long a host must run at new addresses before the move counts as complete, in multiples of `tenureMs`. Until then,
+ * a host with the same identity at the old addresses takes precedence.
  */
 const moveTenures = 10
 
@@ -92,7 +92,10 @@ export class IdentityGuard {
     if (this.#isOnline) joining.discover(own.uplink)
   }
 
-  /** Handles an entry about this node that it did not write and that supersedes its own. */
+  /**
+   * Handles an entry for this node's identity that this agent did not write, and that is newer than the agent's own
+   * record.
+   */
   handle(foreign: EntryBody): void {
     const { own, publisher } = this.#deps
     const { nextHops } = own.uplink
@@ -144,8 +147,8 @@ export class IdentityGuard {
   }
 
   /**
-   * Counts a move to new addresses, once the cluster has known this host there for long enough. If the host is alone or
-   * not ready, the wait restarts.
+   * Completes a move to new addresses, once the cluster has seen this host there for long enough. If the host is alone
+   * or not ready, the wait restarts.
    */
   #completeMove(): void {
     const { own, peers } = this.#deps
@@ -204,8 +207,8 @@ export class IdentityGuard {
   }
 
   /**
-   * Takes over from an absent host that has our identity and a higher move count. Adopts that count, as a fresh clone
-   * of the host would.
+   * Takes over the identity from an absent host that has completed more address moves. This host copies the move count,
+   * so that its records do not look outdated.
    */
   #takeOverFrom({ moves = 0, nextHops }: NodeRecord): void {
     const { own } = this.#deps
@@ -246,7 +249,7 @@ export class IdentityGuard {
     context.wake('subnets')
     if (this.#isOnline === false) return
     this.#isOnline = false
-    // This node's records will be outdated when it goes online again.
+    // Mark the node as out of sync, because it misses updates while it is offline.
     context.markUnmet('cluster')
     context.emit({ type: 'go-online', isOnline: false })
     this.#deps.joining.discover({ ifindex: 0, name: '', nextHops: [] })

@@ -14,8 +14,8 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * Delay before dialling a discovered host that is not a member. A new node joins by itself in this time, so the whole
- * cluster need not dial it at once. A host that is still unknown afterwards is in a separate partition.
+ * Delay before dialling a discovered host that is not a cluster member. A new host normally joins by itself within this
+ * time. If it has not, it belongs to a separate partition, and dialling it merges the two.
  */
 const seekAfterMs = 5_000
 /** Interval at which the join timeout is rechecked while another node may still answer. */
@@ -46,7 +46,7 @@ export class ClusterJoiner {
   /** The neighbours and listed hosts that this node dials. */
   #sought: readonly DiscoveredHost[] = []
   #discoversAt: Millis | undefined
-  /** This node knew others when it last ran. */
+  /** True if this node knew other nodes in its previous run. */
   #remembersOthers = false
   /** True if this node is new and relies on the orchestrator's inventory to learn whether a cluster exists. */
   #asksInventory = false
@@ -57,7 +57,10 @@ export class ClusterJoiner {
    */
   #hasWaitedForPeer = false
 
-  /** `entered` is called once enough is known to claim, to publish and to remove routes that nobody announces. */
+  /**
+   * `entered` is called once this node has synchronized with the cluster. From then on it may claim subnets, publish
+   * its record, and remove stale routes.
+   */
   constructor(context: Context, deps: ClusterJoinerDeps, entered: () => void) {
     this.#context = context
     this.#deps = deps
@@ -82,8 +85,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Called when all seeds turn out to be this node, which is common on a cluster's first host. After a restart, it must
-   * still wait for the nodes that it remembers.
+   * Called when every seed address turns out to be this node's own, which is common on a cluster's first host. A
+   * restarted node still waits for the peers that it knew before.
    */
   seedsAreSelf(): void {
     this.#areSeedsSelf = true
@@ -97,8 +100,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if a failing seed can be ignored, because this node has found its cluster and no member has the seed's
-   * address. This covers seeds that have left, and hosts that a key rotation has locked out.
+   * True if a failing seed is no longer part of the cluster, so that its failure can be ignored. The seed may have
+   * left, or a key rotation may have locked it out.
    */
   isFormerSeed({ code, subject, heard }: ProblemReport): boolean {
     const { records, inventory, rotation } = this.#deps
@@ -112,8 +115,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True if this node has ever known another node. Also checks key rotations, because a locked-out node leaves no
-   * tombstone.
+   * True if this node has ever known another node. Nodes that a key rotation locked out are erased from the records, so
+   * the rotation's state is consulted too.
    */
   get #hasKnownOthers(): boolean {
     const { records, rotation } = this.#deps
@@ -124,7 +127,7 @@ export class ClusterJoiner {
     this.#context.report('alone')
   }
 
-  /** Called when nodes have come, gone or moved. */
+  /** Called when nodes have joined, left or changed their addresses. */
   membersChanged(): void {
     this.#deps.reports.review()
     if (this.#isLast) this.#context.report('alone')
@@ -154,7 +157,7 @@ export class ClusterJoiner {
 
   #timeout(): void {
     const { joinTimeoutMs } = this.#context.config.timing
-    // Other nodes do not answer a node that is not admitted.
+    // Keep waiting until this node is admitted, because peers ignore it until then.
     if (!this.#context.isMet('admission')) return this.#joinTimer.dueIn(joinTimeoutMs)
     const isBlind = this.#asksInventory && this.#deps.inventory.isAwaited
     if (isBlind || this.#maySomebodyAnswer()) return this.#joinTimer.dueIn(recheckMs)
@@ -163,7 +166,10 @@ export class ClusterJoiner {
     this.#joinTimer.dueIn(joinTimeoutMs)
   }
 
-  /** Called when this node may have become admitted. The nodes that it dials get the full time to answer. */
+  /**
+   * Restarts the join timeout. Called when this node's admission may have changed, because peers start answering only
+   * once it is admitted.
+   */
   waitAgain(): void {
     const { config, now, isInSync } = this.#context
     if (!isInSync && (config.seeded || this.#sought.length > 0))
@@ -183,9 +189,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * Dials the discovered hosts that are not members; members are dialled by the nodes that monitor them. On an
-   * IPv6-only LAN, discovery yields link-local addresses, which records do not contain. Such an address is dialled once
-   * to find out whether it belongs to a member.
+   * Dials the discovered hosts that are not cluster members. A host that is known only by its IPv6 link-local address
+   * cannot be matched against the members' records, so it is dialled once to learn its identity.
    */
   #seek(): void {
     const members = new Set(this.#deps.records.records().flatMap(({ addresses }) => addresses))
@@ -240,8 +245,8 @@ export class ClusterJoiner {
   }
 
   /**
-   * True while a node without seeds should keep waiting: discovery has not run long enough, or a discovered node has
-   * not failed its handshake yet. The wait is limited to `joinTimeoutMs`.
+   * True while a node without seeds should keep waiting for a cluster: either discovery has only just started, or a
+   * discovered node is still being dialled. The wait is limited to `joinTimeoutMs`.
    */
   #maySomebodyAnswer(): boolean {
     const { config, now, startedAt } = this.#context
@@ -259,7 +264,8 @@ export class ClusterJoiner {
    */
   #enterAlone(): void {
     const { config } = this.#context
-    // Anybody on the LAN can answer discovery, so that alone must not delay the start beyond the normal waiting time.
+    // Ignore failed handshakes with discovered hosts. Any machine on the LAN can answer discovery, and could otherwise
+    // keep this node from starting.
     const failing = this.#deps.reports.of('handshake-failed', 'not-admitted')
     const answering = failing.flatMap((report) =>
       report.heard || this.isFormerSeed(report) ? [] : [report.subject],

@@ -1,4 +1,7 @@
-/** Repeats a leaving node's tombstone until a peer has it. The node will not be there to repair what gossip loses. */
+/**
+ * Resends a leaving node's tombstone until a peer confirms it. If gossip lost the tombstone, the node could not resend
+ * it after leaving.
+ */
 
 import type { Peers } from '../records/peers.ts'
 import type { Entry } from '../records/record.ts'
@@ -34,8 +37,8 @@ export class LeaveAnnouncer {
   }
 
   /**
-   * Sends the tombstone and requests it back as an acknowledgement. `last` is false so that a joining peer does not
-   * mistake this for the end of a response.
+   * Sends the tombstone, and asks the peers to send it back as an acknowledgement. The message sets `last` to false,
+   * because a joining peer would otherwise believe that its initial synchronization is complete.
    */
   #send(): void {
     const { self, timing } = this.#context.config

@@ -22,9 +22,10 @@ const chords = 6
 const burstMs = 100
 
 /**
- * Returns the neighbours of `self` in ascending order. The relation is symmetric. Random neighbours are chosen by
- * comparing a hash of the pair with a bound that changes only when the cluster doubles or halves, so a node that joins
- * or leaves affects few connections.
+ * Returns the nodes that `self` should stay connected to, in ascending order. The relation is symmetric.
+ *
+ * Two nodes are random neighbours if the hash of their ids is below a threshold. The threshold changes only when the
+ * cluster doubles or halves, so a single join or departure affects few connections.
  */
 export function selectOverlayNeighbours(
   self: NodeId,
@@ -47,14 +48,15 @@ const pairHash = (a: NodeId, b: NodeId): number => (a < b ? mixedHash(a + b) : m
  */
 const releaseMs = 20_000
 /**
- * Delays the dialling of new neighbours during a join, because handshakes are its most expensive part. Dialling starts
- * once the sponsor (the peer that relays the join) has been quiet for `calmMs`. It starts after `waitMsMax` at the
- * latest, ahead of failure detection. There is no delay for up to `promptMax` neighbours.
+ * A joining node postpones dialling its neighbours, because handshakes are the most expensive part of a join.
+ * - `calmMs`: dialling starts once the peer that relays the join has been quiet for this long.
+ * - `waitMsMax`: the longest delay. It is shorter than the failure detection time.
+ * - `promptMax`: up to this many neighbours are dialled without delay.
  */
 const dialDelay = { calmMs: 1_000, waitMsMax: 3_000, promptMax: 4 }
 /**
- * For `calmMs` after a join, a full mesh is built only up to `meshMax` nodes, because a growing cluster may soon be too
- * large for one.
+ * While nodes are joining, the cluster may soon outgrow a full mesh. For `calmMs` after each join, a full mesh is
+ * therefore built only if there are at most `meshMax` nodes.
  */
 const growing = { meshMax: 16, calmMs: 30_000 }
 
@@ -76,7 +78,7 @@ export class PeerOverlay {
   readonly #hashes = new Map<NodeId, number>()
   /** The neighbours that the transport has been given. */
   #selected: ReadonlySet<NodeId> = new Set()
-  /** The connected peer that last sent a message as a sponsor, that is, while relaying a node's join. */
+  /** The peer that most recently relayed a joining node's records to us, and when. */
   #sponsor: { readonly peer: NodeId; readonly at: Millis } | undefined
   /** Since when new neighbours have been waiting to be dialled. */
   #waitingSince: Millis | undefined
@@ -185,7 +187,8 @@ export class PeerOverlay {
     const { alike = [], others = [] } = Object.groupBy(possible, (node) =>
       sites.isHidden(node) === sites.isHidden(self) ? 'alike' : 'others',
     )
-    // Two networks behind one outside address need a common relay to test their paths together.
+    // If two separate LANs share one public address, their nodes cannot connect directly. They stay connected to a
+    // common relay, so that they can coordinate path tests.
     const isSplit = alike.some((node) => sites.isHidden(node) && !sites.canConnect(node))
     const relays = (isSplit && this.#deps.records.record(self)?.wireguard?.relays) || []
     const isWanted = (node: NodeId) => watched.has(node) || relays.includes(node)
@@ -195,10 +198,7 @@ export class PeerOverlay {
     ]
   }
 
-  /**
-   * True if this node is or may be behind NAT. A node that joined through a LAN neighbour behind NAT can find out only
-   * by dialling out.
-   */
+  /** True if this node is or may be behind NAT. The latter applies if a peer on the same LAN is behind NAT. */
   get #mayBeHidden(): boolean {
     const { self, publicAddresses = [] } = this.#context.config
     const isHiddenNeighbour = (peer: NodeId) => {
@@ -232,8 +232,8 @@ export class PeerOverlay {
   }
 
   /**
-   * True for a live member that neither monitors this node nor is monitored by it. A node that is reported as down
-   * stays connected, because it may have no other way to learn of the report.
+   * True if the connection to `node` can be closed: the node is alive, and neither side monitors the other. Nodes that
+   * are reported as down stay connected, so that they can learn of the report and refute it.
    */
   #isUnneeded(node: NodeId): boolean {
     const record = this.#deps.records.record(node)
@@ -241,7 +241,8 @@ export class PeerOverlay {
     // If only the peer can dial, let the peer decide whether the connection is needed.
     if (!sites.canDial(node)) return false
     if (!record || watched.has(node) || this.#deps.liveness.of(node) !== 'alive') return false
-    // A node monitors the ring beyond the neighbours that it reports as down, so it may be monitoring this node.
+    // When a node's ring neighbours are down, it monitors the next nodes in the ring instead. Check whether this node
+    // is among them.
     const misses = new Set(record.observed.map((each) => each.node))
     if (misses.size === 0) return true
     const span = ringNeighbours(node, this.#deps.records.members, (each) => !misses.has(each))

@@ -30,7 +30,7 @@ export interface RecordPublisherDeps {
   readonly store: OwnStateStore
   readonly tenure: HolderTenure
   readonly lists: Pick<ListReplication, 'seal'>
-  /** Collects the record's contents from the other components, which first complete their pending changes. */
+  /** Collects the record's contents from the agent's other components. They apply their pending changes first. */
   contents(): RecordContents
   published(): void
   /** Schedules an early anti-entropy round to propagate the record. */
@@ -47,7 +47,7 @@ export class RecordPublisher {
   #publishedAt: Millis = Number.NEGATIVE_INFINITY
   #witnessedAt: Millis = Number.NEGATIVE_INFINITY
   #refutedAt: Millis = Number.NEGATIVE_INFINITY
-  /** A record is waiting for its incarnation to be stored. */
+  /** True while publication is postponed until the new incarnation number is on disk. */
   #isHeldBack = false
 
   constructor(context: Context, own: OwnRecord, deps: RecordPublisherDeps) {
@@ -67,13 +67,13 @@ export class RecordPublisher {
     this.#calmTimer.dueIn(delayMs)
   }
 
-  /** True if the current claims are published, so that others can have objected to them. */
+  /** True if the current claims are published, so that other nodes have had a chance to object. */
   get isSettled(): boolean {
     const isPending = this.#isHeldBack || this.#publishTimer.isSet
     return !isPending || !Number.isFinite(this.#publishedAt)
   }
 
-  /** Called when this node's state is on the disk. Publishes a record that waited for its incarnation. */
+  /** Called when this node's state has been written to disk. Resumes a publication that was waiting for the write. */
   stored(): void {
     if (!this.#isHeldBack) return
     this.#isHeldBack = false
@@ -115,8 +115,9 @@ export class RecordPublisher {
   }
 
   /**
-   * Publishes this node's reports on who held contested prefixes. All nodes report at the same time, so a large cluster
-   * uses only anti-entropy. Each node then receives each record once, and an attacker cannot amplify the traffic.
+   * Publishes this node's reports on who held each contested prefix. All nodes report at the same time, so a large
+   * cluster spreads the reports by anti-entropy. Gossip would deliver each report several times, which an attacker
+   * could use to amplify traffic.
    */
   #publishWitnessReports(): void {
     this.#witnessedAt = this.#context.now
@@ -131,7 +132,7 @@ export class RecordPublisher {
     this.soon()
   }
 
-  /** Supersedes an entry about this node that it did not write. */
+  /** Overrides an entry about this node that came from elsewhere, such as an eviction, by publishing a newer record. */
   refute(foreign: EntryBody, what: 'eviction' | 'older-self' | 'twin'): void {
     const { now, isInSync } = this.#context
     // Gossip does not reach a clone that has our identity, so the clone must get the refutation through anti-entropy.

@@ -34,8 +34,8 @@ import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
 /**
- * Rate limits on forwarding entries by gossip. Changes of container lists have a separate limit, higher than the rate
- * at which nodes publish them. They therefore neither fall back to anti-entropy nor delay route changes.
+ * Rate limits on forwarding entries by gossip. Changes of container lists have their own, higher limit, so that they
+ * cannot delay route changes.
  */
 const rates = { news: { burst: 16, perMinute: 16 * 60 }, lists: { burst: 64, perMinute: 64 * 60 } }
 /** Limit on the untrusted nodes that are reported, so that an attacker cannot flood the problem list. */
@@ -60,7 +60,7 @@ export interface EntryReceiverDeps {
   spreadSoon(): void
 }
 
-/** `isNews`: the entry changed something here. */
+/** The result of receiving an entry. `isNews` is true if the entry changed this node's state. */
 interface Reception {
   readonly verdict: GossipVerdict
   readonly isNews: boolean
@@ -139,14 +139,15 @@ export class EntryReceiver {
     if (isRecord && merged.isTwin && known) members.handleTwin(body, known)
     if (isRecord && merged.isNews && this.#context.isSigned) admission.tokenUsed(body)
     const isNews = merged.isNews || merged.isFencing
-    // Gossip may not reach the returned node yet, because it has few connections.
+    // Forward urgently if the node has just recovered. It has few connections yet, so gossip alone may not spread the
+    // news.
     const isUrgent = merged.isNews && wasMissed && !isNodeDown(liveness.of(node))
     return { verdict: isNews ? 'accept' : 'ignore', isNews, isUrgent }
   }
 
   /**
-   * True if the gossip rate limit is exceeded, so that the entry is left to anti-entropy. Without a full mesh, gossip
-   * delivers each entry several times, whereas anti-entropy delivers it once.
+   * True if the gossip rate limit is exceeded. The entry is then spread by anti-entropy, which is slower but sends no
+   * duplicates.
    */
   isBurst(kind: keyof typeof rates = 'news', cost = 1): boolean {
     if (this.#deps.records.size <= fullMeshMax) return false
@@ -170,8 +171,8 @@ export class EntryReceiver {
   }
 
   /**
-   * Like `isBurst`, for changes of container lists. A flooding node's entries are never forwarded, so that they cannot
-   * use up the shared rate limit.
+   * Like `isBurst`, for changes of container lists. Always true for a node that publishes too often, so that one node
+   * cannot use up the shared rate limit.
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
@@ -181,9 +182,9 @@ export class EntryReceiver {
   }
 
   /**
-   * Decides whether to forward an entry. In a full mesh the author reaches every node directly, and anti-entropy covers
-   * broken connections. Forwarding is needed if the mesh is incomplete, or if the author has just started and this node
-   * is not already relaying its join.
+   * Decides whether to forward an entry. In a full mesh this is normally unnecessary, because the author sends it to
+   * every node. It is needed if connections are missing, or if the author has just started and may not be connected to
+   * everyone yet.
    */
   #needsForwarding({ body }: Entry, from: NodeId): boolean {
     const { records, peers, sponsor } = this.#deps
@@ -202,12 +203,13 @@ export class EntryReceiver {
     const { body } = entry
     if (body.cluster !== config.cluster) return { verdict: 'reject', isNews: false }
     farewell.handle(entry)
-    // An eviction that no other node accepts must not take effect here alone.
+    // Ignore an unauthorized eviction of this node, just as all other nodes do.
     if (body.kind === 'tombstone' && admission.refuses(body, 0)) {
       return { verdict: 'ignore', isNews: false }
     }
     const known = records.get(config.self)
-    // An eviction raises the fences (reclaim counters) of its prefixes on every node, even if it is late or refuted.
+    // Merge even an outdated eviction. It carries fences (counters of how often a prefix was reclaimed), which all
+    // nodes must agree on.
     const { isFencing } = records.merge({ entry, remainMs: 0 }, now)
     const isOld = known && (known.hash === entry.hash || !supersedes(entry, known))
     if (!isOld && phase !== 'left') identity.handle(body)
@@ -238,7 +240,8 @@ export class EntryReceiver {
       via,
     })
     if (this.#evictionsSent.get(node) === hash) return
-    // Send the eviction to the evicted node, so that its refutation also reaches nodes that are not connected to it.
+    // Tell the evicted node, so that it publishes a refutation. Nodes without a connection to it would otherwise
+    // believe the eviction.
     this.#evictionsSent.set(node, hash)
     const carried = [{ entry, remainMs: 0 }]
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
@@ -267,9 +270,9 @@ export class EntryReceiver {
 export interface AdmissionContext {
   readonly cluster: string
   readonly known: Entry | undefined
-  /** Checks whether an entry of an unknown node still fits. */
+  /** Checks whether the record map has room for an entry of a new node. */
   hasRoom(kind: Entry['body']['kind']): boolean
-  /** True if this node is itself connected to the origin of a tombstone. */
+  /** True if this node has a responsive connection to `node`. */
   readonly isAlive: (node: NodeId) => boolean
 }
 
@@ -295,7 +298,8 @@ export function admitEntry(entry: Entry, context: AdmissionContext): AdmissionDe
   const ended = admitRecord(body.ended.body)
   if (!ended.admitted) return ended
   if (body.reason === 'left') return admitted
-  // An eviction that was already refuted cannot remove the node. It is admitted only for its fences (reclaim counters).
+  // An eviction older than the node's current record cannot remove the node, so it is safe to admit. Its fences
+  // (counters of how often a prefix was reclaimed) are still needed.
   if (known && compareVersions(body.version, known.body.version) < 0) return admitted
   // Do not penalize the sender, which may be unable to see that the node is alive.
   return context.isAlive(body.origin) ? refuse('ignore', 'evicts-the-living') : admitted

@@ -45,8 +45,8 @@ export class JoinSponsor {
   /** Peers that have yet to answer a probe. */
   readonly #awaitedPeers = new Set<NodeId>()
   /**
-   * The digest for which peers were last polled and, below, the digest last announced as agreed. Neither step is
-   * repeated for the same digest.
+   * The last digest for which peers were polled, and the last digest that was announced as agreed. They prevent
+   * duplicate messages.
    */
   #polled = ''
   #agreed = ''
@@ -63,8 +63,8 @@ export class JoinSponsor {
   }
 
   /**
-   * Starts relaying for an unknown peer, and offers it subnets. Peers beyond the limit get no `welcome` message, so
-   * they dial their neighbours immediately.
+   * Starts relaying for a new peer, and offers it subnets. If too many peers are joining already, the peer gets no
+   * offer and connects to its neighbours by itself.
    */
   connected(peer: NodeId): void {
     const context = this.#context
@@ -83,16 +83,17 @@ export class JoinSponsor {
   }
 
   changed({ node, before, after }: RecordChange): void {
-    // The timer stays set as long as there are newcomers.
+    // The timer is set whenever a peer is joining, so there is nothing to relay if it is not set.
     if (!this.#timer.isSet) return
     const { config, from, now } = this.#context
     const { claims = [] } = recordIn(after) ?? {}
     if (claims.length > 0) this.#offers.delete(node)
-    // A node whose first record has a confirmed claim comes from another partition, where it already has connections.
+    // Stop relaying for a node that already has a confirmed claim. It is not new, but comes from another partition and
+    // has its own connections.
     if (!before && claims.some(({ state }) => state === 'confirmed')) this.#end(node)
     this.#timer.dueBy(Math.max(now, this.#passedAt + passMs))
-    // Gossip delivers this node's own record to all peers. In a cluster too large for a full mesh, it delivers the
-    // newcomers' records too.
+    // This node's own record needs no relaying, because gossip delivers it to all peers. The same goes for newcomers'
+    // records in a cluster too large for a full mesh.
     if (node === config.self) return
     const { records, peers } = this.#deps
     const isForAll = from && this.#newcomers.has(from) && records.size <= fullMeshMax
@@ -112,7 +113,7 @@ export class JoinSponsor {
     const { now } = this.#context
     const { records } = this.#deps
     for (const [peer, news] of this.#news) {
-      // A newcomer without a record is still in its first anti-entropy exchange.
+      // Skip a newcomer that has not published a record yet, because it is still in its initial synchronization.
       if (this.#newcomers.has(peer) && !records.record(peer)) continue
       for (const delta of buildDeltaMessages(
         records,
@@ -137,9 +138,9 @@ export class JoinSponsor {
   }
 
   /**
-   * Lets tentative claims be confirmed early, once all live nodes report the same digest. Two rival claims cannot both
-   * pass, because a node that reports the later claim already has the earlier claim. Skipped just after startup, when
-   * this node may not know its whole cluster.
+   * Confirms tentative claims early, once all live nodes report the same digest of records. Every node has then seen
+   * every claim, so any conflict would be known. This is skipped just after startup, when this node may not know the
+   * whole cluster.
    */
   #seekAgreement(): void {
     const { records, peers, liveness, claimant } = this.#deps

@@ -27,7 +27,7 @@ const nodesMin = 5
 const readMs = (activityWindowSeconds - 1) * 1_000
 /** Delay before traffic tracking starts, because startup has more urgent work than running nft. */
 const startMs = 10_000
-/** Minimum interval between table updates for announced prefixes. Changes of subnets need no update. */
+/** Minimum interval between updates of the nftables table when announced prefixes change. */
 const followMs = 30_000
 
 interface PathActivityDeps {

@@ -37,7 +37,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
   readonly backoff = { minMs: 250, maxMs: 10_000 }
   /** Addresses that this agent or an earlier run put on links. It never removes any others. */
   gateways: readonly LinkAddress[]
-  /** The subnets that are being searched for containers. The search needs their gateways. */
+  /** The subnets that are being scanned for containers. The scan needs the bridge to have a gateway address in each. */
   searched: readonly Prefix[] = []
   readonly #context: Context
   readonly #deps: BridgeResourceDeps
@@ -46,13 +46,13 @@ export class BridgeResource implements KernelResource<BridgeState> {
   /** The proxy ARP and NDP state last applied to the bridge. Undefined if unknown. */
   #answered: NeighbourProxyConfig | undefined
   /**
-   * Whether bridged packets traverse the firewall. Kernel dumps do not show this setting, so it stays pending until
-   * written.
+   * Whether bridged packets should traverse the firewall. `isPending` is true until the setting is written, because it
+   * cannot be read back from a kernel dump.
    */
   #filter: { readonly isFiltered: boolean; isPending: boolean } | undefined
   /**
-   * The ifindex of the bridge that this run configured. A bridge with another index may lack settings that kernel dumps
-   * do not show.
+   * The ifindex of the bridge when the agent last configured it. If the index changes, the bridge was recreated and
+   * must be configured again.
    */
   #configuredIfindex = 0
   /** Ports that another program removed from the bridge, by interface index. */
@@ -68,8 +68,8 @@ export class BridgeResource implements KernelResource<BridgeState> {
   }
 
   /**
-   * Sets the bridge's gateway addresses. `kept` lists lost subnets that containers still use; their gateways remain as
-   * host addresses, without a subnet route.
+   * Sets the bridge's gateway addresses. `kept` lists subnets that this node has lost but that its containers still
+   * use. Their gateways stay on the bridge as /32 or /128 addresses, so that they create no subnet route.
    */
   serve({ subnets, kept }: Record<'subnets' | 'kept', readonly Prefix[]>): void {
     const { bridge: link } = this.#context.config
@@ -157,7 +157,7 @@ export class BridgeResource implements KernelResource<BridgeState> {
       this.#context.emitToFeatures({ type: 'bridge-configured' })
       this.#context.note({ code: 'bridge-configured', name, addresses })
     }
-    // Without addresses there is no bridge to attach ports to.
+    // The bridge exists only while it has addresses, so no ports can have been restored.
     if (addresses.length === 0) return
     if (ports.length > 0) this.#context.note({ code: 'ports-restored', name, ports })
   }

@@ -67,7 +67,10 @@ export class FeatureKernelAccess {
     this.#kernel.resources.reconciler.replace(resource.table.name, resource)
   }
 
-  /** Makes packets between the bridge's ports traverse the firewall, until the table that needs this is removed. */
+  /**
+   * Makes packets between the bridge's ports traverse the firewall. The setting is reverted when the feature's table is
+   * removed.
+   */
   filterBridge(): void {
     this.#kernel.resources.bridge.filter('on')
     this.surveyBridgeTraffic()

@@ -1,6 +1,6 @@
 /**
- * Checks whether other programs' firewall rules block our traffic. This resource is read-only, and is active while
- * there are other hosts or a feature serves containers.
+ * Checks whether other programs' firewall rules block our traffic. It only reads the firewall. It runs while the
+ * cluster has other hosts, or while a feature offers a server to containers.
  */
 
 import type { Family } from '../ip/address.ts'
@@ -48,7 +48,10 @@ export class FirewallSurvey implements KernelResource<FirewallSurveyRequest | un
     this.#follow = createThrottledCache(context, recheck)
   }
 
-  /** The families in which the host's rules are known to pass untracked packets to this UDP port. */
+  /**
+   * Returns the address families in which the host's firewall accepts packets to this UDP port without connection
+   * tracking.
+   */
   untracked(port: number): Family[] {
     return this.#untracked.flatMap((outer) => (outer.port === port ? outer.family : []))
   }

@@ -31,9 +31,9 @@ export interface FirewallDeps {
 }
 
 /**
- * Creates the resource that masquerades traffic leaving the cluster. Only nodes have a route back to a container, so
- * only prefixes held by nodes are exempt. Exempting a whole pool or accept list would be wrong, because it may include
- * the LAN.
+ * Creates the resource that masquerades traffic leaving the cluster. Only destinations that belong to a node are
+ * exempt. The rest of the pool is masqueraded too, because it may overlap the LAN, whose hosts have no route back to
+ * containers.
  */
 export function masqueradeResource(
   context: Context,
@@ -48,8 +48,8 @@ export function masqueradeResource(
     if (!isInSync && sources.length === 0) return 'undecided'
     const accepted = firewall.accepted.filter((prefix) => !router.locals.touches(prefix))
     const own = [...sources, ...extras(), ...accepted, ...firewall.inside]
-    // Use the stored records, so that containers have outbound access before any peer answers. Those records may lack
-    // recent nodes, so also include the previous run's routes.
+    // Do not wait for peers, so that containers have outbound access right after a restart. Until this node is in sync,
+    // its stored records may be incomplete, so the previous run's routes are included too.
     const compute = () => ({
       sources,
       inside: outermostPrefixes([...own, ...router.reachable, ...(isInSync ? [] : router.routed)]),
@@ -95,7 +95,8 @@ export function tunnelGuardResource(
     const sources = subnets()
     const announced = extras()
     const untracked = survey.untracked(tunnel.port)
-    // Without a bridge, a container's spoofed source cannot be told apart from a foreign one.
+    // Packets from outside the cluster get the gateway's address as their source before they enter the tunnel. Without
+    // a bridge this is unsafe, because a container that spoofs its address would look like such a sender.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
     const compute = (): TunnelGuard => {
       const { senders } = paths
@@ -151,7 +152,7 @@ export function firewallResource<T>(
 
 interface Inputs {
   readonly own: readonly unknown[]
-  /** Increases when other nodes change the result. */
+  /** A counter that increases whenever the inputs that come from other nodes change. */
   readonly revision: number
 }
 

@@ -126,7 +126,10 @@ export class HostResources {
     return this.reconciler.observed('wireguard') !== undefined
   }
 
-  /** Sets the subnets that the bridge serves, and those that are `searched` for containers without a lease. */
+  /**
+   * Sets the subnets that the bridge serves. `searched` lists the subnets that are being scanned for containers without
+   * a lease.
+   */
   serve({ subnets, searched }: Record<'subnets' | 'searched', readonly Prefix[]>): void {
     if (isEqual(subnets, this.#served) && isEqual(searched, this.bridge.searched)) return
     this.#served = subnets
@@ -136,7 +139,10 @@ export class HostResources {
     this.#deps.wake()
   }
 
-  /** Keeps containers in lost `subnets` connected. `answers` configures proxy ARP and proxy NDP on the bridge. */
+  /**
+   * Keeps containers connected whose `subnets` this node has lost to another node. `answers` configures proxy ARP and
+   * proxy NDP on the bridge.
+   */
   keep(subnets: readonly Prefix[], answers: NeighbourProxyConfig): void {
     this.#kept = subnets
     this.bridge.serve({ subnets: this.#served, kept: subnets })

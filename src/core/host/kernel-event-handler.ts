@@ -43,7 +43,10 @@ export class KernelEventHandler {
     this.#router.kernel.needDump()
   }
 
-  /** Schedules a refresh of the cached kernel state that `belief` names. Ignores state that other components own. */
+  /**
+   * Schedules a refresh of one kind of cached kernel state. Does nothing if another component is responsible for that
+   * kind.
+   */
   ask(belief: KernelAssumption): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (belief === 'fib') kernel.needDump()
@@ -65,7 +68,8 @@ export class KernelEventHandler {
    */
   dumped(dump: KernelDump, which: 'first' | 'later'): void {
     const { rib, kernel, wanted, writer, host, paths } = this.#router
-    // Derive changes from the dump too. It may overtake a notification, which would then appear to change nothing.
+    // A dump may show a change before its notification arrives. The notification would then look like a no-op, so the
+    // change must be detected here.
     if (which === 'later') for (const change of host.changesTo(dump)) this.#raise(change)
     host.replace(dump)
     this.#findSubnets()
@@ -127,8 +131,8 @@ export class KernelEventHandler {
   lookedUp(answers: readonly NextHopAnswer[]): void {
     const { rib, nextHops, host } = this.#router
     const links = nextHops.links()
-    // Ignore lookups that resolve to our own tunnel devices. A prefix routed into WireGuard looks on-link, and may
-    // contain its node's next hop.
+    // Ignore lookups that resolve to our own tunnel devices. Otherwise a next hop inside a prefix that we route into
+    // WireGuard would appear to be directly connected.
     const moved = answers.flatMap(({ question, ifindex }) => {
       const isOwn = ifindex !== undefined && this.#router.isDevice(host.nameOf(ifindex))
       return nextHops.answer({ question, ifindex: isOwn ? undefined : ifindex })
@@ -139,8 +143,8 @@ export class KernelEventHandler {
   }
 
   /**
-   * True for a temporary route used by a path test. Tests add such host routes several times a minute, for addresses
-   * that no container has.
+   * True if the prefix is a temporary host route for a path test. Such routes cover one of the first two addresses of a
+   * claimed subnet, which no container has.
    */
   #isForTests({ family, first, last }: Prefix): boolean {
     const around = first === last ? this.#router.rib.covering(address(family, first)) : []
@@ -194,7 +198,7 @@ export class KernelEventHandler {
     if (this.#router.isDevice(name)) return true
     if (this.#router.nextHops.usesLink(ifindex)) return true
     for (const { target } of this.#router.kernel.fib.allAliens()) {
-      // The links of a multipath route's next hops are not known here.
+      // A multipath route's interfaces are not known here, so assume that it uses this link.
       if (target.type === 'other' && target.ifindex === undefined) return true
       if (target.type !== 'unreachable' && target.ifindex === ifindex) return true
     }

@@ -30,7 +30,7 @@ export class HostKernel {
   readonly #staleness: StalenessTracker
   readonly #follower: KernelEventHandler
   readonly #resyncTimer: Timer
-  /** The revision of `reachable` that the firewall knows. */
+  /** The revision of `router.reachable` for which the firewall was last updated. */
   #reachableRevision = 0
   #failedWrites = 0
 
@@ -55,7 +55,7 @@ export class HostKernel {
     })
   }
 
-  /** True if the kernel has and uses exactly the wanted routes. A confirmed subnet counts only once it is served. */
+  /** True if the kernel has and uses exactly the wanted routes, and the bridge serves every confirmed subnet. */
   get isEqual(): boolean {
     const isServed = this.resources.served.length === this.#deps.claimant.confirmed.length
     const isSearching = this.resources.bridge.searched.length > 0
@@ -73,7 +73,7 @@ export class HostKernel {
     return this.#isKnown && this.router.settled && this.resources.reconciler.isSettled
   }
 
-  /** True until the kernel is settled and has a gateway in each claimed subnet, unless that has failed. */
+  /** True while kernel changes are pending, or while a claimed subnet is not served on the bridge yet. */
   get isBusy(): boolean {
     return !this.isSettled || this.resources.served.length < this.#deps.claimant.claims.length
   }
@@ -232,7 +232,7 @@ export class HostKernel {
     this.#context.report('kernel')
     if (isFirst) {
       this.#context.wake('features')
-      // Requests that had to wait for the first dump.
+      // Do the work that had to wait for the first dump.
       this.#follower.ask('next-hops')
       if (this.router.mode === 'active') this.allowRemovals()
     }

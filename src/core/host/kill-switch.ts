@@ -1,4 +1,7 @@
-/** The resource for the rules that drop plaintext. Routes vanish with the WireGuard device, but these rules stay. */
+/**
+ * The kill switch: firewall rules that drop cluster traffic that would leave unencrypted. Unlike routes, the rules
+ * remain if the WireGuard device disappears.
+ */
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
@@ -61,7 +64,8 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
       return { prefix, links: [...new Set(names)].sort() }
     })
     const { port } = encryption.offer
-    // A host behind NAT opens no inbound port, so its firewall needs connection tracking to accept replies.
+    // Behind NAT, keep connection tracking on. Such a host usually has no open inbound port, so its firewall accepts
+    // only tracked replies.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
     const compute = (): KillSwitch => {
       const secret = router.announced.all().flatMap((selected) => {

@@ -17,7 +17,7 @@ export interface LocalRouteChecksDeps {
   poolOf(prefix: Prefix): string | undefined
 }
 
-/** A marker that distinguishes these lookups from lookups of starling's routes. No real route has this metric. */
+/** An impossible route metric, which marks the lookups made by this class so that their results can be recognized. */
 const metric = -1
 
 export class LocalRouteChecks {
@@ -62,8 +62,8 @@ export class LocalRouteChecks {
   }
 
   /**
-   * Returns the problem that a lookup shows, if any. Tolerates that the kernel may skip the route of an interface
-   * without a carrier, such as an empty bridge.
+   * Returns the problem that a route lookup reveals, if any. The kernel may ignore the route of an interface without a
+   * carrier, such as an empty bridge, which is not a problem.
    */
   #problemOf({ question, use }: RouteUsageResult): Problem | undefined {
     const { prefix } = question.key

@@ -26,7 +26,8 @@ export function checkProbeReadiness(
   if (!subnet || !own) return 'unready'
   const isCaptured =
     candidate.kind === 'vxlan' && rib.covering(candidate.far).some((prefix) => paths.target(prefix))
-  // The remote gateway address may also be local, if this host lost that subnet and still has containers in it.
+  // The peer's gateway address can also exist on this host. That happens if this host lost the subnet to the peer, but
+  // still has containers in it.
   const isLocal = host.has(gatewayOf(subnet)) && !path.sharesGateway
   if (isCaptured || isLocal || checks.usage.bypass(keyOf(subnet))) return 'unable'
   const key = keyOf(testRoute ?? subnet)
@@ -50,7 +51,8 @@ function passesProbes(
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers
-    // If the peers are unknown, the device of an earlier run may still have the right ones.
+    // The WireGuard peers are unknown just after a restart. Assume then that the previous run's peer is still
+    // configured, unless a new endpoint is on trial.
     const hasPeer =
       peers?.some(({ publicKey, allowed }) => publicKey === key && allowed.some(carries)) ??
       !path.trial

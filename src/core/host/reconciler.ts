@@ -34,11 +34,11 @@ export interface KernelResource<T = unknown> {
   readonly table?: TableDefinition
   readonly backoff: Backoff
   /**
-   * The resources that this resource depends on. They are created before it and removed after it. If a dependency is
-   * found to be absent, this resource is removed.
+   * The resources that this resource depends on. Dependencies are created first and removed last. If a dependency
+   * disappears, this resource is removed too.
    */
   readonly needs?: readonly string[]
-  /** No container gets an address until this run has written the resource. */
+  /** If true, containers get no addresses until the agent has written this resource. */
   readonly withholdsAddresses?: boolean
   /** Minimum time between two requests. */
   readonly spacingMs?: Millis
@@ -75,10 +75,13 @@ interface Slot {
   dirtyAt: Millis
   readyAt: Millis
   failures: number
-  /** False if this run has never wanted the resource, and only removes any leftovers of an earlier run. */
+  /**
+   * True if the resource has been wanted since the agent started. If false, the agent only cleans up what an earlier
+   * run left behind.
+   */
   wasDesired: boolean
   wasPresent: boolean
-  /** The next request is for `starling resync`. */
+  /** True if the next request was triggered by `starling resync`. */
   isResync: boolean
 }
 
@@ -147,7 +150,7 @@ export class Reconciler {
       for (const { name } of rules) this.markDirty(name)
   }
 
-  /** Writes all tables again, whatever the adapter believes them to hold. */
+  /** Rewrites all nftables tables, even those that the adapter considers up to date. */
   resyncFirewall(): void {
     for (const slot of this.#slots) slot.isResync = slot.resource.table !== undefined
     this.firewallChanged()
@@ -227,7 +230,7 @@ export class Reconciler {
     else slot.observed = value ? { state: 'present', value } : { state: 'absent' }
     slot.wasPresent ||= slot.observed.state === 'present'
     resource.applied?.(value, outcome)
-    // `applied` may have shortened `recheckMs`.
+    // Schedule the next check again, because the `applied` callback may have shortened `recheckMs`.
     if (value)
       slot.dirtyAt = Math.min(slot.dirtyAt, this.#context.now + (resource.recheckMs ?? never))
     this.#context.report(

@@ -1,5 +1,6 @@
 /**
- * The routes that this host should have: for each prefix of another node the next hop, or the reason for having none.
+ * The routing information base: the routes that this host should have. Each prefix of another node maps to a next hop,
+ * or to the reason why it has none.
  */
 
 import type { PrefixAnnouncements } from '../claims/cluster.ts'
@@ -35,7 +36,7 @@ export type RibDeps = Pick<
 export class Rib {
   readonly #announced: (prefix: Prefix) => PrefixAnnouncements
   readonly #policy: RoutePolicy
-  /** Limit on the routes of each kind except claims. */
+  /** Limit on the number of `extra` routes, and separately on `kept` routes. Claimed subnets are not limited. */
   readonly #routedMax: number
   readonly #selected = new Map<string, SelectedRoute>()
   readonly #routed = { extra: 0, kept: 0 }
@@ -79,7 +80,7 @@ export class Rib {
     return selected !== undefined
   }
 
-  /** Applies the limit. Routes beyond it are considered again at the next dump. */
+  /** Refuses the route if the route limit is reached. Refused routes are reconsidered after the next kernel dump. */
   #within(selected: SelectedRoute | undefined): SelectedRoute | undefined {
     const kind = limitedKind(selected)
     return selected && kind && this.#routed[kind] >= this.#routedMax
@@ -131,8 +132,8 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
   !('refusal' in selected.outcome && selected.outcome.refusal !== 'no-next-hop')
 
 /**
- * True if the outcome can change even though the records and interfaces have not. A refusal depends on other routes,
- * and a path across NAT depends on connections.
+ * True if the route must be re-evaluated even when no record or interface has changed. This applies to refused routes,
+ * which depend on other routes, and to routes across NAT, which depend on connections.
  */
 export const isRouteVolatile = (
   { outcome }: SelectedRoute,
@@ -141,7 +142,7 @@ export const isRouteVolatile = (
 
 interface Reached {
   readonly hop: AnnouncedNextHop
-  /** The host behind the next hop is gone. Senders get an error at once. */
+  /** True if the next hop's host is down. The route then rejects packets, so that senders fail fast. */
   readonly isGone: boolean
   readonly record: NodeRecord
 }
@@ -155,9 +156,9 @@ export interface SelectedRoute {
   readonly name: string
   readonly outcome:
     | Reached
-    /** A container of this host has the address. */
+    /** The address belongs to a container on this host. */
     | { readonly onBridge: true }
-    /** `by`: the prefix and node that it conflicts with, as text. */
+    /** The route is refused. `by` describes the conflicting prefix and its node. */
     | { readonly refusal: RouteRefusal; readonly by?: string }
 }
 
@@ -206,8 +207,10 @@ interface Holder {
 }
 
 /**
- * Returns the node to route the prefix to. A confirmed claim comes first, then an address kept from a lost subnet, then
- * an extra prefix. Among several valid announcers of an extra prefix, the live node with the lowest id wins.
+ * Returns the node to route the prefix to, in this order of priority:
+ * 1. the node with a confirmed claim on the prefix;
+ * 2. a node whose container still uses the address, although the node lost the subnet;
+ * 3. the live node with the lowest id among those that announce it as an extra prefix.
  */
 function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder | undefined {
   const { winner, announcers, prefix, world } = announced
@@ -243,13 +246,13 @@ function evaluateRoute(
   const isWrapped = (policy.wraps && record.tunnel) || (policy.encrypts && record.wireguard)
   const hop =
     hops.find(({ address }) => address.family === prefix.family) ??
-    // Through a tunnel, either family can carry the other.
+    // A tunnel can use a next hop of either address family.
     hops.find(({ address }) => isWrapped && !isLinkLocal(address))
   if (!hop) return { refusal: 'no-next-hop' }
   const isGone = policy.isGone(record.origin)
   const isTranslated = record.nat || record.paths?.publicAddresses.length
-  // Refuse a next hop that is our own address, unless its node is gone. That node is an earlier identity of this host,
-  // and its subnet needs an unreachable route here too.
+  // Refuse a next hop that is this host's own address. The exception is a node that is down, which is probably this
+  // host under an earlier identity. Its subnet gets an unreachable route, as on all other hosts.
   if (!isGone && !isTranslated && policy.isOwnAddress(hop.address))
     return { refusal: 'same-address' }
   return { hop, isGone, record }
@@ -269,8 +272,8 @@ function faultOf(
       return policy.guards(prefix) ? 'own-address' : undefined
     }
     case 'kept':
-      // Such a host route is allowed even inside this host's own subnet, because this node assigned the address to the
-      // other node.
+      // A kept address may lie inside this host's own subnet, because this node can grant single addresses to the
+      // subnet's previous holder.
       if (!pools.some((pool) => contains(pool.prefix, prefix))) return 'other-pool'
       return policy.isOwnAddress(address(prefix.family, prefix.first)) ? 'own-address' : undefined
     case 'extra':
@@ -296,9 +299,14 @@ export interface WantedFibDeps {
 
 export class WantedFib {
   mode: RouterMode = 'held'
-  /** Parts of the pools that are routed to the bridge, so that the host itself can send there. */
+  /**
+   * Parts of the pools that a feature has reserved. They are routed to the bridge, so that the host's own processes can
+   * reach them.
+   */
   reserved: readonly Prefix[] = []
-  /** While true, the last run's reserved routes stay, because the feature has not named its prefixes yet. */
+  /**
+   * True until the feature has reported its reserved prefixes. Until then, the previous run's reserved routes are kept.
+   */
   awaitsReserved = false
   readonly #config: CoreConfig
   readonly #sources: WantedFibDeps
@@ -310,7 +318,7 @@ export class WantedFib {
 
   keyOf = (prefix: Prefix): RouteKey => ({ prefix, metric: this.#config.metric[prefix.family] })
 
-  /** Keys of the routes for unclaimed addresses: those that reject whole pools, and those of reserved prefixes. */
+  /** The keys of the fallback routes: an unreachable route for each pool, and a route for each reserved prefix. */
   get fallbacks(): RouteKey[] {
     const { refusesUnclaimed, pools } = this.#config
     return [
@@ -325,7 +333,7 @@ export class WantedFib {
     return metric >= reservedMetric && this.fallbacks.some(isThis)
   }
 
-  /** True if there is an announcement for the prefix, if a test needs the route, or if it is a fallback. */
+  /** True if the route is wanted: its prefix is announced, a path test needs it, or it is a fallback route. */
   isSelected(key: RouteKey): boolean {
     if (this.isFallback(key)) return true
     const { rib, paths } = this.#sources
@@ -370,7 +378,10 @@ export class WantedFib {
     return found && { nextHop, ...found }
   }
 
-  /** True while the present route may still be right: the path is undecided, or waits for the tunnel device. */
+  /**
+   * True if the existing kernel route should be left alone for now, because the path is not chosen yet or the tunnel
+   * device is not up yet.
+   */
   isAwaited({ prefix }: RouteKey): boolean {
     const { paths } = this.#sources
     const path = paths.of(prefix)

@@ -128,11 +128,12 @@ export class RouteStateTracker {
     }
     if (this.#alien(key)) return 'alien'
     const failure = kernel.failure(key)
-    // Until a dump shows what blocks it, the route only counts as missing.
+    // A route that is blocked by another program's route is reported as missing until a kernel dump identifies that
+    // route.
     return failure && failure.outcome !== 'alien' ? failure.outcome : 'missing'
   }
 
-  /** Called when the route is no longer wanted. Its next problem is reported again. */
+  /** Called when the route is no longer wanted. If it comes back with the same problem, the problem is logged again. */
   forget(prefix: Prefix): void {
     this.#reported.delete(prefix.text)
   }
@@ -140,8 +141,8 @@ export class RouteStateTracker {
   #problem(selected: SelectedRoute): Problem | undefined {
     const { prefix, origin, outcome } = selected
     const route = { prefix: prefix.text, origin }
-    // A node may keep thousands of single addresses from a lost subnet. Do not report each: the route to its subnet
-    // already reports next-hop problems.
+    // Do not report problems for single addresses kept from a lost subnet, because there may be thousands. The route to
+    // the node's own subnet reports the same next-hop problems.
     const isOneOfMany = selected.kind === 'kept'
     switch (this.of(selected)) {
       case 'refused': {

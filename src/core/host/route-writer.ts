@@ -1,4 +1,4 @@
-/** Compares changed routes with the kernel's, and finds the writes that make them equal. */
+/** Compares the wanted routes with the kernel's routes, and computes the writes that are needed. */
 
 import type { Prefix } from '../ip/prefix.ts'
 import {
@@ -29,7 +29,7 @@ export class RouteChangePlanner {
     this.#marked = marked
   }
 
-  /** Every route is as it should be, or is known to be impossible. */
+  /** True if every route is either correct or known to be impossible to install. */
   get isSettled(): boolean {
     return this.#dirty.size === 0 && this.#kernel.isIdle
   }

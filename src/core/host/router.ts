@@ -111,7 +111,8 @@ export class Router {
     this.nextHops.uplink = ifindex
     if (isEqual(here, this.paths.here)) return
     this.paths.here = here
-    // Re-evaluate all prefixes in one go. A tunnel firewall built from only some of the paths would block the others.
+    // Re-evaluate all prefixes at once rather than in batches. Otherwise the tunnel's firewall would briefly block the
+    // hosts that had not been re-evaluated yet.
     this.reselect(this.rib.prefixes())
   }
 
@@ -128,7 +129,9 @@ export class Router {
     return this.rib.prefixes(isRoutePermitted)
   }
 
-  /** Prefixes to which owned routes in the kernel lead, whether or not anybody announces them. */
+  /**
+   * The prefixes of our routes in the kernel, even if no node announces them any more. Unreachable routes are excluded.
+   */
   get routed(): Prefix[] {
     return [...this.kernel.fib.allOwned()]
       .filter(({ target }) => target.type !== 'unreachable')
@@ -180,8 +183,8 @@ export class Router {
   }
 
   /**
-   * Called when a record's next hops have changed. Re-evaluates the routes that cover those addresses, because a route
-   * must not capture a next hop.
+   * Called when a node's next hops have changed. A route must never cover another node's next hop, so the routes that
+   * cover the old or new addresses are re-evaluated.
    */
   nextHopsChanged(change: { before: readonly Address[]; after: readonly Address[] }): void {
     this.#nextHopsRevision += 1

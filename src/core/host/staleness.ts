@@ -1,4 +1,4 @@
-/** Decides which assumptions about the kernel a change makes stale, and when to check them. */
+/** Decides which cached kernel state a change invalidates, and when to read that state again. */
 
 import { isLinkLocal } from '../ip/address.ts'
 import type { HostAddress, KernelChange, Link } from '../kernel/route.ts'
@@ -27,8 +27,8 @@ export type StalenessCause =
   /** Another program's route inside a pool, or one that blocks ours. */
   | 'alien-route'
   /**
-   * A relevant link appeared: the bridge, a link with next hops or other programs' routes, or a link that may lead to a
-   * missing next hop.
+   * A relevant interface appeared. An interface is relevant if it is the bridge, carries routes or next hops, or might
+   * make an unreachable next hop reachable.
    */
   | 'link-came'
   | 'link-went'
@@ -39,10 +39,7 @@ export type StalenessCause =
   /** This agent's own writes succeeded. */
   | 'written'
   | 'dumped'
-  /**
-   * A route needs checking although it was not written: it is left from an earlier run, or leads to this host's own
-   * prefix.
-   */
+  /** A route must be checked although this agent did not write it, such as a route left by an earlier run. */
   | 'route-found'
   /** The set of interfaces that lead to next hops has changed. */
   | 'next-hop-moved'
@@ -52,9 +49,11 @@ export type StalenessCause =
   | 'unknown'
 
 /**
- * The cached state that each cause invalidates. Removals require a dump, because the kernel silently drops dependent
- * routes: IPv4 routes when their link goes down or loses its last address, and routes whose nexthop object is deleted.
- * `classifyKernelChange` maps changes to causes. The netlink monitor subscribes to everything listed here.
+ * The cached state that each cause invalidates. `classifyKernelChange` maps kernel changes to causes, and the netlink
+ * monitor subscribes to all of them.
+ *
+ * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops the
+ * dependent routes without a notification.
  */
 export const staleAssumptionsByCause: Readonly<
   Record<StalenessCause, readonly KernelAssumption[]>
@@ -79,10 +78,11 @@ export const staleAssumptionsByCause: Readonly<
   unknown: ['fib', 'next-hops', 'usage', 'uplink', 'forwarding'],
 }
 
-/** Changes within this time lead to one check. */
+/** Changes within this interval are batched into a single check. */
 const coalesceMs = 50
 /**
- * Minimum time between two checks of one assumption. The longer one applies after more than `calmChangesMax` changes.
+ * Minimum interval between two refreshes of the same cached state. `churn` applies after more than `calmChangesMax`
+ * changes.
  */
 const spacingMs = { calm: 400, churn: 1_000 }
 const calmChangesMax = 16
@@ -103,7 +103,9 @@ export class StalenessTracker {
     this.#timer = context.timer('staleness', () => context.wake('kernel', 'host', 'paths'))
   }
 
-  /** Marks everything that depends on this cause as stale. `changes`: how many changes of this kind there were. */
+  /**
+   * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
+   */
   raise(cause: StalenessCause, changes = 1): void {
     for (const belief of staleAssumptionsByCause[cause]) {
       const stale = this.#stale.get(belief)
@@ -198,7 +200,8 @@ export function isRelevantAddress(
 function causesOfLink(link: Link, situation: StalenessDeps): StalenessCause[] {
   const before = situation.link(link.ifindex)
   if (isEqual(before, link)) return []
-  // A link that went down has lost its IPv4 routes, even if it is up again.
+  // Treat any change of a known link as a removal. The link may have gone down and up again, which deletes its IPv4
+  // routes.
   if (situation.matters(link)) return [before ? 'link-went' : 'link-came']
   return link.up && situation.seeksLinks() ? ['link-came'] : []
 }

@@ -49,7 +49,8 @@ export function tunnelResource(
       recheck.dueBy(unusedSince + lingerMs)
       return 'undecided'
     },
-    // With tunnels off, only the adapter knows the name of a device that an earlier run left.
+    // Skip this check if tunnels are disabled. The device's name is then unknown here, so the adapter must look for a
+    // leftover device.
     ...(tunnel && {
       isInKernel: (desired, observed) =>
         desired ? isConfigured(desired) && matchesObservedState(desired, observed) : !paths.device,

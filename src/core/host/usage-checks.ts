@@ -33,7 +33,7 @@ export class RouteUsageChecks {
   readonly #context: Context
   readonly #deps: RouteUsageChecksDeps
   readonly #ownRoutes: LocalRouteChecks
-  /** Keys of routes that the kernel did not use, as if they did not exist. */
+  /** The keys of our routes that a kernel lookup did not find. */
   readonly #missed = new Set<string>()
 
   constructor(context: Context, deps: RouteUsageChecksDeps) {
@@ -88,15 +88,17 @@ export class RouteUsageChecks {
   }
 
   /**
-   * Schedules checks of the routes that a change to `prefix` can affect: the covering routes, and the route to the same
-   * prefix, which an outdated metric may shadow.
+   * Schedules lookups for the routes that a change to `prefix` can affect: our route to that prefix, and our routes
+   * that cover it.
    */
   markStaleAround(prefix: Prefix): void {
     for (const around of [prefix, ...this.#deps.rib.covering(address(prefix.family, prefix.first))])
       this.usage.markStale(this.#deps.wanted.keyOf(around))
   }
 
-  /** Asks how the kernel uses the present routes, once no writes are pending. */
+  /**
+   * Requests lookups that show whether the kernel uses the installed routes. Call it only when no writes are pending.
+   */
   ask(): void {
     const questions = this.usage.ask(
       (key) => this.#deps.wanted.isSelected(key) && this.#deps.kernel.fib.owned(key) !== undefined,
@@ -124,8 +126,8 @@ export class RouteUsageChecks {
   }
 
   /**
-   * Attributes two ambiguous results to our own route. EHOSTUNREACH is expected for an unreachable route, and a dead
-   * route is expected on a bridge without containers.
+   * Treats two lookup failures as success, because they are expected: EHOSTUNREACH if we installed an unreachable
+   * route, and a dead route if the bridge has no containers.
    */
   #asWanted(answer: RouteUsageResult): RouteUsageResult {
     const { question, use } = answer
@@ -140,7 +142,8 @@ export class RouteUsageChecks {
   *#insiders(prefix: Prefix): Generator<{ prefix: Prefix; text: string }> {
     const { kernel, host, locals } = this.#deps
     for (const alien of kernel.aliensWithin(prefix)) {
-      // Skip the host route that IPv6 creates for the gateway address that we keep from a lost subnet.
+      // Skip the /128 route that the kernel creates for one of our own IPv6 gateway addresses. It belongs to a subnet
+      // that this node has lost, not to another program.
       if (alien.prefix.first === alien.prefix.last && locals.isLeaving(alien.prefix)) continue
       yield { prefix: alien.prefix, text: formatIpRoute(alien, host.nameOf) }
     }

@@ -9,16 +9,16 @@ import { batchSize } from '../step/backlog.ts'
 /** Why some packets to a prefix do not take our route. */
 export type RouteBypass =
   | { readonly type: 'dead' }
-  /** Another route overrides ours. `part` is whether it captures all or only some of the tested addresses. */
+  /** Another route overrides ours. `part` says whether it captures all of the tested addresses or only some. */
   | {
       readonly type: 'shadowed'
       readonly by: string
       readonly part: 'all' | 'some'
-      /** The other route leads only to addresses of a pool. */
+      /** True if the overriding route lies inside a pool. */
       readonly isInPool: boolean
       /** The pool that holds the prefix, if any. */
       readonly pool?: string
-      /** Our routes' table, unless it is main. */
+      /** The routing table of our routes. Undefined for the main table. */
       readonly table?: number
     }
 
@@ -52,7 +52,7 @@ export class RouteUsage {
     this.#surroundings = surroundings
   }
 
-  /** Marks the route to be checked again. The old answer counts until then. */
+  /** Schedules a new lookup for the route. The previous result remains valid until then. */
   markStale(key: RouteKey): void {
     this.#due.set(routeKeyString(key), key)
   }
@@ -110,8 +110,8 @@ export class RouteUsage {
   }
 
   /**
-   * Chooses the addresses to look up: some that no other known route captures, and one inside each more specific route
-   * of another program.
+   * Chooses the addresses to look up. These are sample addresses that should take our route, plus one address inside
+   * each more specific route of another program.
    */
   #destinations(prefix: Prefix): Address[] {
     const { aliensWithin, isApart, poolOf } = this.#surroundings
@@ -138,8 +138,8 @@ export class RouteUsage {
   }
 
   /**
-   * Describes the route that captures `destination`. The kernel does not name a route that rejects packets, so the
-   * known routes are searched for it.
+   * Describes the route that captures `destination`. If that route rejects packets, the kernel's reply is only an error
+   * code, so the route is looked up in our cache.
    */
   #takerOf(
     prefix: Prefix,

@@ -16,7 +16,7 @@ import { createThrottledCache, type FirewallDeps } from './firewall.ts'
 import { type KernelResource, matchesObservedState } from './reconciler.ts'
 import type { Router } from './router.ts'
 
-/** Below the 30 s for which NAT commonly remembers a UDP flow. */
+/** Shorter than the 30 s after which NAT routers commonly forget a UDP flow. */
 const keepaliveSeconds = 25
 const followMs = 50
 const recheckMs = 30_000
@@ -104,7 +104,7 @@ function peersOf(
   handshakes: WireguardHandshakeMonitor,
   here: UnderlayInfo,
 ): WireguardPeer[] {
-  // Outer packets must not be routed into the device.
+  // A peer's endpoint must not be routed into the WireGuard device itself, or packets would loop.
   const isOutside = (address: Address) =>
     !announced.covering(address).some((prefix) => paths.target(prefix))
   const loads = [...paths.encrypted].flatMap((path) => {

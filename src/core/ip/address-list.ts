@@ -6,8 +6,7 @@ import type { Prefix } from './prefix.ts'
 export interface AddressList {
   readonly prefix: Prefix
   /**
-   * Ascending. Each address is stored in LEB128 as its distance from the previous one, the first as its distance from
-   * the start of the prefix.
+   * The addresses in ascending order, delta-encoded in LEB128. The first delta is relative to the start of the prefix.
    */
   readonly packed: Uint8Array
 }

@@ -17,7 +17,7 @@ export interface Address {
 
 export const addressBits = (family: Family): number => (family === 4 ? 32 : 128)
 
-/** The address written as `text`, or undefined: no zones, no leading zeros, no surrounding space. */
+/** Parses an address, or returns undefined. Zones, leading zeros and surrounding whitespace are rejected. */
 export function parseAddress(text: string): Address | undefined {
   if (text.length > 45) return undefined
   return text.includes(':') ? parseV6(text) : parseV4(text)

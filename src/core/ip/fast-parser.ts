@@ -1,6 +1,6 @@
 /**
- * Parses addresses on the hot paths of the benchmarks: DNS answers, and the cluster's lists of containers. ip-num takes
- * about three times as long for an IPv4 address.
+ * A faster address parser for hot paths: DNS answers and the cluster's lists of containers. ip-num takes about three
+ * times as long for an IPv4 address.
  */
 
 import { Validator } from 'ip-num/dist/src/Validator.js'

@@ -46,7 +46,7 @@ export function parseInterfaceAddress(
   const length = Number(lengthText)
   // ip-num would accept a length with leading zeros.
   if (!parsed || String(length) !== lengthText) return undefined
-  // The canonical address is validated, because ip-num rejects CIDR notation such as `::ffff:10.0.0.0/104`.
+  // Validate the address in its canonical form, because ip-num rejects valid spellings such as `::ffff:10.0.0.0/104`.
   const cidr = `${parsed.text}/${length}`
   const [isValid] =
     parsed.family === 4
@@ -77,7 +77,7 @@ export function comparePrefixes(a: Prefix, b: Prefix): number {
   return a.length - b.length
 }
 
-/** Returns the prefixes that lie in no other one, in ascending order. */
+/** Removes every prefix that is contained in another prefix, and sorts the rest. */
 export function outermostPrefixes(prefixes: readonly Prefix[]): Prefix[] {
   const kept: Prefix[] = []
   for (const prefix of [...prefixes].sort(comparePrefixes)) {

@@ -9,7 +9,7 @@ import { isEqual } from '../step/equal.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { KernelRoute, RouteChange, RouteKey, RouteResult, RouteTarget } from './route.ts'
 
-/** A failed route write. `alien` means that a route with the same key exists, which only a dump can identify. */
+/** A failed route write. The outcome `alien` means that another route with the same key already exists. */
 export interface RouteWriteFailure {
   readonly key: RouteKey
   readonly outcome: 'alien' | 'not-on-link' | 'failed'
@@ -29,7 +29,7 @@ export class KernelRoutes {
   readonly #inFlight = new Set<string>()
   readonly #failures = new Map<string, RouteWriteFailure>()
   readonly #blockedTries = new Map<string, { readonly key: RouteKey; readonly tries: number }>()
-  /** `outdated`: a dump is in progress, but something has happened since that requires another one. */
+  /** The state of the route dump. `outdated` means that a dump is in progress, but another must follow. */
   #dump: 'idle' | 'wanted' | 'under-way' | 'outdated' = 'idle'
 
   get fib(): FibView {
@@ -48,7 +48,10 @@ export class KernelRoutes {
     return this.#failures.get(routeKeyString(key))
   }
 
-  /** A route was refused or is blocked. The cause may disappear without a notification. */
+  /**
+   * True if some route was refused or may be blocked by another program's route. The cause may disappear without a
+   * notification.
+   */
   get anyObstacle(): boolean {
     return this.#failures.size > 0 || !this.#fib.allAliens().next().done
   }
@@ -146,7 +149,8 @@ export class KernelRoutes {
         this.#fib.dropOwned(change.key)
         return
       case 'exists':
-        // Only a dump shows whether an alien route exists or a late notification was misleading.
+        // The key is taken. Request a dump to find out whether another program's route holds it, or our cache was out
+        // of date.
         this.#failures.set(key, { key: change.key, outcome: 'alien', error, target })
         this.#blockedTries.set(key, {
           key: change.key,
@@ -255,7 +259,7 @@ export interface WantedRoute extends RouteKey {
 }
 
 export interface ReconcileOptions {
-  /** Whether outdated owned routes may be removed. They are kept until in-sync. */
+  /** Whether our outdated routes may be removed. Removals are `held` until the node is in sync with the cluster. */
   readonly removals: 'allowed' | 'held'
 }
 
@@ -300,7 +304,8 @@ export function makeBeforeBreak(
   const isLive =
     targets.every(({ type }) => type === 'via' || type === 'tunnel') &&
     targets.some((target) => target.type === 'tunnel' || 'mtu' in target)
-  // In the gap, packets would take the default route in plaintext.
+  // Encrypted routes always need the temporary route. Without it, packets would briefly take the default route in
+  // plaintext.
   const isSecret = targets.some(({ type }) => type === 'encrypted')
   if (!(isLive || isSecret) || add.key.metric === 0xffff_ffff) return changes
   const key = { ...add.key, metric: add.key.metric + 1 }

@@ -27,7 +27,7 @@ import { formatIpRoute } from './route-text.ts'
 export class HostInterfaces {
   readonly #links = new Map<number, Link>()
   readonly #byName = new Map<string, Link>()
-  /** By address, then by interface, since several interfaces may have the same address. */
+  /** Indexed by address and then by interface, since several interfaces may have the same address. */
   readonly #addresses = new PrefixTrie<Map<number, HostAddress>>()
   /** By interface, then by address. */
   readonly #byLink = new Map<number, Map<string, HostAddress>>()
@@ -131,8 +131,8 @@ export class HostInterfaces {
   }
 
   /**
-   * Like `addresses`, but without link-local IPv6 addresses, which every container port has. The array therefore keeps
-   * its identity while containers start and stop.
+   * Like `addresses`, but without link-local IPv6 addresses. Every container port has such an address, so omitting them
+   * means that the same array is returned while containers start and stop.
    */
   routableAddresses(): readonly HostAddress[] {
     this.#routable ??= this.addresses().filter(isRoutable)
@@ -191,8 +191,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if another program has a broader route inside a pool, part of which a route to `inner` would capture. More
-   * specific routes are safe through longest-prefix match, and equal prefixes are reported as route conflicts.
+   * True if `inner` lies inside a broader route that another program has installed within a pool. Our route to `inner`
+   * would then steal part of that route's traffic.
    */
   surrounds(inner: Prefix): boolean {
     for (const alien of this.#fib().aliensOverlapping(inner)) {
@@ -203,8 +203,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if `route` would take over part of the containers' subnet, or one of this host's addresses together with its
-   * network.
+   * True if installing `route` would cut this host off from its own containers or from one of its directly connected
+   * networks.
    */
   isCutOffBy(route: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
@@ -217,7 +217,7 @@ export class LocalNetworks {
     return false
   }
 
-  /** Returns a network of this host inside the pools that overlaps the prefix, as `ip route` prints it. */
+  /** Finds another program's route inside the pools that overlaps `candidate`, and formats it as `ip route` does. */
   overlapping(candidate: Prefix): string | undefined {
     const found = [...this.#fib().aliensOverlapping(candidate)].find(
       ({ prefix, target, otherTable }) =>
@@ -227,8 +227,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if this agent put the network on the bridge. If another node has taken over the prefix, the agent will soon
-   * remove it.
+   * True if the network is on the bridge because this agent put it there. Such a network is no conflict: the agent
+   * removes it once another node owns the prefix.
    */
   isLeaving(candidate: Prefix): boolean {
     const bridge = this.#bridge()?.ifindex
@@ -268,8 +268,8 @@ export class LocalNetworks {
   }
 
   /**
-   * Returns the interfaces of other programs' routes to parts of `outer`, ignoring policy routing tables. Such routes
-   * are known only inside the pools.
+   * Returns the interfaces through which other programs route parts of `outer`. Only routes in the main table and
+   * inside the pools are considered.
    */
   linksWithin(outer: Prefix): Link[] {
     return [...this.#fib().aliensOverlapping(outer)].flatMap(({ prefix, target, otherTable }) => {
@@ -296,8 +296,8 @@ export class LocalNetworks {
   }
 
   /**
-   * True if the prefix takes part of a pool. A prefix at least as broad as the pool does not, because our routes are
-   * more specific.
+   * True if the prefix lies strictly inside a pool. Broader prefixes do not matter, because our more specific routes
+   * take precedence over them.
    */
   isInPools(candidate: Prefix): boolean {
     return this.#config.pools.some(

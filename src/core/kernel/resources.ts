@@ -1,4 +1,4 @@
-/** The kinds of kernel state that the reconciler keeps, as the core and the adapters exchange them. */
+/** Types for the kernel state that the reconciler manages. The core and the adapters exchange them. */
 
 import type { Address } from '../ip/address.ts'
 import type { Prefix } from '../ip/prefix.ts'
@@ -39,13 +39,13 @@ interface Request<Name, State> {
 }
 
 export interface ResourceOutcome {
-  /** Absent if the resource is as desired. An error alone proves nothing about its state. */
+  /** The error, if the request failed. The resource may or may not exist afterwards. */
   readonly error?: string | undefined
   /** The adapter saw that the resource does not exist, and could not create it. */
   readonly isAbsent?: boolean
   /** The program that the adapter needs is not installed. */
   readonly isProgramMissing?: boolean
-  /** The parts that were off or gone, and that the adapter put back. */
+  /** The parts of the resource that the adapter found disabled or missing, and restored. */
   readonly restored?: readonly string[]
   /** Set if the adapter removed a table that filtered bridge traffic. */
   readonly wasRemoved?: true
@@ -65,8 +65,8 @@ export interface WireguardPeerCounter {
 }
 
 /**
- * The desired state of the bridge. Any other addresses with our protocol number are removed. If `name` is empty, only
- * `former` applies.
+ * The desired state of the bridge. Addresses that starling added but that are not listed here are removed. An empty
+ * `name` means that there is no bridge, so only the `former` addresses are removed.
  */
 export interface BridgeState {
   readonly name: string
@@ -74,7 +74,7 @@ export interface BridgeState {
   /** Addresses that this agent added to any link, and that must be removed. */
   readonly former: readonly LinkAddress[]
   readonly answers: NeighbourProxyConfig
-  /** Indexes of the ports that are known to have left the bridge. All such ports are put back. */
+  /** The indexes of ports known to have been detached from the bridge. The adapter reattaches all detached ports. */
   readonly strays?: readonly number[]
   /**
    * Whether packets between the bridge's ports traverse the host's firewall. If absent, the setting is left unchanged.
@@ -109,7 +109,10 @@ export interface ClusterTraffic {
   readonly opens: boolean
   readonly subnets: readonly Prefix[]
   readonly announced: readonly Prefix[]
-  /** The addresses with which announced prefixes may exchange packets. It may be empty if nothing is announced. */
+  /**
+   * The cluster's prefixes, which may exchange packets with the `announced` prefixes. May be empty if nothing is
+   * announced.
+   */
   readonly cluster: readonly Prefix[]
 }
 
@@ -117,8 +120,8 @@ export interface TunnelState {
   readonly port: number
   readonly mtu: number
   /**
-   * The gateway addresses to put on the device. MASQUERADE picks its source from the device, and other hosts accept
-   * only sources in this node's subnets.
+   * The gateway addresses to assign to the device. Masquerading uses them as source addresses, which is necessary
+   * because other hosts accept only sources inside this node's subnets.
    */
   readonly gateways: readonly Address[]
   /** The addresses used for probing alternative paths. The kernel must never pick them as a source by itself. */
@@ -170,7 +173,7 @@ export interface TunnelUdpTraffic {
 
 export interface FirewallSurveyFindings {
   readonly blockage: FirewallBlockage | undefined
-  /** The outer packets that the host's rules are known to pass without connection tracking. */
+  /** The tunnel traffic that the host's firewall accepts even without connection tracking. */
   readonly untracked: readonly TunnelUdpTraffic[]
   readonly inboundBlockage?: Required<Pick<FirewallBlockage, 'family' | 'bridge' | 'rule'>>
 }

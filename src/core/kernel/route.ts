@@ -10,7 +10,10 @@ export interface RouteKey {
   readonly metric: number
 }
 
-/** Where a route sends its packets. Any `mtu` is locked, so that the kernel applies it to forwarded packets too. */
+/**
+ * Where a route sends its packets. If `mtu` is set, it is written as `mtu lock`, so that the kernel applies it to
+ * forwarded packets too.
+ */
 export type RouteTarget =
   | {
       readonly type: 'via'
@@ -20,8 +23,8 @@ export type RouteTarget =
     }
   | { readonly type: 'unreachable' }
   /**
-   * Packets are encapsulated and sent from `near` to `far`. `source` is the source address for the host's own packets,
-   * because the far end drops the host's other addresses.
+   * Packets are encapsulated, and sent from the local endpoint `near` to the remote endpoint `far`. `source` is the
+   * inner source address of packets that the host itself sends; the peer accepts none of the host's other addresses.
    */
   | {
       readonly type: 'tunnel'
@@ -110,9 +113,10 @@ export interface LinkAddress {
 }
 
 /**
- * One write. `add` never replaces a route: the kernel answers `exists` if the key is taken. `remove` affects only owned
- * routes. With `nextHop` it removes only the part that leads there, because IPv6 may have merged our route with another
- * program's.
+ * A single route write.
+ * - `add` never replaces a route. It fails with `exists` if the key is taken.
+ * - `remove` affects only our own routes. If `nextHop` is given, only that next hop is removed, because IPv6 may have
+ *   merged our route with another program's.
  */
 export type RouteChange =
   | { readonly type: 'add'; readonly key: RouteKey; readonly target: RouteTarget }
@@ -137,7 +141,7 @@ export interface RouteResult {
 export type KernelChange =
   | { readonly type: 'route-added'; readonly route: KernelRoute }
   | { readonly type: 'route-removed'; readonly route: KernelRoute }
-  /** How many routes changed that are in no pool: connected or default routes, or routes of another table. */
+  /** Routes outside the pools have changed, such as connected or default routes. Only their number is reported. */
   | { readonly type: 'foreign-routes-changed'; readonly count: number }
   /** Policy rules changed. They decide which tables are used. */
   | { readonly type: 'rules-changed' }
@@ -154,13 +158,16 @@ export type KernelChange =
 
 /** Everything that the agent reads from the kernel, at one moment. */
 export interface KernelDump {
-  /** Owned routes, and routes inside `KernelScope.interest` from every table that a rule leads to. */
+  /**
+   * Our own routes, plus other programs' routes inside `KernelScope.interest`. Covers every table that a policy rule
+   * refers to.
+   */
   readonly routes: readonly KernelRoute[]
   readonly links: readonly Link[]
   readonly addresses: readonly HostAddress[]
 }
 
-/** Asks where a next hop is. `ifindex` is the link of a link-local address, otherwise 0. */
+/** Asks which interface leads to a next hop. `ifindex` is set for a link-local address, and is 0 otherwise. */
 export interface NextHopQuery {
   readonly nextHop: Address
   readonly ifindex: number
@@ -219,7 +226,7 @@ export interface NeighbourProbeResults {
 
 export interface BridgeScan {
   readonly answering: readonly Address[]
-  /** Indexes of the bridge's ports behind which none of the addresses answered. */
+  /** The indexes of the bridge's ports on which no address answered. */
   readonly silentPorts: readonly number[]
 }
 

@@ -1,4 +1,4 @@
-/** Stores the lists of each node, so that a restart begins with what this run knew. */
+/** Stores every node's lists on disk, so that they are available right after a restart. */
 
 import type { StoredLists } from '../effect.ts'
 import type { NodeId } from '../records/record.ts'
@@ -13,7 +13,7 @@ import type { Timer } from '../step/timer.ts'
 const ownDelayMs = 1_000
 /** Delay before other nodes' lists are stored again. It is long because they change constantly in a large cluster. */
 const othersDelayMs = 60_000
-/** Limits the disk's load. A small file counts as `charactersMin`. */
+/** The rate limit on disk writes. Each file is charged at least `charactersMin` characters. */
 const pace = { charactersPerMs: 256, charactersMin: 8_192 }
 /** Delay between attempts, because nothing signals that the disk is writable again. */
 const retryMs = 5_000

@@ -9,8 +9,8 @@ import {
 import { linesOf, linesWithinLimit } from './pages.ts'
 
 /**
- * Converts a list to and from its legacy form. Agents before 0.3.0 do not support pages. They carry each list as a
- * single string in the record, truncated at `bytesMax`.
+ * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
+ * list from a single string in the node's record, truncated at `bytesMax`.
  */
 export interface ListKind extends LegacyListField {
   /** Builds the legacy string. `lines` must be in the order in which the feature set them. */
@@ -24,7 +24,7 @@ export interface LegacyListText {
   readonly leftOut: number
 }
 
-/** A list whose legacy string is simply as many leading lines as fit. */
+/** Defines a list whose legacy form, for older agents, consists of as many of its first lines as fit. */
 export const plainListKind = (field: LegacyListField): ListKind => ({
   ...field,
   toText(lines) {

@@ -62,9 +62,7 @@ const batchSize = 131_072
 const routesFirst = { withinMs: 3_000, everyMs: 10 }
 /** How long to wait for a missing list. Its node may have died before any peer received the list. */
 const awaitedMs = 5_000
-/**
- * How long to keep the last complete list before falling back to the record's legacy string, which may be truncated.
- */
+/** How long to wait for a list's pages. After that, the possibly truncated copy in the node's record is used. */
 const textAfterMs = 1_000
 const reportedAfterMs = 30_000
 
@@ -101,8 +99,8 @@ export class ListReplication {
     }
     const replicas = new ListReplicas(context, { records, kinds: this.#kinds, changed })
     const others = stored.filter(({ node }) => node !== self)
-    // Skip the stored pages if the last run was an older agent without page support. The strings in its stored records
-    // are newer.
+    // Ignore the stored pages if the previous run was an older agent. That agent did not update them, so they are
+    // stale.
     const former = recordIn(restored.own.entry)
     for (const { node, lists } of former && !former.lists ? [] : others)
       for (const [name, list] of lists) replicas.restore(node, name, list)
@@ -117,8 +115,8 @@ export class ListReplication {
   // For features
 
   /**
-   * True once the features have the lists that the cluster had when this node joined. Until then, a line that is absent
-   * may just not have arrived.
+   * True once the features have received all lists that existed when this node joined. Until then, features must not
+   * treat a missing line as deleted.
    */
   get isInSync(): boolean {
     return this.#isInSync
@@ -146,7 +144,7 @@ export class ListReplication {
     else this.#context.wake('lists')
   }
 
-  /** True if the node publishes the list, and the features have its present version. */
+  /** True if the node publishes the list, and its current version has been passed to the features. */
   has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
     return hasList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
@@ -184,8 +182,8 @@ export class ListReplication {
     if (node === config.self) return
     if (after && isListChange(change)) this.#pacing.received(node, recordCost(after.envelope), now)
     if (!recordIn(after)) this.#pacing.forget(node)
-    // Do not prefer the sender while joining. All records then come from one peer, which should not have to serve all
-    // pages too.
+    // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so
+    // spread the requests over all peers instead.
     this.#replicas.review(node, this.#context.isInSync ? from : undefined)
     const isNewSource = recordIn(after)?.lists && !recordIn(before)?.lists
     if (isNewSource && this.#deps.peers.has(node)) this.#exchange.retryAll()
@@ -285,8 +283,8 @@ export class ListReplication {
     if (!isInSync) return false
     const isFirst = !this.#joining
     this.#joining ??= { at: now, progressAt: now, awaited: [...this.#replicas.missing] }
-    // On the first call, routes for the records that just arrived have not been requested yet, so assume that they are
-    // pending.
+    // On the first call, assume that routes are pending. The records have only just arrived, so their routes have not
+    // been requested yet.
     const isRouting = isFirst || this.#deps.isRouting()
     if (
       this.#replicas.missing.size > 0 &&

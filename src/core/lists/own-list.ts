@@ -84,8 +84,10 @@ export class PublishedList {
   }
 
   /**
-   * Replaces all lines and returns the difference. Keys must be unique, and the most important lines come first.
-   * Unchanged lines are cheap if they keep their order. The caller must then call `publish`.
+   * Replaces all lines, and returns the difference. The caller must then call `publish`.
+   *
+   * Keys must be unique. Put the most important lines first, because the last lines are dropped at a size limit. The
+   * comparison is fastest if unchanged lines keep their order.
    */
   set(lines: readonly string[]): LineChange {
     const before = this.#current
@@ -144,7 +146,7 @@ export class PublishedList {
     return [this.kind.name, this.text.text]
   }
 
-  /** The number of items that older agents miss if the legacy string is omitted entirely. */
+  /** The number of lines in the list. */
   get items(): number {
     return this.#lines.length
   }

@@ -32,7 +32,7 @@ export class ListPublisher {
   readonly #context: Context
   readonly #deps: ListPublisherDeps
   readonly #timer: Timer
-  /** The most important first. */
+  /** The lists, most important first. */
   readonly #lists: PublishedList[] = []
   /** The nodes that run an older agent without support for pages. */
   readonly #older = new Set<NodeId>()
@@ -117,7 +117,7 @@ export class ListPublisher {
 
   #changed(urgency: ListChangeUrgency): void {
     const { now, isReady } = this.#context
-    // A node publishes its record anyway once it is ready.
+    // Before the node is ready there is nothing to schedule, because its first record will include the change.
     if (isReady) this.#timer.dueBy(Math.max(now + gatherMs, this.#deps.pacing.dueAt(urgency)))
   }
 
@@ -126,8 +126,8 @@ export class ListPublisher {
   }
 
   /**
-   * Restores the previous run's list. The stored record may be newer than the stored pages, or come from an older
-   * agent, so its changes or its legacy string are applied.
+   * Restores the previous run's list from its stored pages. If the stored record is newer than the pages, the list is
+   * brought up to date from that record.
    */
   #restored(kind: ListKind): PagedList {
     const { hash } = this.#context.config

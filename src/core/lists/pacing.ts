@@ -19,11 +19,14 @@ export type ListChangeUrgency = 'stop' | 'start' | 'cleanup'
 /** The burst size for each urgency: how many changes may be published without delay. */
 const bursts: Readonly<Record<ListChangeUrgency, number>> = { stop: 8, start: 5, cleanup: 2 }
 const spacingMsMin = 200
-/** Cluster-wide load thresholds, in records per second. The limit on forwarding is somewhat above `most`. */
+/**
+ * Thresholds for the cluster-wide rate of list changes, in records per second. Nodes begin to slow down at `calm`, and
+ * are slowest at `most`. The gossip rate limit is somewhat higher.
+ */
 const load = { calm: 25, most: 50 }
 /** The load is an exponentially weighted average with this time constant. */
 const averageMs = 2_000
-/** A longer record counts as several. */
+/** The size that counts as one record in rate limits. Larger records cost proportionally more. */
 const bytesPerRecord = 6_000
 /** Per-node limit on the changes that are forwarded and counted as load. Correct agents stay below it. */
 const allowance = { burst: 48, perMinute: 16 * 60 }
@@ -32,8 +35,8 @@ export const recordCost = (envelope: Uint8Array): number =>
   Math.max(1, envelope.length / bytesPerRecord)
 
 /**
- * The interval between a node's publications at full load, for records of normal size. It keeps each node slightly
- * below its share of the limit.
+ * Returns the interval between one node's publications when the cluster is fully loaded. It keeps the total rate of all
+ * nodes slightly below `load.most`.
  */
 export const publishSpacingMsMax = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)
@@ -45,8 +48,8 @@ export class ListPacing {
   /** The token bucket's state at the last publication. One token is added every `spacingMs`. */
   #last = { at: Number.NEGATIVE_INFINITY, tokens: bursts.stop, spacingMs: spacingMsMin }
   /**
-   * The longest delay for announcing a stopped container, even after a large record. Network isolation relies on it,
-   * because it blocks a reused address only for a fixed time.
+   * The longest delay for announcing a stopped container. Network isolation depends on this bound, because it
+   * quarantines a reused address only for a fixed time.
    */
   #stopWaitMsMax: Millis = spacingMsMin
 
@@ -77,8 +80,8 @@ export class ListPacing {
   dueAt(urgency: ListChangeUrgency): Millis {
     const { at, tokens, spacingMs } = this.#last
     const lacking = bursts.stop - bursts[urgency] + 1 - tokens
-    // Wait for at most two tokens, so that a long run of stops cannot starve other changes. At half the rate, the
-    // bucket still refills.
+    // Wait for at most two tokens. Otherwise a long series of container stops would delay all other changes
+    // indefinitely.
     const waitMs = Math.max(0, Math.min(lacking, 2)) * spacingMs
     return at + (urgency === 'stop' ? Math.min(waitMs, this.#stopWaitMsMax) : waitMs)
   }
@@ -92,7 +95,7 @@ export class ListPacing {
     const shareMs = publishSpacingMsMax(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
-    // Never go below zero, or stops that exceed the rate would build up unbounded debt.
+    // Do not let the token count go negative. Stops may exceed the rate, and would otherwise build up unlimited debt.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
     this.#stopWaitMsMax = Math.max(calmMs, publishSpacingMsMax(nodes))

@@ -1,8 +1,9 @@
 /**
- * Asks peers for the pages of missing lists, and answers their requests.
+ * Requests the pages of missing lists from peers, and answers their requests.
  *
- * A request has the hashes of the pages that the node already has, and one message answers it. So the exchange has no
- * state that a lost message could break, any peer can continue it, and records never queue behind more than one answer.
+ * A request lists the hashes of the pages that the node already has, and is answered by a single message. The exchange
+ * is therefore stateless: a lost message does no harm, and any peer can answer the next request. It also delays records
+ * on the same connection by at most one message.
  */
 
 import type { Peers } from '../records/peers.ts'
@@ -179,8 +180,8 @@ export class PageExchange {
       this.#deps.replicas.addPages(missing, lists[at] ?? [])
       const isUnfinished = isCut && at >= lists.length - 1 && !missing.isRefused
       if (isUnfinished) missing.cuts += 1
-      // Continue a truncated reply immediately, but only so many times. Otherwise a peer that never finishes would
-      // prevent us from trying other peers.
+      // If the reply was truncated, request the rest immediately. After too many truncated replies, count a failure, so
+      // that another peer is tried.
       if (isUnfinished && missing.cuts % listLimits.pages > 0) missing.dueAt = now
       else this.#failed(missing)
     }

@@ -24,15 +24,15 @@ import {
 } from './pages.ts'
 
 /**
- * A node whose lists total at most this many characters is exempt from the global size limit, so that large lists
- * cannot crowd out small lists.
+ * Nodes whose lists total at most this many characters are exempt from the global size limit. Nodes with large lists
+ * therefore cannot crowd them out.
  */
 const smallSize = 36_864
-/** Limit on what one node can make the others fetch, in characters. */
+/** Rate limit on the characters fetched for a single node's lists. */
 const fetchedRate = { burst: 8 * 2 ** 20, perMinute: 8 * 2 ** 20 }
 /**
- * Limit on the processing that one node's record changes can cause, in characters. One short line makes the features
- * reread a whole page.
+ * Rate limit on the characters processed for a single node's list changes. A change costs the size of its page, because
+ * features reread the whole page.
  */
 const appliedRate = { burst: 16 * 2 ** 20, perMinute: 60 * 2 ** 20 }
 /** The minimum cost of a change, as a share of the list's size. Even a change without effect may touch every page. */
@@ -65,7 +65,7 @@ interface NodeLists {
   readonly missing: Map<string, MissingList>
   readonly fetched: TokenBucket
   readonly applied: TokenBucket
-  /** No pages are requested before then. */
+  /** The earliest time at which this node's pages may be requested again. */
   restsUntil: Millis
 }
 
@@ -121,7 +121,7 @@ export class ListReplicas {
     this.#replace(node, name, { list })
   }
 
-  /** Brings the node's replicas up to its present record, or removes them if it has none. */
+  /** Updates the node's replicas to match its current record, or removes them if the node has no record. */
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
@@ -198,8 +198,8 @@ export class ListReplicas {
     missing.source = source
     missing.isRefused ||= list !== undefined
     if (!replica || replica.text !== undefined) this.useLegacyText(missing)
-    // Keep the backoff. If the node is reachable only through an older agent, requests fail however often the record
-    // changes.
+    // Do not reset the retry backoff in these cases. A new record does not help if the list is too large, or if only
+    // older agents can reach its node.
     if (this.isStandingIn(missing) || missing.isRefused) return
     missing.failures = 0
     if (Number.isFinite(missing.dueAt)) missing.dueAt = Math.min(missing.dueAt, now)
@@ -224,7 +224,8 @@ export class ListReplicas {
     const { node, name } = missing
     const lists = this.#listsOf(node)
     const fetched = sizeOfChangedPages(lists.replicas.get(name)?.list ?? emptyList, list)
-    // Only verified pages count, so that no peer can use up another node's allowance.
+    // Charge the node's rate limit only for verified pages. Otherwise a peer could exhaust that limit by sending forged
+    // pages.
     lists.restsUntil = this.#context.now + lists.fetched.owe(fetched, this.#context.now)
     this.#drafts.delete(missing)
     missing.isRefused = !this.#take(node, name, list)

@@ -1,6 +1,6 @@
 /**
- * Finds the pages that contain a word, across the lists of all nodes. Callers then search those pages as strings,
- * because objects for a million lines would take ten times the memory.
+ * An index from words to the list pages that contain them, across all nodes. Callers search those pages as plain
+ * strings, because parsing a million lines into objects would take ten times the memory.
  */
 
 import type { NodeId } from '../records/record.ts'
@@ -24,7 +24,8 @@ export class WordIndex {
   readonly #lists: ({ readonly node: NodeId; readonly list: PagedList } | undefined)[] = []
   readonly #freeSlots: number[] = []
   /**
-   * Keyed by the word's hash. The word itself is a slice of its page, and as a key would keep outdated pages in memory.
+   * Keyed by the word's hash rather than by the word. V8 stores a substring as a view of its page, which would keep
+   * outdated pages in memory.
    */
   readonly #shards: Map<number, PageId | PageId[]>[] = []
 

@@ -30,7 +30,7 @@ import type { HostInventory } from './inventory.ts'
 import type { LivenessTracker, NodeOutage } from './liveness.ts'
 
 /**
- * How long to postpone the eviction of a node that is not reported as down. The nodes that monitor it find out within
+ * How long to postpone an eviction if the node is not reported as down yet. If it really is down, reports arrive within
  * seconds.
  */
 const postponeMs = 5_000
@@ -78,8 +78,8 @@ export class Evictions {
   }
 
   /**
-   * Returns how long the node still has to refute an eviction: normally `tenureMs` from when contact was lost. Returns
-   * 0 until this node is in sync, because its own knowledge may be outdated.
+   * Returns how much longer `node` may refute an eviction. Its deadline is normally `tenureMs` after contact was lost.
+   * Returns 0 while the local agent is not in sync, because it then trusts the cluster's decision.
    */
   delayFor(node: NodeId): Millis {
     const { records, peers, liveness } = this.#deps
@@ -168,8 +168,8 @@ export class Evictions {
   }
 
   /**
-   * Sends the eviction to holders of subnets that the evicted node contested. A holder that missed it would lose its
-   * subnet once other nodes withdraw their supporting reports.
+   * Sends the eviction directly to nodes whose subnets the evicted node also claimed. If such a node missed the
+   * eviction, it could still lose its subnet to the evicted node's claim.
    */
   #sendToHolders(carried: EntryWithTtl): void {
     const { records, peers } = this.#deps
@@ -234,15 +234,17 @@ export class Evictions {
   }
 
   /**
-   * Returns the time until a failed node may be evicted. Uses the monotonic clock, because a wall clock correction
-   * could turn a minute into a day. A host that still responds may run containers, so only an operator can evict it.
+   * Returns the time until a failed node may be evicted automatically. The result is infinite if the host still
+   * responds, because it may be running containers. Uses the monotonic clock, so that a clock change cannot trigger an
+   * eviction.
    */
   #leftMs([node, { state, since }]: readonly [NodeId, NodeOutage]): Millis {
     const { config, now } = this.#context
     const { displacedMs, reclaimMs } = config.timing
     const deletedAt = this.#deps.inventory.deletedAt(node)
     if (deletedAt !== undefined && isNodeDown(state)) {
-      // The nodes take turns, because the first in line may have been restarting and missed the deletion.
+      // Each live node waits for its turn, in ring order. If the first node missed the deletion, the next node evicts
+      // the host.
       return Math.max(since, deletedAt) + this.#turnAfter(node) * againMs - now
     }
     if (state === 'displaced') {
@@ -282,7 +284,8 @@ export class Evictions {
     const states = records.members.map((node) => liveness.of(node))
     const { sites } = liveness
     const standing = records.members.filter((node) => !isNodeDown(liveness.of(node)))
-    // The state of other NAT sites is known only while some publicly reachable node is alive.
+    // Nodes behind another NAT count as alive only while a public node is alive, because only public nodes can report
+    // their failure.
     const hasNews = standing.some((node) => !sites.isHidden(node))
     const living = standing.filter((node) => hasNews || sites.canConnect(node)).length
     const replaced = states.filter((state) => state === 'displaced').length
@@ -290,13 +293,14 @@ export class Evictions {
   }
 
   /**
-   * True if the cluster or this node considers the node down. Also true if this node cannot know, for example before it
-   * is in sync.
+   * True if `node` is reported as down, or fails our own probes. Also true if its state cannot be checked, for example
+   * before the local agent is in sync.
    */
   #isMissed(node: NodeId): boolean {
     const { records, liveness } = this.#deps
     if (!this.#context.isInSync || !records.record(node)) return true
-    // Failure reports are withdrawn soon after an eviction, and a node behind NAT cannot be dialled to check.
+    // Assume that a node that we can neither dial nor monitor is down. The failure reports about it may have been
+    // withdrawn already.
     if (!liveness.sites.canDial(node) && !liveness.watched.has(node)) return true
     return isNodeDown(liveness.of(node)) || liveness.misses(node)
   }

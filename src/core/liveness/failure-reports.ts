@@ -43,8 +43,8 @@ export class FailureReports {
   }
 
   /**
-   * Replaces the reports of `author`, and must be called whenever its entry changes. Returns the nodes whose state may
-   * change: the author, the nodes that it reports, and the nodes that those report.
+   * Replaces the failure reports of `author`. Call it whenever the author's entry changes. Returns the nodes whose
+   * liveness may be affected, directly or because one of their reporters has gained or lost its vote.
    */
   update(author: NodeId, after: readonly FailureReport[]): Set<NodeId> {
     const touched = new Set([author])
@@ -77,7 +77,7 @@ export class FailureReports {
     const incarnation = this.#incarnationOf(node)
     const words: LivenessReport[] = []
     for (const [author, observed] of this.#about.get(node) ?? []) {
-      // A dial to another site's private address proves nothing.
+      // Ignore a report of a host failure if the reporter cannot dial that host at all, as across NAT.
       const isFounded = observed.state === 'agent-down' || this.#sites.canDial(node, author)
       if (observed.incarnation === incarnation && isFounded) words.push({ author, observed })
     }
@@ -85,9 +85,9 @@ export class FailureReports {
   }
 
   /**
-   * Returns the reports that count as votes. A reporter that is itself reported as down has no vote, because after a
-   * partition both sides wrongly report each other. A reporter that has refuted such reports must probe again before it
-   * votes. Its older reports still cancel the other side's votes until that side refutes them.
+   * Returns the failure reports about `node` that count as votes. Two kinds of report do not count:
+   * - reports from a node that is itself reported as down, because both sides of a partition report each other;
+   * - reports that their author wrote under an earlier incarnation, because it may have been cut off at the time.
    */
   votes(node: NodeId): LivenessReport[] {
     return this.about(node).filter(
@@ -97,8 +97,8 @@ export class FailureReports {
   }
 
   /**
-   * Returns the node's liveness. `loner` is this node's id if it has no connections, in which case its own report
-   * decides.
+   * Returns the liveness of `node`. Pass the local node's id as `loner` if it has no connections; its own report then
+   * decides alone.
    */
   state(node: NodeId, loner?: NodeId): Liveness {
     const own = loner && this.about(node).find(({ author }) => author === loner)
@@ -120,8 +120,8 @@ export class FailureReports {
   }
 
   /**
-   * True if there are enough reports. For a node behind NAT, a report from the cluster's only public node suffices,
-   * because that may be its only peer.
+   * True if there are enough reports to consider the node down. One report is enough if the node is behind NAT and the
+   * reporter is the cluster's only public node, since no second reporter may exist.
    */
   #isQuorum(node: NodeId, reports: readonly LivenessReport[]): boolean {
     const sites = this.#sites

@@ -33,13 +33,13 @@ import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure
 import { StaleReportTracker } from './stale-reports.ts'
 import { type PeerProbeResult, RingWatcher } from './watch.ts'
 
-/** A deadline this late means that the process was not running. */
+/** If a timer fires this late, the process is assumed to have been suspended. */
 const pauseMs = 1_000
 /** The minimum silence before a node can be reported as down, in multiples of `watchMs`. */
 const freshShare = 2
 /**
- * When a liveness change alters routes, the records are stored within this time. Agents that are killed together then
- * still know of the change after a restart.
+ * Delay before records are written to disk after a node's failure or recovery has changed routes. It is short, so that
+ * the change survives even if all agents are killed at once.
  */
 const rememberMs = 100
 /** Delay before a failure report is withdrawn. This is not urgent, because no route depends on it. */
@@ -91,11 +91,11 @@ export class LivenessTracker {
   /** Nodes that are reported as down although they recently sent this node a message. */
   readonly #suspects = new Set<NodeId>()
   readonly #doubts: StaleReportTracker
-  /** Nodes that keep their routes only because the reports may be outdated. This node dials them itself. */
+  /** Nodes whose failure reports may be outdated. They keep their routes while this node checks them by dialling. */
   readonly #doubted = new Set<NodeId>()
   /** When this node last refuted failure reports about itself. */
   #answeredAt: Millis = Number.NEGATIVE_INFINITY
-  /** The number of refutations since the last minute without any. */
+  /** The number of recent refutations. It is reset after a minute without any. */
   #answers = 0
 
   constructor(context: Context, deps: LivenessTrackerDeps) {
@@ -179,7 +179,7 @@ export class LivenessTracker {
     this.#context.wake('liveness')
   }
 
-  /** Handles a change of an entry, and thereby of its author's reports. */
+  /** Handles a changed entry, which may contain new failure reports. */
   changed(change: RecordChange): void {
     const { node, before, after } = change
     const isMoved = hasUnderlayChanged(change) && this.sites.moved(node)
@@ -204,8 +204,8 @@ export class LivenessTracker {
     if (peers.size === 0) this.#doubts.returned(records.members)
     peers.connected(peer, address, now)
     this.#watch.received()
-    // This node was cut off and reported others as down, so they will have reported it too. Refute without waiting for
-    // their reports.
+    // This is the first connection after being cut off. The other nodes have probably reported this node as down, so
+    // refute those reports without waiting to receive them.
     if (peers.size === 1 && this.#watch.observed.length > 0) this.#answer()
     this.#connectionsChanged()
   }
@@ -240,7 +240,7 @@ export class LivenessTracker {
     this.#context.wake('liveness')
   }
 
-  /** Called at a deadline that was due at `dueAt`. If it is late, the process was suspended. */
+  /** Checks whether a timer due at `dueAt` has fired late, which means that the process was suspended. */
   noticePause(dueAt: Millis): void {
     if (this.#context.now - dueAt >= pauseMs) this.#watch.paused(this.#context.now)
   }
@@ -287,8 +287,8 @@ export class LivenessTracker {
   }
 
   /**
-   * Re-evaluates the nodes that we report as down after a connection change. A node without connections trusts only its
-   * own observations.
+   * Called after a connection has opened or closed. Re-evaluates the nodes that we report as down, because our report
+   * alone decides while we have no connections.
    */
   #connectionsChanged(): void {
     this.#evaluateAll(this.#watch.observed.map(({ node }) => node))
@@ -296,8 +296,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if the probe of a node behind NAT reached an unrelated node. Networks behind one public address may reuse
-   * private addresses, so only a node with the same name counts as a replacement.
+   * True if a probe of a node behind NAT reached an unrelated node. This happens when two LANs behind one public
+   * address use the same private addresses. The answering node counts as a replacement only if it has the same name.
    */
   #isUnrelatedNode(node: NodeId, { type }: PeerProbeResult): boolean {
     const { records } = this.#deps
@@ -362,9 +362,8 @@ export class LivenessTracker {
   }
 
   /**
-   * True if the node sent us a message too recently for the failure reports to be current. When a partition heals, each
-   * side receives the other side's reports about nodes that it never lost. Those reports are ignored while the
-   * refutation is on its way.
+   * True if the node has sent us a message so recently that the failure reports about it must be outdated. Such reports
+   * arrive from the other side when a partition heals. They are ignored to give the node time to refute them.
    */
   #isFresh(node: NodeId): boolean {
     const { peers } = this.#deps
@@ -389,7 +388,8 @@ export class LivenessTracker {
     const { config, now } = this.#context
     const words = this.#observations.about(config.self).length
     if (words === 0) return
-    // Two reports make our routes unreachable, so they are urgent. A single report affects no route.
+    // Refute quickly if there are two or more reports, because other nodes then stop routing to us. A single report
+    // affects no route.
     const spacingMs = backoffMs(refuteBackoff, words > 1 ? 1 : this.#answers)
     this.#refuteTimer.dueIn(Math.max(0, this.#answeredAt + spacingMs - now))
   }

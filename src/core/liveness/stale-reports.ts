@@ -1,7 +1,6 @@
 /**
- * Identifies failure reports that may be stale because they date from an outage that also affected this node. Hosts
- * that recover together receive the reports about each other before the refutations. A host with such a report
- * therefore keeps its routes until a dial from this node fails.
+ * Tracks failure reports that may be outdated. After a shared outage, this node can receive an old report about a host
+ * that has already recovered. Such a host keeps its routes until this node has dialled it and failed.
  */
 
 import { type NodeId, recordIn } from '../records/record.ts'
@@ -11,8 +10,8 @@ import { isEqual } from '../step/equal.ts'
 import type { Timer } from '../step/timer.ts'
 
 /**
- * For this long after reconnecting, a node may still receive reports written during its absence. Busy agents take about
- * a minute.
+ * How long after reconnecting this node may still receive old failure reports. In a busy cluster they take about a
+ * minute to arrive.
  */
 const returnMs = 120_000
 
@@ -22,7 +21,7 @@ export class StaleReportTracker {
   readonly #timer: Timer
   /** The nodes that were known when this node reconnected, and that have not failed a dial since. */
   #known = new Set<NodeId>()
-  /** For nodes in `#known`, the incarnation that has a failure report of unknown age. */
+  /** For each node in `#known`, the incarnation named by a failure report that may be outdated. */
   readonly #reported = new Map<NodeId, number>()
 
   constructor(context: Context, reevaluate: (node: NodeId) => void) {
@@ -51,7 +50,7 @@ export class StaleReportTracker {
     const old = recordIn(before)
     const record = recordIn(after)
     const next = old && { ...old.version, seqno: old.version.seqno + 1 }
-    // If gossip delivers the very next version of a record, its new reports are fresh.
+    // The reports are certainly recent if the record came by gossip and directly follows the version that we had.
     if (!record || (this.#context.isByGossip && isEqual(record.version, next))) return
     for (const { node, incarnation, state } of record.observed) {
       const isNewest = incarnation >= (this.#reported.get(node) ?? 0)

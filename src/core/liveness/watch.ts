@@ -80,14 +80,14 @@ const evidenceMin = 2
 /** Time for a node to connect before it is dialled from here. */
 const graceMs = 5_000
 /**
- * A shorter grace period for a node beyond lost ring neighbours, which may have failed with them. `earlyProbeRate` rate-limits
- * these early probes, so that a thousand fake nodes cannot trigger a burst of dials.
+ * A shorter grace period for the next node in the ring after a failed neighbour, since both may have failed together.
+ * `earlyProbeRate` limits these early probes, so that fake nodes cannot trigger a burst of dials.
  */
 const gapGraceMs = 500
 const earlyProbeRate = { burst: 8, perMinute: 12 }
 /**
- * Delay before an agent failure is confirmed by a second probe. A restarting agent is back by then, and its routes
- * remain either way.
+ * Delay before a second probe confirms that an agent is down. It gives a restarting agent time to return, and affects
+ * no routes.
  */
 const restartMs = 1_000
 /**
@@ -96,7 +96,7 @@ const restartMs = 1_000
 const hiddenMs = dialBackoff.maxMs + 2_000
 const silentAgainMs = 100
 const probesMax = 16
-/** A returned node refutes reports at once. If it does not within this time, the report is withdrawn. */
+/** How long a recovered node has to refute our failure report. After that, we withdraw the report ourselves. */
 const refutationMs = 10_000
 /**
  * How long a failure report is kept after its node was evicted here. Other nodes may still need the report to apply the
@@ -105,11 +105,11 @@ const refutationMs = 10_000
 const endedMs = 120_000
 /** Backoff before reporting a node again after it has refuted our report, which shows that other nodes can reach it. */
 const reportBackoff: Backoff = { minMs: 5_000, maxMs: 600_000 }
-/** This node withdraws its report about a node outside its watched range once this many other nodes report it. */
+/** We withdraw our report about a node that we no longer monitor once this many other nodes report it. */
 const successors = 3
 /**
- * Damps reports in an overloaded cluster, where every report and refutation slows further agents. Each refutation is
- * remembered for `eachMs`. While more than one is remembered, a hung agent is reported only after `hungTimeoutMs`.
+ * Suppresses false failure reports in an overloaded cluster, where they would add to the load. Two refutations within
+ * about `eachMs` indicate overload. A hung agent is then reported only after `hungTimeoutMs`.
  */
 const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
@@ -139,14 +139,14 @@ export class RingWatcher {
     return [...this.#observed.values()].sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** The watched nodes: the nearest living ones on the ring and all missing ones between them. */
+  /** The watched nodes: the nearest live nodes on the ring, and all failed nodes in between. */
   get span(): ReadonlySet<NodeId> {
     return this.#span
   }
 
   /**
-   * The nodes monitored with frequent heartbeats: the first live node on each side, and any failed nodes before it.
-   * Every node thus has two monitors. Other watched nodes get such heartbeats only after a failure.
+   * The nodes that we monitor with frequent heartbeats. On each side of the ring, these are the nodes up to and
+   * including the first live node. Every node therefore has two such monitors.
    */
   get nearest(): ReadonlySet<NodeId> {
     return this.#nearest
@@ -206,7 +206,10 @@ export class RingWatcher {
     }
   }
 
-  /** Called after this node refuted reports about itself. Its own reports count again only after a new check. */
+  /**
+   * Probes all failed nodes again. Called after this node has raised its incarnation, which invalidates its earlier
+   * failure reports.
+   */
   probeAgain(now: Millis): void {
     for (const [node, target] of this.#targets) {
       target.evidence = 0
@@ -308,8 +311,8 @@ export class RingWatcher {
     target.dueAt = now + backoffMs(dialBackoff, target.failures, this.#rng)
     if (target.canDial && answer.type !== 'silent' && answer.type !== 'unknown')
       this.#isDeaf = false
-    // A node that has lost its uplink publishes no address. Treat it as silent, since it would connect to us if it were
-    // alive.
+    // A node that has lost its uplink has no address to dial. Count that as a probe without an answer, because a
+    // healthy node would connect to us by itself.
     const { isDialable, isLost, hasNextHop } = this.#deps
     const isNowhere = answer.type === 'unknown' && !isDialable(node)
     const type = isNowhere && (isLost(node) || !hasNextHop(node)) ? 'silent' : answer.type
@@ -373,10 +376,7 @@ export class RingWatcher {
     this.#news = 'reported'
   }
 
-  /**
-   * Withdraws the report about a node that has returned, left or been evicted, or that other nodes have taken over
-   * watching.
-   */
+  /** Withdraws our failure report if the node has recovered, has been removed, or is now monitored by other nodes. */
   #reconsider(node: NodeId, incarnation: number, now: Millis): void {
     const { isResponsive, incarnationOf, missedBy } = this.#deps
     const current = incarnationOf(node)
@@ -398,8 +398,8 @@ export class RingWatcher {
   }
 
   /**
-   * True until `delayMs` after the first call for this node. Keeping our report that long stops the node's own stale
-   * reports from counting before it refutes ours.
+   * True until `delayMs` has passed since the first call for `node`. This delays the withdrawal of our report. While
+   * our report stands, the recovered node's own outdated reports do not count.
    */
   #isTooSoon(node: NodeId, now: Millis, delayMs: Millis): boolean {
     const at = this.#retractAt.get(node) ?? now + delayMs
@@ -414,7 +414,8 @@ export class RingWatcher {
   #backOffReporting(node: NodeId, now: Millis): void {
     const count = (this.#reportBackoffs.get(node)?.count ?? 0) + 1
     this.#reportBackoffs.set(node, { until: now + backoffMs(reportBackoff, count), count })
-    // Wait for the second refutation, because a node that has just recovered also refutes once.
+    // Declare the node unreachable only after its second refutation. One refutation is normal for a node that has just
+    // recovered.
     if (count === 2) this.#deps.unreachable(node)
     const target = this.#targets.get(node)
     if (!target) return

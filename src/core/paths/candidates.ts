@@ -34,7 +34,10 @@ export type PathCandidate = { readonly id: string; readonly mtu: number } & (
 
 export type EncryptedCandidate = Extract<PathCandidate, { kind: 'wireguard' | 'relay' }>
 
-/** By outer family: IP, UDP and VXLAN-GPE headers, and 14 bytes that the kernel reserves for an Ethernet header. */
+/**
+ * The tunnel's overhead in bytes, by outer address family. It covers the IP, UDP and VXLAN-GPE headers, plus 14 bytes
+ * that the kernel reserves for an Ethernet header.
+ */
 export const tunnelOverhead = { 4: 50, 6: 70 } as const
 /** Allows for an outer IPv6 header, because a WireGuard peer may roam from IPv4 to IPv6. */
 export const wireguardOverhead = 80
@@ -153,8 +156,8 @@ export const haveCommonFamily = (a: UnderlayInfo, b: UnderlayInfo): boolean =>
   [...familiesOf(a)].some((family) => familiesOf(b).has(family))
 
 /**
- * Returns the relays that both hosts accept, best first. A public host without a list accepts the other host's relays.
- * The result depends only on the records, so it holds even while one agent is stopped.
+ * Returns the relays that both hosts accept, best first. A public host that lists no relays accepts any. The result
+ * depends only on the two records, so both hosts agree on it without talking to each other.
  */
 export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): readonly NodeId[] {
   const lists = hosts.flatMap(({ nat, wireguard }) =>
@@ -162,8 +165,8 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
   )
   const [a = [], b = a] = lists
   const rank = (relay: NodeId) => a.indexOf(relay) + b.indexOf(relay)
-  // In a tie, prefer the higher id. Lists start out sorted, so a tie means that one host put the lower id last because
-  // that relay failed or joined later.
+  // In a tie, prefer the relay with the higher id. The lists are initially sorted by id, so a tie means that one host
+  // has demoted the relay with the lower id.
   return a
     .filter((relay) => b.includes(relay))
     .sort((x, y) => rank(x) - rank(y) || (x < y ? 1 : -1))

@@ -91,7 +91,8 @@ export function detectNat(
   hosts: Record<NatFinding['nat'], UnderlayInfo | undefined>,
   seen: Record<NatFinding['nat'], Address | undefined>,
 ): NatFinding | undefined {
-  // A private address does not prove NAT, because it may belong to another interface of the remote host.
+  // Seeing the remote host at an unexpected private address does not prove NAT, because the host may have several
+  // interfaces.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
   for (const nat of isUncertain ? (['here'] as const) : (['here', 'there'] as const)) {
     const host = hosts[nat]

@@ -1,4 +1,4 @@
-/** The facts about paths that notes and views carry. */
+/** Types that describe paths in log events and status output. */
 
 import type { Address, Family } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
@@ -46,10 +46,10 @@ export type NoTunnelReason =
 
 /** Why no traffic can pass between two hosts, at least one of which uses encryption. */
 export type NoEncryptionReason =
-  /** This host requires encryption, and the other one does not offer it. */
+  /** This host requires encryption, but the peer does not offer it. */
   | 'required-here'
   | 'required-there'
-  /** The other host does not prove that its key is its own. */
+  /** The peer has not proved that it owns its WireGuard key. */
   | 'unproven-key'
   /** Both hosts are behind NAT and have no relay in common. */
   | 'no-relay'

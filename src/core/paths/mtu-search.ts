@@ -2,7 +2,10 @@
 
 /** A probe size that is small enough for any working path. */
 export const probeBytesMin = 128
-/** How many rounds must confirm the result. At 10 % loss each way, one in 16 million searches then ends too low. */
+/**
+ * How many rounds must confirm the result. Even with 10 % packet loss in each direction, only one search in 16 million
+ * then underestimates the MTU.
+ */
 const confirmationsMin = 10
 
 export class MtuSearch {
@@ -16,7 +19,7 @@ export class MtuSearch {
   #confirmations = 1
   #isFirst = true
 
-  /** `known` is the result of an earlier search. It is confirmed by a single round that finds nothing larger. */
+  /** `known` is the result of an earlier search. One round without a larger answer is enough to confirm it. */
   constructor({ ceiling, known = 0 }: { readonly ceiling: number; readonly known?: number }) {
     this.#ceiling = ceiling
     this.largest = known

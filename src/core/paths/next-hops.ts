@@ -10,8 +10,8 @@ import { batchSize } from '../step/backlog.ts'
 export type NextHopReachability = { readonly ifindex: number } | 'off-link' | 'unknown'
 
 /**
- * A next hop as announced by its node. A link-local address does not name its link, so it is looked for on the link of
- * the same node's IPv4 next hop, `beside`. Two nodes on different links may have the same link-local address.
+ * A next hop as announced by its node. For an IPv6 link-local address, `beside` is the same node's IPv4 next hop. It
+ * identifies the interface, which a link-local address alone does not.
  */
 export interface AnnouncedNextHop {
   readonly address: Address
@@ -42,7 +42,7 @@ export class NextHopCache {
   readonly #counts = new Map<number | 'off-link' | 'unknown', number>()
   #uplink = 0
 
-  /** Sets the link of link-local next hops whose node has no IPv4 next hop. */
+  /** Sets the uplink interface. A link-local next hop is assumed to be there if its node has no IPv4 next hop. */
   set uplink(ifindex: number) {
     if (ifindex === this.#uplink) return
     this.#uplink = ifindex
@@ -88,8 +88,8 @@ export class NextHopCache {
   }
 
   /**
-   * True if a next hop inside `prefix` is on a link of this host, according to the kernel or to `isOnNetwork`. Others
-   * are ignored, because a node can put any address into its record.
+   * True if `prefix` contains a next hop that is directly connected to this host. Next hops that are not directly
+   * connected are ignored, because a node can announce any address.
    */
   anyInUse(prefix: Prefix, isOnNetwork: (hop: Address) => boolean): boolean {
     for (const texts of this.#trie.covered(prefix)) {
@@ -123,8 +123,8 @@ export class NextHopCache {
   }
 
   /**
-   * Returns the next batch of lookups, and marks them as requested. `lost` lists link-local next hops that became
-   * off-link along with their node's IPv4 next hop.
+   * Returns the next batch of kernel lookups, and marks them as requested. `lost` lists link-local next hops that need
+   * no lookup: they are off-link because their node's IPv4 next hop is.
    */
   ask(): { readonly questions: readonly NextHopQuery[]; readonly lost: readonly Address[] } {
     const questions = new Map<string, NextHopQuery>()
@@ -174,7 +174,7 @@ export class NextHopCache {
     else this.#counts.set(linkOf(reach), count)
   }
 
-  /** The link to look on, or 0 if the kernel decides. */
+  /** Returns the ifindex to which the lookup is restricted, or 0 for no restriction. */
   #scopeOf(hop: Known): number | 'off-link' | 'unknown' {
     if (!isScoped(hop)) return 0
     if (!hop.beside) return this.#uplink === 0 ? 'off-link' : this.#uplink

@@ -24,8 +24,8 @@ export interface PathTestSenderDeps {
 /** Limits how often a routine test opens a connection, because a handshake costs as much as a hundred probes. */
 const dialMs = 120_000
 /**
- * Delay before a test dials the other agent, if the full mesh is already dialling it or a reply may come through a
- * relay.
+ * How long a test waits before dialling the other agent, when a connection is already being opened or a relay may
+ * deliver the reply.
  */
 const waitMs = 3_000
 
@@ -40,8 +40,8 @@ export class PathTestSender {
   }
 
   /**
-   * Lifts the rate limit on dials. Called after a test has found a change, which makes further failures more likely to
-   * be real.
+   * Allows the next dial immediately. Called when a test has found that a path changed, because other failing paths are
+   * then worth a dial too.
    */
   allowDial(): void {
     this.#mayDialAt = 0
@@ -58,7 +58,8 @@ export class PathTestSender {
     const isRoutine = !test.isJoint && occasion === 'sample'
     if (isRoutine && path.isSilent) return 'declined'
     const isOfRelay = candidate.kind === 'relay' || path.current?.kind === 'relay'
-    // In all other cases dial first, because the other agent may not be connected to the relay.
+    // Send the request through a relay only if dialling is not an option, because the other agent may not be connected
+    // to that relay.
     const mayRelay = isOfRelay || test.dial === 'silent' || !sites.canDial(path.node)
     const isAsked = peers.has(path.node) || (mayRelay && !!this.#firstHop(path.node))
     if (isAsked) this.sendStep(test, purpose === 'try' ? 'try' : 'check')

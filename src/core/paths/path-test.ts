@@ -1,6 +1,6 @@
 /**
- * One test of one candidate path, led by this node. Lost probes count only in rounds that the other agent has confirmed
- * over the control connection, so a starved or stopped agent never makes a path look broken.
+ * A single test of one candidate path, led by this node. A lost probe counts against the path only if the other agent
+ * has confirmed over TCP that it was ready. An overloaded or stopped agent therefore never makes a path look broken.
  */
 
 import type { Millis } from '../step/rng.ts'
@@ -15,9 +15,9 @@ export type PathTestResult = 'works' | PathSilenceReason | 'differs' | 'unable' 
 export interface PathTestPlan {
   readonly path: Path
   readonly candidate: PathCandidate
-  /** `check` tests the current candidate, `try` another one, and `widen` looks for a larger MTU. */
+  /** `check` tests the current candidate, `try` tests an alternative candidate, and `widen` looks for a larger MTU. */
   readonly purpose: 'check' | 'try' | 'widen'
-  /** The other agent takes part from the start, as it does in every `try`. */
+  /** If true, the other agent takes part from the first round. This is implied when the purpose is `try`. */
   readonly isJoint?: true
   /** The candidates to try next. */
   readonly rest?: readonly PathCandidate[]
@@ -48,11 +48,11 @@ const guardMs = 1_500
 /** How long a test waits for the other agent, or for this host's own kernel. */
 const progressTimeoutMs = 6_000
 /**
- * Limits on unanswered rounds. After `alone`, the other agent is asked to join. After `together` more, the path has
- * failed.
+ * Limits on unanswered rounds of probes. After `alone` rounds, the other agent is asked to take part. After another
+ * `together` rounds, the path has failed.
  */
 const missesMax = { alone: 3, together: 10 }
-/** A candidate gets the traffic after this many answers. */
+/** How many probes must be answered before traffic moves to a candidate. */
 const answersMin = 3
 const roundsMax = 100
 
@@ -76,7 +76,7 @@ export class PathTest {
   #rounds = 0
   #misses = 0
   #answers = 0
-  /** The pause after the last request. Reset to half a round when both hosts are ready. */
+  /** The pause before the next request to the other agent. It is reset to half a round once both hosts are ready. */
   #pauseMs = roundMs / 2
   /** The total time spent waiting for either host to become ready. */
   #waitedMs = 0
@@ -158,8 +158,7 @@ export class PathTest {
       now + Math.max(askAgainMs, this.#pauseMs),
       this.#progressAt + progressTimeoutMs,
     )
-    // Keep probing while the connection is pending. If the other host was only slow, an echo makes the handshake
-    // unnecessary.
+    // Keep probing while waiting for the connection. If a probe is answered after all, the connection is not needed.
     if (asking === 'unconnected' && this.plan.purpose === 'check')
       this.#tools.probe(this, this.search.takeRound())
     return undefined

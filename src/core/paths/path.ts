@@ -20,7 +20,7 @@ export class Path {
   subnet: Prefix | undefined
   /** The possible ways to reach the host, best first. */
   candidates: readonly PathCandidate[] = []
-  /** True from when a better candidate appears until its trial is planned. */
+  /** True if a better candidate has appeared, and no test of it is scheduled yet. */
   hasNewCandidate = false
   /** Why no tunnel is among the candidates. */
   lack: NoTunnelReason | undefined
@@ -44,14 +44,14 @@ export class Path {
   trial: PathCandidate | undefined
   /** The previous candidate. The tunnel firewall accepts it until the other host has switched too. */
   former: PathCandidate | undefined
-  /** True while the gateway has a route without the measured MTU, so that larger probes can leave. */
+  /** True during a search for a larger MTU. The peer's gateway then has a temporary route that allows larger probes. */
   isWidened = false
   /**
-   * True if one host still has the other's gateway address, from a subnet that it lost. All probes then use the
-   * subnets' network addresses.
+   * True if both hosts have the same gateway address, because one of them lost its subnet to the other. Probes then use
+   * the subnets' network addresses instead of the gateways.
    */
   sharesGateway = false
-  /** Set if probes showed less than the candidate's MTU. */
+  /** The MTU measured by probes, if it is lower than the candidate's MTU. */
   measuredMtu: number | undefined
   /** `searching` means that probes fail, but no problem is reported yet while other candidates are tried. */
   state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
@@ -129,7 +129,8 @@ export class Path {
     this.trial = undefined
     this.choose(candidate)
     this.state = 'works'
-    // Both candidates probably cross the same low-MTU link, so raise the MTU only after measuring it.
+    // Carry the measured MTU over to the new candidate, which probably crosses the same narrow link. A later test may
+    // raise it.
     if (current && measuredMtu)
       this.measuredMtu = measuredMtu - Math.max(0, current.mtu - candidate.mtu)
   }

@@ -42,7 +42,7 @@ export interface PathTableDeps {
   installed(prefix: Prefix): RouteTarget | undefined
   /** Called when the route to this prefix may have changed. */
   rerouted(prefix: Prefix): void
-  /** Called when wrapped packets start or stop going to this address. */
+  /** Called when this address starts or stops being a tunnel endpoint. */
   endpointChanged(far: Address): void
   placeOf(node: NodeId): NodeRecord | undefined
   detoursChanged(): void
@@ -58,7 +58,7 @@ export interface PathDestination {
 export class PathTable {
   /** This host's own addresses and tunnel settings. Undefined until the uplink is known. */
   here: UnderlayInfo | undefined
-  /** The subnets whose gateways the bridge has. */
+  /** This host's subnets whose gateway addresses are on the bridge. */
   subnets: readonly Prefix[] = []
   /** Paths that are new, gone or different since the prober last read them. */
   readonly dirty = new Set<Path>()
@@ -92,7 +92,10 @@ export class PathTable {
     return [...this.#detours.values()].filter(({ node }) => this.#around.placeOf(node))
   }
 
-  /** The prefixes of the paths for which either end lists this relay. */
+  /**
+   * Returns the prefixes whose traffic may pass through `relay`, because this host or the remote host lists it as a
+   * relay.
+   */
   prefixesThrough(relay: NodeId): Prefix[] {
     const lists = (host: UnderlayInfo | undefined) => host?.wireguard?.relays.includes(relay)
     const paths = [...this.#paths[4].values(), ...this.#paths[6].values()].filter(
@@ -119,8 +122,9 @@ export class PathTable {
   }
 
   /**
-   * Decides before each test whether probes must avoid the gateway addresses. The alternative addresses exist only on
-   * the tunnel and WireGuard devices.
+   * Chooses the addresses that the next test probes between. These are normally the two gateway addresses. If both
+   * hosts have the same gateway address, the subnets' network addresses are used, which requires a tunnel or WireGuard
+   * device.
    */
   chooseProbeAddresses(path: Path): void {
     const { host, placeOf } = this.#around
@@ -177,12 +181,12 @@ export class PathTable {
     )
   }
 
-  /** All endpoints of the hosts to which traffic is wrapped. */
+  /** All endpoints of the hosts that are reached through the tunnel. */
   get wrappedHosts(): Address[] {
     return [...this.#tunnelled].flatMap((path) => (farOf(path) ? endpointsOf(path.record) : []))
   }
 
-  /** True if a route to `prefix` would capture wrapped packets themselves. */
+  /** True if `prefix` contains a tunnel endpoint, so that a route to it would divert the tunnel's own packets. */
   capturesTunnelEndpoint(prefix: Prefix): boolean {
     return (this.needsDevice || this.encrypted.size > 0) && !this.#fars.covered(prefix).next().done
   }
@@ -265,7 +269,8 @@ export class PathTable {
     const routed = this.of(prefix)
     const path = routed ?? this.#testRoutes.get(prefix.text)
     const candidate = routed ? routed.current : (path?.trial ?? path?.current)
-    // Without a route, packets would take the default route in plaintext.
+    // Such a prefix needs an unreachable route. With no route at all, its packets would take the default route in
+    // plaintext.
     const isBarred =
       routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)
@@ -295,7 +300,8 @@ export class PathTable {
       far,
       ifindex: device.ifindex,
       source,
-      // Without a locked MTU the kernel would learn to fragment probes, which then pass where other packets do not.
+      // Lock the MTU. Otherwise the kernel would fragment large probes, and the path would appear to carry larger
+      // packets than it does.
       ...((this.isTestable(path) || mtu < device.mtu) && { mtu }),
     }
   }
@@ -389,8 +395,8 @@ const admittedBy = ({ current, trial, former }: Path): Address[] =>
   [current, trial, former].flatMap((one) => (one?.kind === 'vxlan' ? one.far : []))
 
 /**
- * Returns the remote tunnel endpoint if any route uses it. A prefix that contains the endpoint gets no route, and so
- * does not count.
+ * Returns the remote tunnel endpoint, or undefined if no route uses it. A prefix that contains the endpoint itself is
+ * never routed into the tunnel.
  */
 function farOf({ current, prefixes }: Path): Address | undefined {
   if (!current || current.kind === 'direct') return undefined

@@ -74,7 +74,7 @@ export class PathProber {
       const [path, occasion] = this.#schedule.take(isFree) ?? []
       if (!path?.current || !occasion) break
       this.tester.start({ path, candidate: path.current, purpose: 'check' }, occasion)
-      // Thousands of tests that end at once must not all run in one step.
+      // Wait a millisecond before starting more tests, so that thousands of short tests cannot block the agent.
       if (this.tester.tests.size === testsMax) this.#mayStartAt = now + 1
     }
     for (const { test, occasion } of this.tester.tests.values()) {
@@ -151,7 +151,7 @@ export class PathProber {
       if (path.hasNewCandidate) this.#schedule.add(path, 'retry')
       path.hasNewCandidate = false
       const delayMs = () => spreadMs * records.size * this.#context.rng()
-      // Schedule a check, because hosts that reach each other directly should have the same NAT site number.
+      // The hosts have different NAT site numbers, yet use a direct path. Schedule a check that the path still works.
       if (path.crossesSites && current.kind === 'wireguard')
         this.tester.limit(path, 'split', delayMs())
       if (path.state !== 'untested') continue

@@ -71,18 +71,18 @@ export class PathTestResponder {
     const last = this.#unready.get(path)
     const since = last?.test === message.test ? last.since : now
     this.#unready.set(path, { test: message.test, since })
-    // Replying `unready` for too long would make the other agent conclude that we have no route, when only a kernel
-    // write or a probe address is missing.
+    // If this host is merely busy, or lacks a probe address, decline the test after a while. Repeating `unready` would
+    // make the other agent conclude that we have no route to it.
     const isExcused = this.#deps.isBusy() || path.sharesGateway
     return isExcused && now > since + startMs ? this.#putOff(path) : reply
   }
 
   /**
-   * Declines a test while this agent is behind, because lost probes would prove nothing. This agent tests the path
-   * itself once it has caught up.
+   * Declines a test while this agent is overloaded, because lost probes would prove nothing. This agent tests the path
+   * itself once it has recovered.
    */
   #putOff(path: Path): 'unable' | undefined {
-    // `unable` would make the other agent forget that the path is silent.
+    // Send no reply for a failed path. Replying `unable` would make the other agent reset the path to untested.
     if (path.isSilent) return undefined
     this.#tester.owed.add(path)
     this.#schedule.add(path, 'retry')
@@ -108,8 +108,8 @@ export class PathTestResponder {
     if (sharesGateway !== path.sharesGateway) return 'unable'
     const leads = this.#tester.tests.get(path)?.test.plan.purpose === 'try'
     if (step === 'check' && path.trial && !leads) {
-      // The message with the result of the other agent's test was lost, but this request shows which candidate it
-      // chose.
+      // We missed the result of the other agent's last trial. This request names the candidate that it now uses, so
+      // follow its choice.
       if (id === path.trial.id) this.#tester.use(path, path.trial)
       else this.#tester.change(path, { trial: undefined })
     }
@@ -129,7 +129,7 @@ export class PathTestResponder {
     } else if (path.trial) return 'unready'
     else if (path.state === 'works' && mtu !== path.mtu)
       this.#schedule.add(path, mtu < path.mtu ? 'news' : 'retry')
-    // Our probes were blocked locally. Only a test led by this host can show that the block is gone.
+    // If our own firewall blocked our probes earlier, schedule a test of our own to see whether it still does.
     if (this.#tester.refusal(path) !== undefined) this.#schedule.add(path, 'retry')
     const readiness = this.#tester.readiness(path, candidate)
     // Send a probe, so that a stateful firewall accepts the other agent's probes as replies.
@@ -148,8 +148,8 @@ export class PathTestResponder {
       case 'works':
         if (path.state !== 'works') return this.#schedule.add(path, 'news')
         if (isCurrent || isEncrypted(path.current)) return
-        // The hosts use different candidates, which works only until a tunnel firewall catches up. Both agents keep
-        // checking until they agree.
+        // The two hosts use different candidates, so the tunnel firewall will soon drop their traffic. Keep checking
+        // until they agree.
         this.#tester.owed.add(path)
         return this.#tester.limit(path, 'doubted', startMs)
       case 'dropped':
@@ -162,8 +162,7 @@ export class PathTestResponder {
         return test ? undefined : this.#tester.change(path, { trial: undefined })
       default:
         if (test?.id !== message.test) return
-        // During a check, an older agent listens only at its gateway address, so it cannot test a path with a shared
-        // gateway.
+        // An older agent cannot probe when both hosts have the same gateway address, so treat its reply as `unable`.
         test.replied(
           path.sharesGateway && !message.sharesGateway ? 'unable' : step,
           this.#context.now,

@@ -1,4 +1,4 @@
-/** Decides which path to test next. Without traffic or changes, the rate is the same in a cluster of any size. */
+/** Decides which path to test next. In an idle cluster, the rate of tests does not depend on the cluster's size. */
 
 import type { Peers } from '../records/peers.ts'
 import type { NodeId } from '../records/record.ts'
@@ -19,16 +19,16 @@ export type TrafficDirection = 'one-way' | 'both-ways'
 
 /** The test interval for a path with traffic. Even a path with replies is tested, because it may lose large packets. */
 const trafficMs = { 'one-way': 7_000, 'both-ways': 19_000 }
-/** A test that began longer ago proves nothing about the present traffic. */
+/** How long an unanswered test counts as evidence that current traffic is being lost. */
 const missedMs = 12_000
 const sampleMs = 4_000
-/** A path to a peer is not tested again this soon for the same cause. */
+/** Minimum interval between two tests of a peer's path for the same cause. */
 const restMs = 1_500
 const retryBackoff: Backoff = { minMs: 2_000, maxMs: 60_000 }
 const silentBackoff: Backoff = { minMs: 2_000, maxMs: 15_000 }
 /**
- * How many paths to unconnected hosts are also tested when a test finds a change. Testing spreads further only if those
- * paths are affected too.
+ * When a test finds a change, similar paths are tested too. This limits how many of them may lead to hosts that we are
+ * not connected to.
  */
 const similarMax = 4
 /** Findings within this interval are treated as one incident, during which each similar path is tested once. */
@@ -43,8 +43,7 @@ export class PathTestSchedule {
   /** Paths that are silent, or not on their best candidate or MTU, in the order of their retries. */
   readonly #degraded = new Set<Path>()
   /**
-   * Nodes whose path was degraded when it was removed. If such a node returns, its path starts again with default
-   * settings.
+   * The nodes whose path was degraded when it was removed. If such a node returns, its new path needs an early test.
    */
   readonly #wasDegraded = new Set<NodeId>()
   readonly #due = new Map<Path, PathTestReason>()
@@ -78,8 +77,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * True if the path's MTU is still the default, and either this path was degraded before or some path is degraded at
-   * present.
+   * True if the path's MTU has not been measured, but may well be too high. That is assumed if the path was degraded
+   * before, or if any other path is degraded now.
    */
   isSuspect({ node, measuredMtu }: Path): boolean {
     return (this.#degraded.size > 0 || this.#wasDegraded.has(node)) && measuredMtu === undefined
@@ -96,8 +95,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Schedules a test for a path with traffic. Only a second failure justifies a dial; otherwise all clients of a host
-   * would dial it whenever its agent restarts.
+   * Schedules a test for a path that carries traffic. The test may dial the other agent only if the previous test
+   * failed too. Otherwise every restart of an agent would make all its clients dial it.
    */
   carries(path: Path, flow: TrafficDirection): void {
     const testedAt = this.#testedAt.get(path)
@@ -109,8 +108,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Returns the paths that are probably affected like `to`: all similar paths to connected peers, and a few to the
-   * numerically closest addresses.
+   * Returns the paths that probably have the same problem as `to`. These are all similar paths to connected peers, plus
+   * a few paths to unconnected hosts with nearby addresses.
    */
   takeSimilar(to: Path, isAlike: (path: Path) => boolean): Path[] {
     const { now } = this.#context
@@ -140,7 +139,7 @@ export class PathTestSchedule {
         if (!this.#due.has(path)) this.add(path, 'sample')
     }
     if (this.#degraded.size === 0 || this.#retryAt > now) return
-    // Most retries go to peers, which need no new connection.
+    // Prefer paths to connected peers, which need no new connection. Every eighth retry may pick any path.
     const isCheap = ({ node }: Path) => this.#retries % 8 === 7 || this.#peers.has(node)
     // Failed paths have their own queue, so that they do not wait behind degraded paths that still work.
     const queues = Map.groupBy(this.#degraded, ({ isSilent }) => isSilent)
@@ -169,9 +168,8 @@ export class PathTestSchedule {
   }
 
   /**
-   * Picks the least recently tested path for a routine check. Every second pick is a connected peer, where a failure
-   * can be confirmed without dialling. Paths that are already due are skipped, because a blocked path would be picked
-   * forever.
+   * Picks the least recently tested path for a routine check. Every second pick is restricted to connected peers,
+   * because their failures can be confirmed without dialling. Paths that are already queued are skipped.
    */
   #sample(): Path | undefined {
     const oldest = this.#oldestIdle()

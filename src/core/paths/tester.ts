@@ -37,15 +37,16 @@ export interface PathTesterDeps extends PathTestSenderDeps {
 const refusalsMax = 3
 const repeatBackoff: Backoff = { minMs: 4_000, maxMs: 30_000 }
 /**
- * Limit on repeats of an inconclusive check. Each repeat may dial, so a host that can never test would otherwise get
- * handshakes from all nodes forever.
+ * Limit on how often an inconclusive check is repeated. Without it, all nodes would keep dialling a host that is never
+ * able to take part in tests.
  */
 const repeatsMax = 8
 
 /**
- * How long each temporary condition of a path lasts. `trial` must outlast the timeout of the agent that leads the test.
- * When `doubted` expires, the path is checked, unless a check has concluded first. When `split` expires, the path is
- * checked if its hosts still have different NAT site numbers.
+ * How long each temporary condition of a path lasts.
+ * - `trial` must last longer than the timeout of the agent that leads the test.
+ * - `doubted` triggers a check when it expires, unless a check has concluded in the meantime.
+ * - `split` triggers a check when it expires, if the hosts still have different NAT site numbers.
  */
 const lifetimeMs = { trial: 15_000, former: 2_000, searching: 5_000, doubted: 0, split: 0 } as const
 type TemporaryCondition = keyof typeof lifetimeMs
@@ -61,7 +62,7 @@ export class PathTester {
   readonly awaited = new Set<Path>()
   /** Paths whose last test reached neither the gateway nor the agent. */
   readonly #unreached = new WeakSet<Path>()
-  /** Paths for which this agent still owes the other agent a `works` message. */
+  /** The paths whose next successful test must be reported to the other agent with a `works` message. */
   readonly owed = new WeakSet<Path>()
   /** How many checks in a row have ended without a verdict. */
   readonly #inconclusive = new WeakMap<Path, number>()
@@ -159,7 +160,7 @@ export class PathTester {
   fellSilent(path: Path, silence: PathSilenceReason): void {
     if (path.isSilent) return this.change(path, { silence })
     this.change(path, { state: 'searching', silence })
-    // WireGuard repeats a lost handshake only after 5 s.
+    // Give an encrypted path more time, because WireGuard retries a lost handshake only after 5 s.
     this.limit(path, 'searching', isEncrypted(path.current) ? lifetimeMs.searching : 0)
     this.#testSimilarPaths(
       path,
@@ -186,7 +187,7 @@ export class PathTester {
         if (condition === 'doubted' || (condition === 'split' && path.crossesSites))
           this.#schedule.add(path, 'news')
         if (condition !== 'trial' || !path.trial || this.tests.has(path)) continue
-        // The other agent's test result never arrived, so that host may have switched.
+        // The other agent never sent the result of its trial. It may have switched paths, so test again.
         this.change(path, { trial: undefined })
         this.#schedule.add(path, 'news')
       }
@@ -213,8 +214,8 @@ export class PathTester {
   }
 
   /**
-   * Repeats an inconclusive check that had a specific reason. Routine sampling would take minutes to return to the
-   * path.
+   * Schedules another check if a non-routine check was inconclusive. Otherwise the path would not be tested again for
+   * minutes.
    */
   #repeatIfInconclusive(path: Path, result: PathTestResult, occasion: PathTestReason): void {
     const count = 1 + (this.#inconclusive.get(path) ?? 0)
@@ -298,8 +299,8 @@ export class PathTester {
   }
 
   /**
-   * Marks the path as failed. A path on a fallback relay returns to its best candidate, because the other agent may
-   * have forgotten the relay or been downgraded.
+   * Gives up on the current candidate. If it is a fallback relay, the path returns to its best candidate, which the
+   * other agent may already be using. Otherwise the path is marked as failed.
    */
   #giveUp(path: Path): void {
     if (path.detour) this.#deps.paths.change(path, () => path.choose(path.candidates[0]))

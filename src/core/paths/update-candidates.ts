@@ -63,8 +63,8 @@ function reviewEncrypted(path: Path, facts: PathCandidateInputs): void {
   path.candidates = candidates
   path.lack = found === 'no-address' ? found : undefined
   path.refusal = typeof found === 'string' && found !== 'no-address' ? found : undefined
-  // An older agent always uses the best candidate according to the records, so deviate from that only if a joint test
-  // chose a relay.
+  // Use the best candidate, unless a test with the other agent has chosen a relay. Older agents always use the best
+  // candidate, and both ends must match.
   const relays =
     detour && mayStay(path, config) ? candidates.filter((one) => one.kind === 'relay') : []
   path.choose(relays.find(({ relay }) => relay === detour) ?? relays[0] ?? candidates[0])
@@ -103,8 +103,8 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   path.lacksHandshake = false
   path.wrapReason = wrapReasonOf(path, facts)
   const prefersDirect = path.wrapReason === 'direct-silent'
-  // Until the uplink is known, tunnels and link-local next hops wrongly appear unusable. A plain route does not need to
-  // wait.
+  // Postpone the choice until the uplink is known, because tunnels and link-local next hops depend on it. A plain route
+  // does not have to wait.
   const isPlain = prefersDirect && installed?.type !== 'tunnel' && !there.nat
   path.isUndecided = reach === 'unknown' || link === undefined || !(here || isPlain)
   if (path.isUndecided) return
@@ -114,8 +114,8 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   path.lack = typeof found === 'string' ? found : undefined
   const rank = path.better.length
   path.candidates = prefersDirect || path.lack ? [...direct, ...tunnels] : tunnels
-  // Keep the current candidate if it still exists, because only a successful probe may move traffic. After a restart,
-  // the kernel's route identifies it.
+  // Keep the current candidate if it still exists, because traffic may move only after a successful probe. After a
+  // restart, keep the candidate that matches the installed route.
   const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
     current ? one.id === current.id : isTargetOf(one, installed),
   )
@@ -132,13 +132,14 @@ function isAtOtherSite(
   if (state === 'works' && !isEncrypted(current)) return false
   const isTranslated = ({ nat, paths }: UnderlayInfo) => !!nat || !!paths?.publicAddresses.length
   if (isTranslated(here) && isTranslated(record)) return true
-  // The host that appears public may be a LAN neighbour that has not yet learned that it is behind NAT too.
+  // Conclude this only once the peer is connected. It might be a LAN neighbour that does not know yet that it is behind
+  // NAT too.
   return peers.has(record.origin) || lack === 'behind-nat'
 }
 
 /**
- * True if the path may stay on a candidate other than the best. That requires probing, or the path could never switch
- * back.
+ * True if the path may stay on a fallback candidate. Only paths that can be probed may, because only a probe can move
+ * them back to the best candidate.
  */
 const mayStay = ({ record, family }: Path, { bridge }: CoreConfig): boolean =>
   record.claims.some(({ prefix }) => prefix.family === family) &&

@@ -25,7 +25,10 @@ import {
   type WireguardOffer,
 } from './record.ts'
 
-/** How many incarnations are reserved on the disk, so that this node can refute reports while the disk hangs. */
+/**
+ * How many incarnation numbers are reserved on disk in advance. The node can then raise its incarnation without waiting
+ * for a write.
+ */
 const incarnationsAhead = 16
 
 /**
@@ -67,7 +70,10 @@ export class OwnRecord {
   keys: ClusterKeyProofs | undefined
   staged: readonly StagedSetting[] = []
   #uplink: Uplink = { ifindex: 0, name: '', nextHops: [] }
-  /** The incarnation of the last refutation. A record with a higher incarnation must come from a running clone. */
+  /**
+   * The incarnation that this node last used to override a foreign entry. If a record with our id and a higher
+   * incarnation appears, a clone is running.
+   */
   #refutedWith = Number.POSITIVE_INFINITY
   #refuteAgainAt: Millis = 0
 
@@ -203,8 +209,8 @@ export class OwnRecord {
   }
 
   /**
-   * Raises the incarnation above that of an entry that this node did not write: an eviction, a record from before its
-   * state was restored, or a clone's record. Returns false if the last refutation was too recent.
+   * Raises this node's incarnation to override an entry that it did not write, such as an eviction or a clone's record.
+   * Returns false, and does nothing, if the last refutation was too recent.
    */
   refute({ version }: EntryBody, isTwin: boolean, now: Millis): boolean {
     if (now < this.#refuteAgainAt) return false
@@ -219,7 +225,7 @@ export class OwnRecord {
     return version.incarnation > this.#refutedWith
   }
 
-  /** True if the agent that wrote the record started before this one. */
+  /** True if this agent started later than the clone that wrote `twin`. */
   isYoungerThan(twin: NodeRecord): boolean {
     if (twin.bootedAtMs !== this.#bootedAtMs) return twin.bootedAtMs < this.#bootedAtMs
     // Clones may start in the same millisecond. Any tie-break works as long as both sides agree on it.

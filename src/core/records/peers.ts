@@ -89,7 +89,10 @@ export class Peers {
     peer.waited = false
   }
 
-  /** True if the peer has already had a round in which to start a digest comparison. Otherwise starts that round. */
+  /**
+   * Gives the peer one round in which to start a digest comparison. Returns false on the first call, and true on later
+   * calls.
+   */
   waited(id: NodeId): boolean {
     const peer = this.#peers.get(id)
     if (!peer || peer.waited) return true
@@ -116,8 +119,8 @@ export class Peers {
   }
 
   /**
-   * Returns the address at which we last reached the node, if its record does not list that address. A seed's name may
-   * resolve to a host's private address, or to a host whose `publicAddress` is outdated.
+   * Returns the address at which we last reached the node, unless its record lists that address. They can differ if the
+   * node was dialled by a seed's DNS name.
    */
   dialledAt(record: NodeRecord): Address | undefined {
     const { address = '' } = this.#peers.get(record.origin) ?? this.#lost.get(record.origin) ?? {}

@@ -74,7 +74,7 @@ export class RecordMap {
   readonly #expiries = new Map<NodeId, Millis>()
   readonly #fences = new Map<string, FenceProof>()
   /**
-   * The records that exclude parts of a pool. Indexed separately, because they are few and every subnet search needs
+   * The records that exclude parts of a pool. They have their own index, because every search for a free subnet needs
    * them.
    */
   readonly #excluding = new Map<NodeId, NodeRecord>()
@@ -161,7 +161,7 @@ export class RecordMap {
     return undefined
   }
 
-  /** Returns the live records that have exclusions, or addresses in lost subnets, sorted by origin. */
+  /** Returns the live records that affect the choice of subnets, sorted by node id. See `affectsSubnetChoice`. */
   excluding(): NodeRecord[] {
     return [...this.#excluding.values()].sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }
@@ -352,7 +352,10 @@ const areTwins = (before: Entry | undefined, entry: Entry): boolean =>
   before.hash !== entry.hash &&
   compareVersions(before.body.version, entry.body.version) === 0
 
-/** True if `a` replaces `b`, an entry of the same origin. This is a total order, which makes merging a join. */
+/**
+ * True if `a` replaces `b`, an entry of the same node. The order is total, so all nodes keep the same entry regardless
+ * of arrival order.
+ */
 export function supersedes(a: Entry, b: Entry): boolean {
   const order = compareVersions(a.body.version, b.body.version)
   if (order !== 0) return order > 0

@@ -31,7 +31,7 @@ export interface Claim {
 /** A node's report about a prefix that several nodes claim. */
 export interface WitnessReport {
   readonly prefix: Prefix
-  /** The node to which the author had long routed the prefix when a rival claimed it. */
+  /** The node that, in the author's view, held the prefix before the conflict began. */
   readonly holder: NodeId
 }
 
@@ -44,16 +44,16 @@ export interface FailureReport {
   /** The failed node's incarnation at the time of the report. A higher incarnation refutes the report. */
   readonly incarnation: number
   /**
-   * The reporter's incarnation. Once the reporter raises it, the report does not count until the reporter has probed
-   * again.
+   * The reporter's own incarnation at the time of the report. The report stops counting when the reporter raises its
+   * incarnation.
    */
   readonly observer: number
   readonly state: NodeFailureState
 }
 
 /**
- * Assigns addresses in the author's subnet to a node. Needed while containers of a previous holder still use the
- * subnet.
+ * Assigns individual addresses in the author's subnet to a node. This is needed after a subnet changes hands, while the
+ * previous holder's containers still use it.
  */
 export interface AddressAward extends AddressList {
   /** The owner of the addresses. This is the author itself if its own containers use them. */
@@ -99,9 +99,7 @@ export interface NatLocation {
    * of older agents.
    */
   readonly isSeen?: true
-  /**
-   * The site's earlier numbers that no live node uses. They are kept because a dead host's record cannot be updated.
-   */
+  /** Numbers that this site used earlier. They identify dead neighbours, whose records still have an old number. */
   readonly former?: readonly number[]
 }
 
@@ -174,19 +172,19 @@ export interface NodeRecord {
   /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
   readonly kept: readonly AddressList[]
   /**
-   * The owners of addresses in this node's subnets that a previous holder still uses. At most one list per prefix and
-   * node; usually empty.
+   * Says which node owns each address, for subnets in which a previous holder still has containers. At most one list
+   * per prefix and node; usually empty.
    */
   readonly awarded: readonly AddressAward[]
   readonly draining: boolean
   readonly software: string
-  /** How often the node has settled at new addresses. Absent in records of agents that do not count that. */
+  /** How many times the node's addresses have changed. Absent in records of older agents. */
   readonly moves?: number
   /** The host's previous addresses, listed until its move is complete. They distinguish an original from its clone. */
   readonly formerly?: readonly Address[]
   /** Addresses of other hosts that use this node's identity. Usually absent. */
   readonly copies?: readonly Address[]
-  /** How hosts behind routers reach this one. Absent if they cannot. */
+  /** The tunnel endpoint through which hosts behind routers reach this host. Absent if there is none. */
   readonly tunnel?: TunnelOffer
   /** Absent in records of agents that do not test paths. */
   readonly paths?: PathOffer
@@ -327,7 +325,10 @@ export const multiaddrOf = ({ family, text }: Address, port: number): string =>
 export const portOf = ({ addresses }: NodeRecord): number =>
   Number(addresses[0]?.split('/').at(-1) ?? 0)
 
-/** Returns every address at which the node's agent may answer. All but the first may be shared with other hosts. */
+/**
+ * Returns every address at which the node's agent may answer. The alternate addresses at the end may also exist on
+ * other hosts.
+ */
 export function dialAddresses({ addresses, paths }: NodeRecord): readonly string[] {
   if (!paths?.probePort) return addresses
   return [...addresses, ...paths.alternates.map((one) => multiaddrOf(one, paths.probePort))]
@@ -339,7 +340,9 @@ export type SignEntry = <B extends EntryBody>(body: B) => Entry<B>
 /** Limits that keep a record far below gossipsub's message limit. The decoder rejects larger ones. */
 export const recordLimits = {
   envelopeBytes: 40_960,
-  /** Limit on a record's envelope. It is lower because a tombstone must have room for the record that it ends. */
+  /**
+   * The size limit of a signed record. It is below `envelopeBytes`, because a tombstone embeds the node's last record.
+   */
   recordBytes: 36_864,
   nameLength: 64,
   nextHops: 2,
@@ -364,16 +367,17 @@ export const recordLimits = {
   staged: 16,
 } as const
 
-/** Far below what the encoding can carry, so that an honest node can always answer with a higher number. */
+/**
+ * Limits on version numbers. They are far below the encoding's maximum, so that a node can always refute an entry with
+ * a higher number.
+ */
 export const versionLimits = {
   /** Limit on either part of a version. */
   version: 2 ** 52,
   fence: 2 ** 32 - 1,
 } as const
 
-/**
- * Increments a fence (reclaim counter), saturating at the maximum. From then on the fence does not distinguish claims.
- */
+/** Increments a fence, the counter of how often a prefix was freed. The counter stops at its maximum. */
 export const nextFence = (fence: number): number => Math.min(fence + 1, versionLimits.fence)
 
 export function compareVersions(a: RecordVersion, b: RecordVersion): number {

@@ -3,7 +3,7 @@
 import type { NodeId } from './record.ts'
 import { sortedIndexOf } from './record-map.ts'
 
-/** How many living neighbours to watch on each side. They keep the network connected and watch each other. */
+/** How many live ring neighbours a node monitors, and stays connected to, on each side. */
 const ringReach = 2
 /** Limit on the nodes visited on each side, in case most of the cluster is down. */
 const walkMax = 256
@@ -20,7 +20,7 @@ export function ringNeighbours(
   const isMember = members[place] === self
   const count = members.length
   for (const step of [1, -1]) {
-    // A node that is not yet on the ring takes the place before the next higher id.
+    // If `self` is not a member yet, `place` already points to its successor.
     const start = isMember || step < 0 ? place + step : place
     let standing = 0
     for (let walked = 0; walked < Math.min(count, walkMax) && standing < reach; walked += 1) {

@@ -22,9 +22,9 @@ export function areSeparatedByNat(a: Place, b: Place): boolean {
 }
 
 /**
- * Infers that a host with only private IPv4 addresses is behind NAT, once some host has joined across the internet. No
- * peer may have observed this, if all public hosts share the host's private network. Returns a public host's address to
- * identify the site, or undefined.
+ * Guesses whether this host is behind NAT when no peer has said so. It is assumed to be if it has only private IPv4
+ * addresses and some other host has joined across the internet. Returns the public address that identifies its site, or
+ * undefined.
  */
 export function inferExternalAddress(here: Place, all: readonly Place[]): Address | undefined {
   const publicOf = (host: Place) =>
@@ -32,7 +32,8 @@ export function inferExternalAddress(here: Place, all: readonly Place[]): Addres
   if (publicOf(here).length > 0 || here.nextHops.every(({ family }) => family === 6))
     return undefined
   const entrances = all.filter(({ nat }) => !nat).flatMap(publicOf)
-  // A confirmed NAT counts as remote even at a public host's address, because a guest network may share that address.
+  // A host with confirmed NAT counts as remote even if its external address belongs to a cluster host. It may be on a
+  // guest network behind the same router.
   const isRemote = ({ nat }: Place) =>
     nat && !isPrivate(nat.outside) && (nat.isSeen || !includesAddress(entrances, nat.outside))
   return all.some(isRemote) ? entrances.sort(compareAddresses)[0] : undefined
@@ -87,8 +88,8 @@ export class NatSites {
   }
 
   /**
-   * True if `from` should be able to dial the node, so that a failed dial is meaningful. A shared external address is
-   * not enough, because it may serve separate networks.
+   * True if `from` should be able to dial `node`, so that a failed dial indicates a real failure. Behind NAT, the nodes
+   * must have the same site number, because one external address may serve several networks.
    */
   canDial(node: NodeId, from = this.#self): boolean {
     if (!this.isHidden(node)) return true
@@ -127,8 +128,8 @@ export class NatSites {
   }
 
   /**
-   * Returns the network locations of both nodes. If `node` has a former site number of `from`, it counts as part of
-   * that site.
+   * Returns the network locations of both nodes. If `node` still has an old number of the site that `from` is in, the
+   * current number is substituted.
    */
   #places(...nodes: readonly [node: NodeId, from: NodeId]): [Place, Place] {
     const [there = unknown, here = unknown] = nodes.map((node) => this.#records.record(node))

@@ -35,8 +35,8 @@ export interface StagedSettingsDeps {
 }
 
 /**
- * The polling interval for readiness, which depends on leases, devices and paths. Polling is simpler than tracking them
- * all, and stops once no setting is waiting.
+ * How often readiness is polled while a setting is waiting. Polling is simpler than subscribing to all the leases,
+ * devices and paths that readiness depends on.
  */
 const reviewMs = 500
 

@@ -2,7 +2,7 @@
 
 import type { Timer } from './timer.ts'
 
-/** This many routes or lookups take a few milliseconds. */
+/** The number of routes or lookups per batch. A batch takes a few milliseconds. */
 export const batchSize = 128
 
 export class Backlog<Item extends { readonly text: string }> {

@@ -57,8 +57,8 @@ export class Context {
   from: NodeId | undefined
   isByGossip = false
   /**
-   * True while handling a command that waits for the kernel to settle. Rate-limited updates must then run immediately,
-   * so that the wait covers them.
+   * True while a command is waiting for the kernel to be up to date. Updates that are normally rate-limited must then
+   * run immediately.
    */
   isKernelAwaited = false
   /** True from `starling purge` until the next resync. */
@@ -188,7 +188,7 @@ export class Context {
     return next
   }
 
-  // Problems are output. A part derives them from its own state, and no decision depends on them.
+  // Problems are only reported. No decision of the agent may depend on them.
 
   /** Replaces the problems of a topic, and logs those that are new. Passing no problems clears the topic. */
   report(topic: string, ...found: readonly (Problem | false | undefined)[]): void {

@@ -3,8 +3,8 @@
 import type { Millis } from './rng.ts'
 
 /**
- * Work is paused for as long as the overload has lasted, within these bounds. A continuing overload is detected again
- * within `minMs`.
+ * Bounds on the pause after an overload. The pause lasts as long as the overload did. `minMs` is long enough to notice
+ * whether the overload continues.
  */
 const rest = { minMs: 3_000, maxMs: 10_000 }
 
@@ -18,7 +18,7 @@ export class OverloadTracker {
     return this.#noticedAt + Math.min(Math.max(lastedMs, rest.minMs), rest.maxMs)
   }
 
-  /** True if the last overload went on for `rest.maxMs`, without a gap of that length. */
+  /** True if the last overload lasted at least `rest.maxMs`. */
   get hasLasted(): boolean {
     return this.#noticedAt - this.#since >= rest.maxMs
   }

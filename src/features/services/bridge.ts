@@ -23,8 +23,8 @@ export class ServiceBridgePorts {
   /** The ports on which hairpin mode has been enabled. */
   #hairpins = new Set<number>()
   /**
-   * The MAC addresses of Docker leases not yet seen on the bridge. After a power cut, such leases remain until dockerd
-   * runs again.
+   * The MAC addresses of Docker leases whose containers have not been seen on the bridge. A power cut leaves such
+   * leases behind.
    */
   #absent: readonly string[]
 
@@ -40,8 +40,9 @@ export class ServiceBridgePorts {
   }
 
   /**
-   * Reads the bridge, and enables hairpin mode for the MAC addresses in `serving`. With br_netfilter, a container's
-   * connection to itself must leave through the port on which it arrived.
+   * Reads the bridge, and enables hairpin mode on the ports of the containers in `serving`. A container that connects
+   * to its own service may be picked as the backend. The bridge must then send the packet back out of the same port,
+   * which requires hairpin mode.
    */
   async read(serving: readonly string[]): Promise<BridgeFacts> {
     const leased = new Set(this.#leases().map(({ mac }) => mac))

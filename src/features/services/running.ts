@@ -46,8 +46,8 @@ export async function startServiceAdapters(context: DaemonContext): Promise<Runn
     const request = requested
     if (!request || request === swept) return
     conntrack ??= new RequestSocket(65_536, { protocol: protocolNetfilter })
-    // Scan only NATed flows, unless the covered addresses have changed. Flows that began before their address was
-    // covered have no NAT.
+    // Normally only flows with NAT need scanning. When the rules cover new addresses, scan all flows, because earlier
+    // flows to those addresses have no NAT.
     const isTranslated = request.coverage === swept?.coverage
     const from = clock.now()
     for (const { family } of config.pools.map(({ prefix }) => prefix))

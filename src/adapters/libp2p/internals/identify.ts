@@ -20,7 +20,7 @@ export const staticIdentifyService =
       for (const topology of registrar.getTopologies(protocol))
         topology.onConnect?.(connection.remotePeer, connection)
     })
-    // libp2p reports only peers that opened a stream.
+    // Forward disconnects too. libp2p itself would forward them only for peers that have opened a stream.
     events.addEventListener('peer:disconnect', ({ detail: peer }) => {
       for (const topology of registrar.getTopologies(protocol)) topology.onDisconnect?.(peer)
     })

@@ -17,7 +17,10 @@ interface StreamInternals {
   sendWindowUpdate(): void
 }
 
-/** Creates the muxer. Without an initial window update, the first data frame opens or acknowledges a stream. */
+/**
+ * Creates the yamux factory. The initial window update of a stream is skipped too, so its first data frame carries the
+ * SYN or ACK flag.
+ */
 export function yamuxWithFewerUpdates(init: YamuxMuxerInit): () => StreamMuxerFactory {
   const create = yamux(init)
   return () => {

@@ -19,7 +19,7 @@ export interface ActivityTableState {
 export type PrefixActivity = Readonly<Record<'sent' | 'heard', readonly Address[]>>
 
 export const activityWindowSeconds = 5
-/** Beyond this, the kernel collects no further prefix until others expire. */
+/** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
 export const activityTable: TableDefinition<ActivityTableState> = {

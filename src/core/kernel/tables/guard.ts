@@ -34,8 +34,8 @@ export const tunnelGuardTable: TableDefinition<TunnelGuard> = {
 }
 
 function contentsOf(wanted: TunnelGuard): TableContents {
-  // If nft cannot express the bridge's name, omit the rules that translate non-cluster sources. Only they use the name,
-  // and the tunnel works without them.
+  // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
+  // tunnel works without them.
   const guard = isNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
@@ -72,8 +72,8 @@ const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, 
 
 function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
   const atPort = (rules: readonly string[]) => [
-    // Return early, because every packet of the host traverses these chains. The kernel evaluates this comparison
-    // without a function call.
+    // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
+    // cheapest test available.
     `th dport != ${port} return`,
     ...rules.map((rule) => `udp dport ${port} ${rule}`),
   ]

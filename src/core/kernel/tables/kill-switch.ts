@@ -11,28 +11,28 @@ import {
 import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat.ts'
 
 /**
- * The rules that block plaintext. Traffic from or to `covered`, and from `hosts` to `sources`, must use the WireGuard
- * device.
+ * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
+ * a `covered` prefix, and packets from the other `hosts` to this host's containers.
  */
 export interface KillSwitch extends TunnelSnat {
   readonly covered: readonly Prefix[]
   /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
   /**
-   * Containers may not send plaintext anywhere in these pools, because a node may have left, or joined without our
-   * knowledge.
+   * Pools to which containers may never send plaintext. This also protects traffic to nodes that this host does not
+   * know.
    */
   readonly pools: readonly Prefix[]
   /** The parts of the pools to which other programs have routes. */
   readonly aliens: readonly Prefix[]
   /**
-   * This host's own prefixes. If `pools` is not empty, decrypted packets for other destinations are not forwarded in
-   * plaintext.
+   * This host's own prefixes. While `pools` is set, decrypted packets may be forwarded in plaintext only to these
+   * prefixes.
    */
   readonly own: readonly Prefix[]
   /** Decrypted packets for each `prefix` may leave only through the bridge or the listed `links`. */
   readonly deliveries: readonly { readonly prefix: Prefix; readonly links: readonly string[] }[]
-  /** Outer packets from and to this port bypass connection tracking. 0 if none do. */
+  /** The UDP port whose WireGuard packets bypass connection tracking, or 0 to track all packets. */
   readonly untrackedPort: number
 }
 
@@ -46,8 +46,8 @@ export const killSwitchTable: TableDefinition<KillSwitch> = {
 function contentsOf(killSwitch: KillSwitch): TableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
-  // Require both ports to match. A packet with a different remote port may belong to a host behind NAT, which a rule
-  // cannot identify.
+  // Bypass connection tracking only if both the source and the destination port match. A different remote port suggests
+  // a peer behind NAT, whose packets stay tracked.
   const untracked = (rule: string) =>
     untrackedPort ? [`udp sport ${untrackedPort} udp dport ${untrackedPort} ${rule}`] : []
   const safe = ['lo', device, ...(bridge === '' ? [] : [bridge])]
@@ -63,7 +63,8 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
     chains: [
       {
         name: 'arriving',
-        // Runs before NAT, while replies and requests to published ports are still addressed to the host.
+        // Runs before NAT. Replies to masqueraded connections and requests to published ports are then still addressed
+        // to the host, so they are not dropped.
         base: 'type filter hook prerouting priority -300',
         rules: [
           ...untracked('fib daddr type local notrack return'),
@@ -82,8 +83,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
       },
       {
         name: 'forwarded',
-        // Uses the forward hook, because in postrouting the outer packets of kernel WireGuard also appear to come from
-        // the device.
+        // Uses the forward hook. In postrouting, the rule would also match WireGuard's own encrypted packets.
         base: 'type filter hook forward priority 0',
         rules: pools.length > 0 ? [`oifname { ${safe} } return`, ...unlistedRules(device)] : [],
       },
@@ -115,9 +115,9 @@ function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string 
 }
 
 /**
- * Drops decrypted packets for prefixes that this host does not own. Peers send to a new prefix before this table lists
- * it, and to a withdrawn prefix until they learn of the withdrawal. NATed connections are exempt, because they may lead
- * anywhere.
+ * Drops decrypted packets for prefixes that this host does not own, which would otherwise be forwarded in plaintext.
+ * Peers send such packets briefly whenever a prefix is added or withdrawn. NATed connections are exempt, because they
+ * may have any destination.
  */
 const unlistedRules = (device: string): string[] => [
   'ct status snat,dnat return',

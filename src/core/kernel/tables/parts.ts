@@ -40,8 +40,9 @@ export function withoutCommonParts(
 }
 
 /**
- * Returns a function that spreads items over blocks by their keys, and calls `derive` for each block. A block keeps its
- * result for as long as its items are the same objects, and `inputs` is equal. Items must be immutable.
+ * Memoizes a computation over many items. The returned function hashes the items into blocks and calls `derive` once
+ * per block. A block is recomputed only if its items or the `inputs` have changed. Items are compared by identity, so
+ * they must be immutable.
  */
 export function memoizeInBlocks<Item extends object, Inputs, Result>(
   keyOf: (item: Item) => string,

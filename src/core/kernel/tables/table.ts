@@ -14,7 +14,8 @@ export interface TableDefinition<State = unknown> {
   /** Set if the table needs packets between the bridge's ports to traverse the firewall. */
   readonly filtersBridge?: true
   /**
-   * Set if packets are lost until a change is written. The adapter then stays ready to write the next change quickly.
+   * Set if packets are lost until a change to this table is written. The adapter then prepares for the next write in
+   * advance.
    */
   readonly isUrgent?: true
   contents(state: State): TableContents

@@ -1,6 +1,6 @@
 /**
- * The SNAT sets and chains that rewrite source addresses for which the far end of a tunnel would drop a packet or its
- * reply.
+ * SNAT rules for packets that enter a tunnel. They rewrite source addresses that would otherwise make the peer drop the
+ * packet or its reply.
  */
 
 import type { Address } from '../../ip/address.ts'
@@ -15,15 +15,15 @@ import {
 
 /** The inputs of the SNAT rules for a tunnel or WireGuard device. */
 export interface TunnelSnat {
-  /** The own addresses of the hosts behind the tunnel. Packets from `sources` to them are masqueraded. */
+  /** The host addresses of the tunnel's peers. Packets from local containers to these addresses are masqueraded. */
   readonly hosts: readonly Address[]
   /** This host's container subnets. */
   readonly sources: readonly Prefix[]
   /** The prefixes of all nodes, disjoint. Any other source address is outside the cluster. */
   readonly inside: readonly Prefix[]
   /**
-   * The SNAT addresses, at most one per family. They replace non-cluster sources of packets that enter `device`, except
-   * packets from `bridge`.
+   * The SNAT addresses, at most one per family. A packet from outside the cluster gets one of them as its source when
+   * it enters `device`. Packets from `bridge` are never translated.
    */
   readonly gateways: readonly Address[]
   readonly device: string
@@ -47,8 +47,8 @@ export const tunnelSnatChains = (translation: TunnelSnat): TableChain[] => [
 ]
 
 /**
- * Translates probes to their own source address, because the first NAT rule that matches a flow wins. Another program's
- * NAT would send a probe's echo along the wrong route.
+ * Shields path probes from other programs' NAT rules, which would send the replies along the wrong route. Only the
+ * first matching NAT rule applies, so this chain runs first and translates each probe to its unchanged address.
  */
 const probeChain = ({ probePort }: TunnelSnat): TableChain => ({
   name: 'probes',

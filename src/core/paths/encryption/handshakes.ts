@@ -10,8 +10,8 @@ import { indicatesTwoWayTraffic } from './wireguard-peers.ts'
 /** How long a new peer has to answer. WireGuard retries a handshake every 5 s. */
 const firstAnswerMs = 12_000
 /**
- * How long a working peer may stay silent. An idle peer may send only handshakes, which are due 25 s after a 180 s
- * session expires.
+ * How long a working peer may stay silent. An idle peer may send nothing but a handshake every 205 s: the session lasts
+ * 180 s, and the next keepalive follows within 25 s.
  */
 const answerMs = 240_000
 

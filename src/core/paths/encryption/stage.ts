@@ -16,8 +16,8 @@ interface EncryptionStageDeps {
 }
 
 /**
- * Defers `encrypt=required` until all hosts offer encryption and the encrypted paths work. Until then, one host can
- * undo the change by switching encryption off.
+ * Postpones `encrypt=required` until all hosts offer encryption and all encrypted paths work. Until then, plaintext
+ * still works, so encryption can safely be switched off again on any host.
  */
 export function registerStagedEncryption(deps: EncryptionStageDeps): void {
   const { staged, own, liveness, finder, hasDevice } = deps

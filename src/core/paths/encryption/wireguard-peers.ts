@@ -70,7 +70,7 @@ export class WireguardPeerPlanner {
           : [creation(peer, peer.endpoints[0])]),
       )
     }
-    // Removals last: a prefix that moves to another peer is never without one.
+    // Remove peers last, so that a prefix that moves between peers stays routable throughout.
     if (surplus.length > 0)
       changes.push({ publicKey: throwawayKey, added: surplus }, removal(throwawayKey))
     return [...changes, ...[...strangers.keys()].map(removal)]
@@ -112,15 +112,15 @@ function updates(
 }
 
 /**
- * True if the received bytes are more than a few handshake initiations. A peer that sends only those is not getting our
- * replies, for example because of a stale NAT mapping.
+ * True if the byte count shows more than just a few handshake initiations. A peer that only sends initiations is not
+ * receiving our replies, for example because of a stale NAT mapping.
  */
 export const indicatesTwoWayTraffic = (bytes: number): boolean =>
   bytes % requestBytes !== 0 || bytes > requestsMax * requestBytes
 
 /**
- * Recreates the peer at its next endpoint, which forces an immediate handshake. The existing peer would use a dead
- * session for 15 s, and ignore a host whose clock was set back.
+ * Deletes and recreates the peer with its next endpoint, which forces an immediate handshake. Otherwise WireGuard would
+ * keep using a dead session for 15 s, and would reject handshakes from a host whose clock was set back.
  */
 function renewal(actual: WireguardDevicePeer, history: History): WireguardPeerChange[] {
   const { desired, renewals } = history

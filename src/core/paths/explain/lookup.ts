@@ -23,7 +23,7 @@ export interface RouteLookup {
   /** The outgoing interface. If there is none, `ifindex` is 0 and `interface` is empty. */
   readonly ifindex: number
   readonly interface: string
-  /** The far end, for a tunnel. */
+  /** The next hop. For a tunnel, this is the remote endpoint. */
   readonly nextHop: Address | undefined
   /** The kernel's error if there is no route, otherwise empty. */
   readonly error: string
@@ -32,14 +32,16 @@ export interface RouteLookup {
 export const isRouteUsable = ({ type, isDown }: RouteLookup): boolean => type !== 'none' && !isDown
 
 /**
- * State of a neighbour entry. `silent`: nobody answered. `stale`: it answered some time ago. `none`: the link needs no
- * neighbours, as for the host's own addresses.
+ * The state of an ARP or NDP entry.
+ * - `silent`: the neighbour did not answer.
+ * - `stale`: the neighbour answered some time ago.
+ * - `none`: no entry is needed, as for the host's own addresses.
  */
 export type NeighbourState = 'answers' | 'stale' | 'silent' | 'none' | 'unknown'
 
 export interface FirewallVerdict {
   readonly verdict: 'pass' | 'drop' | 'unknown'
-  /** The rule or policy that decides, or why that is unknown. */
+  /** The rule or policy that decided the verdict. For an unknown verdict, the reason why it is unknown. */
   readonly by: string
   /** True if `--open-forward` would let the packet pass. */
   readonly isOpenable?: boolean

@@ -1,4 +1,4 @@
-/** One host's part of a packet's path, step by step. */
+/** Types for the steps that a packet takes through one host, as `starling explain` shows them. */
 
 /** The result of one step. `unknown` means that the step could not be checked. */
 export type StepVerdict = 'ok' | 'wrong' | 'unknown'

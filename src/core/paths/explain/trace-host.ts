@@ -22,7 +22,7 @@ export interface HostPacketFacts {
   readonly subnet: string
   /** True if `to` is behind another node and the agent has a route there. */
   readonly isRouted: boolean
-  /** The route back to `from`, or to the host in front of it. The packet arrives this way. */
+  /** The route back to the sender, which shows the interface on which the packet arrives. */
   readonly back: RouteLookup
   readonly ahead: RouteLookup
   /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
@@ -38,11 +38,11 @@ export interface HostPacketFacts {
   readonly lease: string
   /** Undefined if the container at `to` was not probed, or if its silence is inconclusive. */
   readonly reply?: ContainerReply | undefined
-  /** What the agent reports about its route to `to`. Both are empty if all is well. */
+  /** The agent's problem with its route to `to`, and the suggested fix. Both are empty if there is no problem. */
   readonly routing: { readonly reason: string; readonly mend: string }
 }
 
-/** Whether a container answers an address outside its subnet. */
+/** Whether a container replies to packets from outside its own subnet. */
 export type ContainerReply =
   | { readonly type: 'answered'; readonly asker: Address }
   /** The container answers only its gateway. `missing` is the prefix to which it needs a route. */

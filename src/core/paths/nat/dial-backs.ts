@@ -23,19 +23,16 @@ export interface DialBackDeps {
 }
 
 /**
- * Delay between the first retries. A new node must learn that it is behind NAT before failure detection dials it, after
- * 5 s.
+ * Delay between the first retries. It is short, so that a new node learns that it is behind NAT before other nodes
+ * start probing it 5 s later.
  */
 const againMs = 1_000
 const hastyMax = 4
-/**
- * Backoff after a failed dial-back. Successful dials are repeated less often, because each costs a handshake and is
- * seldom wrong.
- */
+/** Backoff after a failed dial-back. */
 const failedBackoff: Backoff = { minMs: 15_000, maxMs: 300_000 }
 /**
- * Backoff after a successful dial-back. The short delays apply to a peer that still claims to be behind NAT, and so may
- * have missed the result.
+ * Backoff after a successful dial-back. Normally the maximum applies. The shorter delays are used while the peer still
+ * says that it is behind NAT, since it may have missed the result.
  */
 const passedBackoff: Backoff = { minMs: 15_000, maxMs: 1_800_000 }
 /** Minimum interval between repeated dial-backs across all peers, so that the cost does not grow with their number. */

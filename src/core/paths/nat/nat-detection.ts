@@ -16,8 +16,8 @@ import { DialBackProber } from './dial-backs.ts'
 import { type ExternalAddress, type NatDeps, NatSiteNumberChooser } from './site-number.ts'
 
 /**
- * How long this host must appear reachable before it drops its NAT status. After a restart, peers that can reach it may
- * connect before peers that cannot.
+ * How long this host must appear reachable before it concludes that it is not behind NAT. The wait gives peers that
+ * cannot reach it time to say so.
  */
 const openAfterMs = 60_000
 /** How long a new node waits for a dial-back result before it infers its NAT status from other nodes' records. */
@@ -111,7 +111,7 @@ export class NatDetection {
       this.#openSince = undefined
       return outside ? { outside, isSeen: true } : (before ?? this.#presumed())
     }
-    // Restart the wait while a public node is down, because it may be the node that cannot dial this host.
+    // Restart the wait while any public node is down. That node might report NAT once it is back.
     if (this.#openSince === undefined || [...liveness.missed.keys()].some(isOpen))
       this.#openSince = now
     if (now >= this.#openSince + openAfterMs) return this.#presumed()

@@ -42,8 +42,8 @@ export class NatSiteNumberChooser {
   /** Site numbers that this host has given up since the timer last ran. */
   #left: number[] = []
   /**
-   * Rate-limits site splits. Two hosts with the same private address may share an IPv6 neighbour, and would otherwise
-   * lower the number forever.
+   * Rate-limits site splits. Without a limit, two hosts that cannot reach each other but share a neighbour would split
+   * and merge forever.
    */
   readonly #splits = new TokenBucket({ burst: 3, perMinute: 1 })
 
@@ -73,21 +73,21 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Splits the site if a record with our site number belongs elsewhere. Hosts with the same private address never dial
-   * each other, so no failed dial would reveal this.
+   * Leaves the site if a node with our site number is actually behind a different NAT. This must be detected from its
+   * record, because hosts with the same private address never dial each other.
    */
   met(there: NodeRecord): void {
     const { own } = this.#deps
     if (!own.nat || own.nat.site !== there.nat?.site) return
-    // The published record may still have the previous number.
+    // Compare with our current state, because our published record may be out of date.
     const isApart =
       own.nat.outside.text !== there.nat.outside.text && areSeparatedByNat(own.underlay, there)
     if (isApart && this.#splits.use(1, this.#context.now)) this.split(there.origin)
   }
 
   /**
-   * Moves to a lower site number, because a live node with our number is unreachable. Hosts that reach us directly will
-   * follow.
+   * Splits the site, because `node` has our site number but cannot be reached. This host picks a lower number, and the
+   * hosts that reach it directly will adopt that number.
    */
   split(node: NodeId): void {
     const { own, records } = this.#deps
@@ -108,8 +108,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Keeps former site numbers that no live node uses, so that this host can still report dead nodes that have them.
-   * Numbers that appear in a record take priority.
+   * Remembers this site's former numbers, unless a live node uses them. A dead neighbour's record keeps its old number,
+   * and this host must still recognize that neighbour to report it as down.
    */
   #keepFormer(): void {
     const { own, records, liveness } = this.#deps
@@ -125,8 +125,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * True if the peer is connected without NAT in between. It must be responsive, because a connection lingers after a
-   * host moves. Any on-link IPv6 source counts, since it may be a temporary address.
+   * True if the peer is connected without NAT in between. Unresponsive connections do not count, because the peer may
+   * have moved. For IPv6 any source address on our LAN counts, because the peer may use a temporary address.
    */
   #isDirect(record: NodeRecord): boolean {
     const { peers, isOnNetwork } = this.#deps
@@ -137,8 +137,8 @@ export class NatSiteNumberChooser {
   }
 
   /**
-   * Picks a random site number above the known numbers. A lower number would renumber neighbours that this host has yet
-   * to meet.
+   * Picks a random site number above all known numbers. The lowest number in a site wins, so a high number leaves
+   * existing neighbours unaffected.
    */
   #drawNew(): number {
     const known = this.#deps.records.records().map(({ nat }) => nat?.site ?? 0)

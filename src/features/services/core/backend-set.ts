@@ -1,6 +1,8 @@
 /**
- * Builds the maps and chains that pick a random backend of a service. nft up to 1.0.2 cannot combine an address and a
- * random number in one key. So one map holds every service's first backend, the next map the second backend, and so on.
+ * Builds the nftables maps and chains that pick a random backend for a service.
+ *
+ * There is one map per position: the first map holds every service's first backend, the second map its second backend,
+ * and so on. A single map keyed by address and position would be simpler, but nft 1.0.2 does not support that.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -91,8 +93,8 @@ export const randomDnatRules = (targets: readonly Address[]): string[] =>
   draw(targets.map(({ family, text }) => `dnat ${nftFamilyKeyword[family]} to ${text}`))
 
 /**
- * Builds rules that pick each statement with equal probability. The first statement is the final fallback, because a
- * service stays in the first map longest.
+ * Builds rules that pick one of the statements with equal probability. The first statement serves as the fallback,
+ * because its map has an entry for as long as the service has any backend.
  */
 const draw = (statements: readonly string[]): string[] =>
   statements

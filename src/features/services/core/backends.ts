@@ -124,8 +124,8 @@ export class ServiceBackends {
   }
 
   /**
-   * Returns the service's containers. Containers behind a failed path are marked as not ready, unless that would leave
-   * none, since probes can be wrong.
+   * Returns the service's containers. Containers on hosts that fail path probes are marked as not ready. If that would
+   * leave no ready container, the probes are ignored.
    */
   containersOf(service: Service): Placed[] {
     const all = this.#listedIn(service)
@@ -153,8 +153,8 @@ export class ServiceBackends {
   }
 
   /**
-   * Returns the containers that nodes list for the service, ignoring addresses that are not routed to the listing node.
-   * Containers on a host that is down are marked as not ready.
+   * Returns the containers that nodes have published for the service. An address is ignored unless it belongs to the
+   * node that published it. Containers on a host that is down are marked as not ready.
    */
   #listedIn({ listings }: Service): Placed[] {
     const { cluster, liveness } = this.#base

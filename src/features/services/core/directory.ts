@@ -116,7 +116,8 @@ export class ServiceDirectory {
       else lines.containers.delete(key)
     }
     for (const slice of added) {
-      // A copy, because a slice would keep the whole outdated page in memory.
+      // Force a copy of the line. V8 stores a substring as a view of its page, which would keep outdated pages in
+      // memory.
       const line = ` ${slice}`.slice(1)
       const key = lineKey(line)
       if (key === serviceIdInKey(key)) linesFor(key).service = parseServiceLine(line)
@@ -231,8 +232,9 @@ export class ServiceDirectory {
 }
 
 /**
- * Returns the service that gets a contested address: the oldest claim wins. However, a service without containers loses
- * to an explicit label, so that a renamed service keeps its address.
+ * Returns the service that gets a contested address. Normally the oldest claim wins. However, a service without
+ * containers loses to a service whose label requests the address, so that renaming a service does not change its
+ * address.
  */
 function winnerOf(rivals: readonly Rival[]): string | undefined {
   const pinning = new Set(rivals.filter(({ isPinned }) => isPinned).map(({ service }) => service))

@@ -26,7 +26,10 @@ type ServiceEffect =
   | ({ readonly type: 'remove-stale-flows' } & ConntrackSweep)
 
 export interface ConntrackSweep {
-  /** Increases when the rules begin to cover new addresses. Earlier flows to those addresses have no NAT. */
+  /**
+   * A counter that increases when the rules start to cover new addresses. Existing flows to those addresses bypass NAT,
+   * and must be removed.
+   */
   readonly coverage: number
   /** Uses the state at the time of the call, because backends may be added while the sweep runs. */
   isStale(family: Family, flow: ConntrackFlow): boolean
@@ -46,7 +49,8 @@ export class ServiceEffectEmitter {
 
   followContainers(containers: readonly LocalServiceContainer[]): void {
     const { isPending, written } = this.#ruleset
-    // Delay port checks until the rule that hides them from applications is installed, unless installing it has failed.
+    // Postpone port checks while the nftables rules are being written. One of the rules keeps applications from seeing
+    // the checks.
     const checks = (isPending ? [] : containers)
       .filter(({ labels }) => labels.check > 0)
       .flatMap(({ leases, labels }) => leases.map((lease) => portCheckOf(lease, labels.check)))

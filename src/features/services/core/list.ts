@@ -25,8 +25,8 @@ interface Service {
 }
 
 /**
- * Builds the size-limited string for older agents. All services get the same cap on containers, at least one, so that a
- * large service cannot crowd out others.
+ * Builds the size-limited form of the list for older agents. If it is too long, every service is capped at the same
+ * number of containers, so that a large service cannot crowd out the rest.
  */
 function toText(lines: readonly string[]): LegacyListText {
   const byService = Map.groupBy(lines, (line) => serviceIdInKey(lineKey(line)))

@@ -19,8 +19,8 @@ export interface ServiceListing {
   /** When the node will drop the listing if it has no containers. 0 while it has containers. */
   readonly until: number
   /**
-   * Set by `starling services --forget`. Cancels the service's listings that have no containers and whose `until` is at
-   * most this value.
+   * Set by `starling services --forget`. All nodes then ignore this service's container-less listings that expire at or
+   * before this time.
    */
   readonly forgets: number
 }
@@ -59,8 +59,8 @@ export interface LanAddressRequest {
   /** When the service first requested the address, on any node. */
   readonly since: number
   /**
-   * The `since` of the oldest service that has requested the address while this service was running, possibly this
-   * service itself.
+   * The request time of the oldest service that this service has competed with for the address. Equal to `since` if
+   * there was no older service.
    */
   readonly behind: number
   readonly ports: readonly PortRange[]
@@ -82,9 +82,10 @@ export interface LanAddressHold {
 }
 
 /**
- * True once the hold on a LAN address is confirmed. To a host with a blocked switch port, the real holder looks dead. A
- * takeover therefore stays unconfirmed until a machine on the LAN uses the address. Until then, the host answers no ARP
- * or NDP requests for it, and yields to any other claimant.
+ * True once a node's hold on a LAN address is confirmed, which happens when a machine on the LAN uses the address.
+ *
+ * A host whose switch port is blocked sees no holder, and may take the address by mistake. An unconfirmed holder
+ * therefore answers no ARP or NDP requests, and yields to any other holder.
  */
 export const isHoldConfirmed = ({ since }: LanAddressHold): boolean => since > 0
 
@@ -204,7 +205,7 @@ function requestIn(word: string, address: Address): LanAddressRequest {
   }
 }
 
-/** Limits on what a forged line can cost. */
+/** Parsing limits, so that a forged line cannot use much memory or CPU. */
 const portsMax = 128
 const wordsMax = 16
 

@@ -1,7 +1,8 @@
 /**
- * Finds the connections to services that must use a local backend. An isolated container always accepts its own host
- * and itself, while the service's other containers may not. The success of such a connection must not depend on which
- * backend is picked.
+ * Finds the connections to services that must go to a backend on this host.
+ *
+ * An isolated container accepts connections from its own host and from itself, but the service's other containers may
+ * reject those callers. Using the local backend keeps such connections from failing at random.
  */
 
 import type { PortRange } from '../../../core/addresses/label-text.ts'

@@ -20,8 +20,11 @@ export class ServiceNameResolver {
   }
 
   /**
-   * Resolves a name. In order of precedence: a service with containers, other containers with that name, an empty
-   * service, and a service without a project whose name merely looks like `service.project`.
+   * Resolves a name to the first of these that exists:
+   * 1. a service that has containers;
+   * 2. containers with that name;
+   * 3. a service without containers;
+   * 4. a service outside any project whose name merely looks like `service.project`.
    */
   answerFor(name: string, turn: number): ServiceDnsAnswer | undefined {
     const services = this.#backends.named(name)

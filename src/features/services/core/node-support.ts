@@ -10,7 +10,10 @@ import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import { servicesListKind } from './list.ts'
 
-/** A node publishes its list only after it has seen a service, so it gets this long before it is reported. */
+/**
+ * How long a node has to publish its list of services before it is reported as not supporting them. Nodes publish that
+ * list only after they have seen a service.
+ */
 const gracePeriodMs = 15_000
 
 export class ServiceSupportTracker {

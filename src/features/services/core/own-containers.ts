@@ -159,8 +159,8 @@ const otherAddressesOf = (
   { isolates }: ContainerSettings,
 ): OtherAddressPair[] =>
   leases.flatMap(({ address, workload, former, port }) =>
-    // Wait until network policy has found the container's port and cleared the previous holder. Before that, it does
-    // not prevent spoofing of the other addresses.
+    // With network policy on, ignore the container's other addresses until its anti-spoofing rules are in place. That
+    // needs a known bridge port, and an address that is out of quarantine.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)

@@ -176,8 +176,8 @@ export class LocalServicePublisher {
   }
 
   /**
-   * Drops the oldest services without containers, so that they do not accumulate. The limit includes the recent peak,
-   * so nothing is lost if all containers stop together.
+   * Drops the oldest services without containers, so that they do not accumulate. The limit grows with the recent
+   * number of running services, so that stopping all containers at once forgets nothing.
    */
   #forgetOldest(served: number): void {
     const { now } = this.#context
@@ -198,8 +198,8 @@ export class LocalServicePublisher {
     if (!hadContainers && old.claims.length === 0)
       return forgets > now && forgets < now + 2 * keptSeconds ? old : undefined
     const { directory } = this.#deps
-    // The expiry must be later than any `--forget` mark. It is also reset if it lies more than a day ahead, as after
-    // the clock was set back.
+    // The new expiry must be later than the cutoff of any `--forget` command, or the listing would be ignored. An
+    // expiry too far in the future is reset too, since the clock may have been set back.
     const fresh = Math.max(now + keptSeconds, directory.forgetsOf(service) + 1)
     const until =
       hadContainers || old.until === 0 || old.until > fresh + serviceGraceSeconds
@@ -244,9 +244,9 @@ export class LocalServicePublisher {
   }
 
   /**
-   * True if the service must wait for an address that its label requests. A label normally takes the address from a
-   * service without containers, so that a renamed service keeps it. But a service that was already refused must not
-   * take it while the owner is restarting.
+   * True if the service must wait for the address that its label requests, because another service owns it. If the
+   * owner has no containers, a new service may take the address, since it is probably the owner renamed. A service that
+   * was already waiting may not, since the owner may just be restarting.
    */
   #mustWait(service: string, address: Address): boolean {
     const { directory } = this.#deps

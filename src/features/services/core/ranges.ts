@@ -82,9 +82,10 @@ export class ServiceAddressRanges {
   }
 
   /**
-   * Chooses an address for a new service, in the highest block that no host uses, since hosts claim the lowest subnets.
-   * A hash of the name picks the address, so nodes agree on one service and rarely collide on two. `inUse` lists the
-   * subnets that already have service addresses.
+   * Chooses an address for a new service. `inUse` lists the subnets that already have service addresses.
+   *
+   * The address comes from the highest free block of the pool, because hosts claim subnets from the bottom. Within the
+   * block it is derived from a hash of the service's name, so all nodes choose the same address.
    */
   choose(
     pool: Pool,

@@ -147,8 +147,8 @@ function familyOf(layout: ServiceRulesLayout, v: Family): TableObjects & { rules
         `ct status dnat ct original ${to} ${called} snat ${nftFamilyKeyword[v]} to ${from} map @sides${v}`,
       ]),
     ],
-    // Drop ICMP unreachable errors for unanswered connections. They would abort a connection that is about to move from
-    // a dead host to another backend.
+    // Drop ICMP unreachable errors for connections that are not established yet. The client then retries, and reaches
+    // another backend once the dead host is removed.
     errors: [
       `${icmp} type destination-unreachable ${icmp} code { ${noWay} } ct status & seen-reply == 0 ct original ${to} @ranges${v} drop`,
     ],
@@ -197,8 +197,8 @@ const hostCallMap = (v: Family, calls: readonly LocalBackendRule[]) => ({
 })
 
 /**
- * The common case, from the host to a single local backend, uses a map element rather than a rule, so lookups take
- * constant time.
+ * Connections from the host to a single local backend are the common case. They use a map element instead of a rule
+ * each, so that the lookup takes constant time.
  */
 const blocksOfCalls = memoizeInBlocks(
   ({ address }: LocalBackendRule) => address.text,

@@ -17,7 +17,8 @@ interface Written {
   /** Increases when translated connections may have become stale. */
   readonly removals: number
   /**
-   * Increases when the set of covered addresses changes. Earlier connections to newly covered addresses have no NAT.
+   * A counter that increases when the rules cover different addresses. Existing connections to a newly covered address
+   * bypass NAT.
    */
   readonly coverage: number
   readonly lan: readonly Address[]

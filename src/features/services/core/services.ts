@@ -274,7 +274,8 @@ class Services implements FeaturePart {
       ({ family, first }) => !isInRanges(ranges, { family, value: first }),
     )
     const backends = backendsOf(this.#containers)
-    // The route of the last run stays until the lists show that no service needs it.
+    // Keep the previous run's route to the service ranges until all lists have arrived, because some service may still
+    // need it.
     if (lists.isInSync || ranges.length > 0) kernel.reserve(ranges)
     if (backends.length > 0) kernel.surveyBridgeTraffic()
     this.#ruleset.update({

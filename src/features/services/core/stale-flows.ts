@@ -41,7 +41,7 @@ export function isFlowStale(
       mustMove(flow, layout, localTargets(flow, layout) ?? served.backendSet.targets)
     )
   const held = layout.lan.find(({ address, isHeld }) => isHeld && isCalled(address))
-  // The flow began while this host did not have the address.
+  // The flow has no NAT, so it began before this host took the address.
   if (reply.from === original.to) return held !== undefined
   if (!held && !layout.formerlyHeld.some(isCalled)) return false
   const targets = held?.forwards.flatMap((forward) => forward.targets) ?? []
@@ -64,8 +64,8 @@ function mustMove(
 }
 
 /**
- * Returns the local backends that an unanswered flow must use, if any. The flow may have begun when only a remote
- * backend existed, which rejects this caller.
+ * Returns the local backends that this flow is restricted to, if any. An unanswered flow may have been sent to a remote
+ * backend that rejects the caller, before a local backend existed.
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,

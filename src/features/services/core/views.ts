@@ -105,8 +105,8 @@ export class ServiceViewBuilder {
   }
 
   /**
-   * Returns the nodes that most likely hold a LAN address, preferring live and confirmed holders. A stopped agent
-   * cannot withdraw its claim, and an unconfirmed holder is probably cut off.
+   * Returns the nodes that most likely hold a LAN address. Live nodes with a confirmed hold are preferred, because
+   * other claims are probably outdated.
    */
   #holdersAmong(offers: readonly (LanAddressOffer & { readonly node: NodeId })[]): NodeId[] {
     const { base, requests } = this.#sources

@@ -65,7 +65,8 @@ export function runElections(
     const moves = election.step(candidacy, one.hasFailed ? undefined : observation, clock.now())
     if (moves.includes('release')) log.info(`released the LAN address ${address.text}`)
     if (moves.includes('hold') && !tenure) log.info(`took the LAN address ${address.text}`)
-    // The core must know that the address is this agent's before the kernel reports it.
+    // Report the outcome before adding the address. Otherwise the core would take the new address for one of the host's
+    // own.
     report()
     one.hasFailed = true
     for (const move of moves) await kernel.perform(move, { address, ifindex: election.ifindex })

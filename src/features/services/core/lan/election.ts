@@ -23,11 +23,11 @@ export interface LanCandidacy {
   /** How many other hosts would take the address before this one. */
   readonly rank: number
   readonly rivals: readonly LanRival[]
-  /** Another node would serve more of the address's services. */
+  /** True if another node has ready containers for more of the services that share the address. */
   readonly hasSuccessor: boolean
   /**
-   * False until the firewall rules protect the host's own ports, and while any node reports that a machine outside the
-   * cluster uses the address.
+   * True if this host may take the address. That requires its firewall rules to be in place, and that no machine
+   * outside the cluster is known to use the address.
    */
   readonly mayTake: boolean
   readonly isCutOff: boolean
@@ -74,14 +74,18 @@ const observeMs = 250
 const announceMs = { afterClaim: 1_000, second: 5_000, later: 30_000 }
 const probeMs = { holding: 2_000, answered: 500, silent: 250, vacated: 40 }
 /**
- * A quick burst of probes right before each announcement. It minimizes the window in which a blocked switch port could
- * recover unnoticed.
+ * The burst of probes that is sent right before each announcement. It is a last check that no other host has the
+ * address, in case our switch port was blocked until a moment ago.
  */
 const burst = { probes: 3, pauseMs: 20, validMs: 1_000 }
 /**
- * How long probes must go unanswered before a takeover. `held`: another node holds the address. `vacated`: it was just
- * released. `unheld`: it was released earlier. `new`: it was never held. `perRank` is added for each host ahead of this
- * host.
+ * How long probes must go unanswered before this host takes the address. The time depends on the address's state:
+ * - `held`: another node holds it.
+ * - `vacated`: it has just been released.
+ * - `unheld`: it was released some time ago.
+ * - `new`: no node has ever held it.
+ *
+ * `perRank` is added for each host that is ahead of this host in line.
  */
 const silenceMs = { held: 1_400, vacated: 40, unheld: 600, new: 4_000, perRank: 1_000 }
 const vacatedMs = 5_000
@@ -90,7 +94,10 @@ const vacatedMs = 5_000
  * not enough.
  */
 const conflictMs = 2_000
-/** How long a holder still counts as cut off after it reconnects. A rival holder's record arrives within this time. */
+/**
+ * How long a holder still counts as cut off after it reconnects. This leaves time to learn whether another node has
+ * taken the address meanwhile.
+ */
 const rejoinedMs = 10_000
 /**
  * The initial delay between handover attempts. A failed handover costs clients a second, so the delay quadruples each
@@ -187,7 +194,7 @@ export class LanElection {
     if (claims.length > 0) this.#silentSince = undefined
     if (claims.length > 0 || isBarred) this.#burstProbes = 0
     const state = this.#stateOf(candidacy, now)
-    // Probe quickly after a release, because the releasing node's record may arrive before its last reply.
+    // Probe more often just after a release. The previous holder may still answer once, which restarts the wait.
     const pauseMs = state === 'vacated' && !isBarred ? probeMs.vacated : probeMs.answered
     // Hosts further back in line probe less often, to reduce LAN traffic.
     if (this.#silentSince === undefined || isBarred)
@@ -252,8 +259,8 @@ export class LanElection {
   }
 
   /**
-   * True if this host must release the address. A better rival counts only if it answers on the LAN, because each part
-   * of a split LAN needs a holder.
+   * True if this host must release the address to another holder. It does so only if that holder answers on the LAN. If
+   * the LAN is split, each part keeps its own holder.
    */
   #givesWay(
     candidacy: LanCandidacy,
@@ -330,8 +337,8 @@ const holdersOf = ({ rivals }: LanCandidacy): LanAddressHold[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**
- * True if holder `a` beats holder `b`. Prefers the holder that clients most likely use: first one that was not cut off,
- * then the more recent.
+ * True if holder `a` beats holder `b`. A holder that was never cut off wins; otherwise the more recent holder wins.
+ * Clients are most likely using the winner already.
  */
 const isBetter = (a: LanAddressHold, b: LanAddressHold): boolean =>
   (Number(a.wasCutOff) - Number(b.wasCutOff) ||

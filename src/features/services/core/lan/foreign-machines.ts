@@ -37,8 +37,8 @@ export class ForeignMachineTracker {
   }
 
   /**
-   * Returns a MAC address in `claims` that belongs to a machine outside the cluster. Returns undefined while another
-   * node holds the address, because that node may answer through interfaces that we do not know.
+   * Returns a MAC address in `claims` that belongs to a machine outside the cluster. While another node holds the
+   * address, unknown MAC addresses are attributed to that node, since it may have several interfaces.
    */
   among(claims: readonly string[], { mac, rivals }: Nodes, now: Millis): string | undefined {
     const holders = rivals.filter(

@@ -111,8 +111,8 @@ export class LanAddresses {
   }
 
   /**
-   * The LAN addresses that need rules. An address is included for as long as the host has it, so that the host's own
-   * ports stay closed there.
+   * The LAN addresses that need firewall rules. Every address that the host still has is included, because the host's
+   * own ports would otherwise be exposed on it.
    */
   get layout(): ServiceRulesLayout['lan'] {
     const held = this.held.map(({ address }) => address)
@@ -146,9 +146,11 @@ export class LanAddresses {
   }
 
   /**
-   * Returns the addresses that need an election. Includes services that have just lost their containers, so that
-   * conflicts with outside machines are remembered. `guarded` lists the addresses whose rules are installed, and is
-   * undefined if no rules will be.
+   * Returns the LAN addresses that need an election. `guarded` lists the addresses whose firewall rules are installed,
+   * or is undefined if no rules can be installed.
+   *
+   * An election continues for a while after its service loses its containers, so that a conflict with an outside
+   * machine is not forgotten.
    */
   contests(guarded: readonly Address[] | undefined): LanElectionInput[] {
     const { liveness, cluster } = this.#base

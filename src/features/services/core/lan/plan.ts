@@ -82,7 +82,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   const contenders = contendersIn(published, deps)
   const present = contenders.filter(({ isAway }) => !isAway)
   const holders = situation.outcome?.tenure ? [] : present.filter(({ tenure }) => tenure)
-  // The services that the address leads to, or soon will.
+  // The services that the current holder serves or, without a holder, that the best candidate would serve.
   const [best = []] = (holders.length > 0 ? holders : [...present, { served }])
     .map((each) => each.served)
     .sort((a, b) => compareHostsByServices(sharing, { a, b }))
@@ -132,7 +132,7 @@ function ownRequests(
 ): Pick<LanAddressPlan, 'requests'> & { sharing: LanAddressSharing } {
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
-  // This node's listings may lag behind its containers.
+  // Ignore the running state in this node's own published requests, which may be out of date.
   const applicants: LanApplicant[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))

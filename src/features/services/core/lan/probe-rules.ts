@@ -32,8 +32,11 @@ export const macSetName = (kind: MacSetKind, { family, value }: Address): string
   `${kind}${family}_${value.toString(16)}`
 
 /**
- * Returns the placeholder for a LAN address. It lies in 0.0.0.0/8, 127.0.0.0/8 or 100::/64, so no neighbour has it. An
- * IPv6 placeholder has the same multicast group and checksum as the LAN address, because the rewrite corrects neither.
+ * Returns the placeholder address that the kernel is asked to resolve. A firewall rule then rewrites that request to
+ * name the real LAN address.
+ *
+ * Placeholders come from ranges that no neighbour uses. An IPv6 placeholder has the same multicast group and checksum
+ * as the real address, because the rule corrects neither.
  */
 export function placeholderAddressOf(
   { family, value }: Address,

@@ -98,8 +98,8 @@ export class LanRequestIndex {
 }
 
 /**
- * Derives a request from the offer of a version 0.2.0 agent, which publishes no requests. Such an agent never shares an
- * address, and gives priority to the service that holds it.
+ * Builds a request on behalf of a version 0.2.0 agent, which publishes only offers. That version never shares an
+ * address, so the request covers all ports. It has top priority if the agent holds the address.
  */
 const impliedRequest = ({ address, tenure }: LanAddressOffer): LanAddressRequest => ({
   address,

@@ -22,9 +22,9 @@ export interface LanAddressSharing {
 }
 
 /**
- * Assigns the address's ports to services by seniority. A service without containers, for example during a restart,
- * keeps its priority over services that were already waiting. It yields to a new service, which is probably the same
- * service renamed.
+ * Assigns the address's ports to services, oldest request first. A service that has temporarily lost its containers
+ * keeps its ports against services that were already waiting. It gives them up only to a new service, which is probably
+ * the same service under a new name.
  */
 export function resolveLanSharing(requests: readonly LanApplicant[]): LanAddressSharing {
   const all = byAge(requests)
@@ -57,8 +57,8 @@ export function seniorityOf(
 }
 
 /**
- * Compares two hosts by the services that they would serve. The oldest service that only one host has decides; the
- * result is negative if that host is `a`.
+ * Compares two hosts by the services that they run. The host that runs the oldest service wins, ignoring services that
+ * both run. The result is negative if `a` wins.
  */
 export function compareHostsByServices(
   { admitted }: LanAddressSharing,
