@@ -42,9 +42,9 @@ async function agent(args: readonly string[], loadList: LoadList): Promise<numbe
 }
 
 /**
- * Exits by re-raising the signal, so that supervisors start the agent again at the next boot. systemd treats death by
- * the signal as a clean stop, and dockerd restarts a container at boot only after a non-zero exit. An agent that has
- * left the cluster exits with 0 instead, and stays down.
+ * Exits by re-raising the signal that stopped the agent. systemd treats that as a clean stop. Docker sees a non-zero
+ * exit code, which it requires to start the container again at the next boot. Only an agent that has left the cluster
+ * exits with 0, so that it stays down.
  */
 function endBy(signal: NodeJS.Signals): never {
   flushCompileCache()
@@ -55,8 +55,8 @@ function endBy(signal: NodeJS.Signals): never {
 }
 
 /**
- * Enables Node's compile cache for the next start and for the Node netlink monitor. The cache is stored next to the
- * code, because anyone who can write to it could run code as root. Nothing is cached if that directory is read-only.
+ * Enables Node's compile cache, to speed up later starts. The cache is stored next to the code, so that only those who
+ * can change the code can change the cache. Nothing is cached if that directory is read-only.
  */
 function keepCompiledCode(): void {
   // Source files change all the time during development.

@@ -23,9 +23,10 @@ const graceMs = 5_000
 const totals = /^ℹ (tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+\n/gm
 
 /**
- * Runs a test file, passing `flags` to Node, and kills it after `limitMs`. Node's own limits are not enough:
- * `--test-timeout` misses a file that leaves a socket open, and with `--test-force-exit` a file that exits before its
- * report is read counts as passed.
+ * Runs a test file, passing `flags` to Node, and kills it after `limitMs`.
+ *
+ * Node's own options are not enough. `--test-timeout` does not stop a file that leaves a socket open, and
+ * `--test-force-exit` can report a failed file as passed.
  */
 export async function runFile(
   file: string,

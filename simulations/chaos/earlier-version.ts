@@ -9,7 +9,7 @@ import { buildOrReuseImage } from './kept-image.ts'
 
 const repository = new URL('../..', import.meta.url).pathname
 
-/** The last release without WireGuard, and with a Kubernetes manifest that admits everyone. */
+/** The last release without WireGuard. Its Kubernetes manifest sets no cluster key. */
 export const commitBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 
 /** The last release without isolation. */

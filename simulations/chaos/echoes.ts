@@ -20,7 +20,7 @@ export interface EchoOptions {
 
 /** Interval between small echoes to one container, and between full-sized ones. */
 const pace = { everyMs: 50, fullMs: 1_000 }
-/** The rate for probes that expect an ICMP error. Linux sends one only every 2 s, and none to a faster sender. */
+/** The rate for probes that expect an ICMP error. It is low, because Linux sends at most one such error every 2 s. */
 const probePace = { everyMs: 4_000, fullMs: 0 }
 
 export class EchoClient {

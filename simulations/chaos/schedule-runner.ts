@@ -67,7 +67,7 @@ export class ScheduleRunner {
     if (!host) return
     const whom =
       victims.length > 3 ? `${victims.length} hosts` : victims.map(({ name }) => name).join(' ')
-    // Losses are excused from the first attempt on.
+    // Take the time before injecting the fault, because packets may be lost from that moment on.
     const atMs = monotonicNow()
     const kind = faultKindOf(fault.name)
     const forgetLeases = () => {

@@ -41,7 +41,7 @@ const attackMsMax = 90_000
 /** Time for agents to read everything that was sent. */
 const settleMs = 1_000
 const tenureMs = 3_000
-/** How long the nodes need to settle a dispute by reporting what they have witnessed. */
+/** How long the nodes need to resolve a conflict over a subnet. */
 const decidedMs = tenureMs + 2_000
 const joinMsMax = 30_000
 /**

@@ -116,7 +116,7 @@ export const attackCases: readonly AttackCase[] = [
     arena: 'established',
     promise: 'hosts that are connected to each other are evicted by nobody',
     fixes: 'core',
-    // An unanswered eviction takes effect after the tenure.
+    // An eviction that is not refuted takes effect after `tenureMs`.
     established: true,
     ...member,
   },
@@ -160,7 +160,8 @@ export const attackCases: readonly AttackCase[] = [
     name: 'many-tombstones',
     arena: 'many',
     promise: '9,000 tombstones of nobody cost neither memory nor the next start',
-    // Allows for garbage from reading the entries. 8,192 tombstones are remembered, so 9,000 are too many.
+    // The attack sends 9,000 tombstones, of which an agent keeps 8,192. The limit also allows for garbage from decoding
+    // them.
     growthMbMax: 150,
     fixes: 'core',
     ...member,
@@ -171,8 +172,8 @@ export const attackCases: readonly AttackCase[] = [
     promise:
       '1,500 identities over one connection cost no host its subnet and no kernel its memory',
     fixes: 'core',
-    // About 1,100 of the nodes are accepted, each with a record and routes. 1,500 identities are thus too many, and so
-    // are their 12,000 extra prefixes.
+    // The attack sends 1,500 identities with 12,000 prefixes. An agent accepts about 1,100 of the identities, each with
+    // a record and routes.
     growthMbMax: 200,
     check: async (aftermath) => {
       const count = await aftermath.routeCount()

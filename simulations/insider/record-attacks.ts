@@ -155,7 +155,7 @@ function earlier({ claims }: NodeRecord): Claim {
   return { ...held, confirmedAtMs: earliestValidClockMs + 1, used: true, state: 'confirmed' }
 }
 
-/** Raises the fence of the victim's subnet in steps, each based on the highest one accepted so far. */
+/** Forges tombstones that repeatedly raise the fence (reclaim counter) of the victim's subnet, by `step` each time. */
 function raised(forge: EntryForger, victim: NodeRecord, step: number): Entry[] {
   return Array.from({ length: 40 }, (_, index) => {
     const keys = forge.newKeys()

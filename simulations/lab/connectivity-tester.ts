@@ -50,8 +50,8 @@ export class ConnectivityTester {
   }
 
   /**
-   * Makes the calls and returns which were answered. Waits several seconds for those expected to succeed. The others
-   * get only 100 ms more, because a veth delivers packets synchronously.
+   * Attempts the connections, and returns which were answered. Connections that should succeed get several seconds.
+   * Connections that should fail get only 100 ms beyond that, which is enough on a virtual network.
    */
   call(calls: ConnectionBatch['calls']): Promise<boolean[]> {
     this.#lastRequestId += 1

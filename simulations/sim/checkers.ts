@@ -117,8 +117,8 @@ export const checkEncryptedDelivery = ({ hosts }: ConnectedGroup): Violation[] =
   )
 
 /**
- * True for an unreachable route to a permanently stopped node behind NAT. That is acceptable, because the node's last
- * record may list no relay that is still in use.
+ * True for an unreachable route to a stopped node behind NAT. That is acceptable, because the relays in the node's last
+ * record may no longer be in use.
  */
 const isStranded = ({ records, hosts }: ConnectedGroup, { prefix, target }: KernelRoute): boolean =>
   target.type === 'unreachable' &&
@@ -173,9 +173,8 @@ export function checkNoActivity(
 }
 
 /**
- * Checks that each node's connection count is bounded, however large the cluster is. A connection between a node behind
- * NAT and a publicly reachable node counts only for the node behind NAT, because all such nodes may depend on a single
- * public node.
+ * Checks that no node has too many connections, however large the cluster is. Connections from nodes behind NAT do not
+ * count against a public node, because it may be their only way into the cluster.
  */
 export function checkConnectionLimit(hosts: readonly HostSnapshot[]): Violation[] {
   return hosts.flatMap((host) => {
@@ -210,7 +209,8 @@ export function checkNoSubnetTheft(
   const precedes = (owned: OwnedClaim, claim: Claim): boolean =>
     owned.origin !== origin &&
     overlaps(owned.claim.prefix, claim.prefix) &&
-    // Support from other nodes outranks a fence, so a node that contests its eviction keeps its subnet.
+    // The rival wins if more nodes support its claim. It also wins if its claim has precedence and was made after the
+    // prefix was last freed.
     (support(owned) > support({ origin, claim }) ||
       (owned.claim.fence >= fenceOf(owned.claim.prefix) &&
         compareClaims(owned, { origin, claim }) < 0))

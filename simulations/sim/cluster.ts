@@ -70,8 +70,8 @@ export class SimulatedCluster {
    */
   isRough = false
   /**
-   * True if the checkers accept any working route, not just the best. With many degraded paths, one retry a minute may
-   * not reach every path that could improve.
+   * True if the checkers accept any working route, not only the best. Agents retry one degraded path a minute, which is
+   * too slow to improve them all.
    */
   acceptsDetours = false
   /** An extra check that runs after every port call on a host's kernel. */
@@ -262,7 +262,7 @@ export class SimulatedCluster {
     this.#loseDisk(copy)
   }
 
-  /** Removes from the ledgers any record that was only on this host's disk, so that the checkers do not expect it. */
+  /** Called when a host's disk is lost. Tells the checkers not to expect records that existed only on that disk. */
   #loseDisk({ config: { self } }: SimulatedHost): void {
     const left = this.hosts.flatMap(storedEntriesOf).filter(({ body }) => body.origin === self)
     for (const [, ledger] of this.referee.ledgers.all()) ledger.rewrite(self, left)
@@ -411,7 +411,7 @@ export class SimulatedCluster {
     }
   }
 
-  /** Removes from the ledgers every entry that is on no disk. Call it while no agent is running. */
+  /** Tells the checkers not to expect entries that no host has stored. Call it while no agent is running. */
   forgetUnstored(): void {
     this.referee.ledgers.reduce((group) =>
       this.referee

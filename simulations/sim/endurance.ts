@@ -76,8 +76,7 @@ function comeAndGo(swarm: SimulatedCluster, times: number): void {
       'only survivors are known',
       host.name,
     )
-    // There is at most one fence for each subnet that was ever freed, and the short-lived nodes use those subnets in
-    // turn.
+    // Each short-lived node frees one subnet, which adds at most one fence (reclaim counter).
     swarm.expect(fences <= comings, `${fences} fences`, host.name)
   }
 }

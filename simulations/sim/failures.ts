@@ -131,8 +131,8 @@ function setUpAnew(swarm: SimulatedCluster): void {
 }
 
 /**
- * Reinstalls hosts that have lost their address, so nobody can dial the old node. The other nodes must not keep waiting
- * for it, nor leave dialling the seed to the old node's watchers.
+ * Reinstalls hosts that had lost their address, so that their old nodes cannot be dialled. The cluster must still
+ * detect that the old nodes are gone, and connect to the new ones.
  */
 function setUpAnewWithoutAddress(swarm: SimulatedCluster): void {
   swarm.start(swarm.hosts, 500)

@@ -22,8 +22,8 @@ const restartsMs = [0, 10_000, 20_000, 30_000]
 /** How long a malicious member takes to connect to most nodes. */
 const connectedMs = 2_000
 /**
- * The attacks that must never succeed. This excludes attacks that can succeed while other faults are active: evicting
- * absent nodes, taking a subnet that has been held for less than `tenureMs`, and being awarded unused addresses.
+ * The attacks that must fail even while other faults are active. The excluded attacks can legitimately succeed then,
+ * for example by evicting a node that is down.
  */
 const forbiddenAttacks = Object.entries(recordAttacks).flatMap(([name, publish]) =>
   /^(eviction|backdated|fenced|addresses)/.test(name) ? [] : [publish],

@@ -10,10 +10,7 @@ import { enableEncryption } from './make-host.ts'
 import type { Violation } from './observed.ts'
 import { startWireguardKeepalives } from './sites.ts'
 
-/**
- * How long to wait for stale state to expire. The longest-lived state is the problem that reports a rejected
- * non-member.
- */
+/** How long to wait for stale state to expire. The slowest to expire is the report about an untrusted node. */
 const expiryMs = 600_000
 const startMs = 45_000
 
@@ -42,9 +39,9 @@ export function compareWithFreshCluster(swarm: SimulatedCluster): Violation[] {
 }
 
 /**
- * Performs the repairs that need an operator. Restarts agents that started with a wrong clock, because they keep that
- * time. Evicts nodes that have ceased to exist, because only an operator can know that a host behind NAT is gone for
- * good.
+ * Performs the repairs that need an operator:
+ * - Restarts agents that started with a wrong clock, because they read it only once.
+ * - Evicts nodes that no longer exist, because agents cannot tell that a host behind NAT is gone for good.
  */
 function followAdvice(swarm: SimulatedCluster): void {
   const misled = swarm.running.filter(({ agentSkewMs }) => Math.abs(agentSkewMs) > 1_000)

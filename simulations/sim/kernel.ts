@@ -550,8 +550,8 @@ export class FakeKernel {
 const linkOf = ({ kind: _, ...link }: Interface): Link => link
 
 /**
- * True for a host route to one of a subnet's first two addresses, which path tests use. If the real subnets are larger
- * than `subnetSize`, some container addresses match too.
+ * True for a temporary route of a path test: a host route to one of a subnet's first two addresses. If `subnetSize` is
+ * smaller than the real subnets, there can be false positives.
  */
 export const isTestRoute = ({ prefix: { first, last } }: RouteKey, subnetSize = 256n): boolean =>
   first === last && first % subnetSize < 2n

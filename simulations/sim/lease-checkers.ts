@@ -84,7 +84,7 @@ export function checkContainerNames({ hosts, records, isGone }: ConnectedGroup):
   })
 }
 
-/** A lookup may leave out containers beyond this many. */
+/** A DNS lookup must return at least this many of the containers that share a name. */
 const answersMin = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
@@ -211,7 +211,8 @@ export function* expectedRoutesForKeptAddresses(
       [...addressesIn(each)].some(({ text }) => text === address.text),
     )
     const awardee = nodes.find((node) => node === award?.node)
-    // Without a reachable subnet holder, nobody can award the address, so the lowest node id keeps it.
+    // The subnet's holder decides who keeps a contested address. If there is no reachable holder, the node with the
+    // lowest id keeps it.
     const isUnheld = holder === undefined || isGone(holder.origin)
     const keeper = awardee ?? (isUnheld ? nodes.sort()[0] : undefined)
     if (keeper === undefined) continue

@@ -42,8 +42,10 @@ export interface SimulatedTrafficCounts {
 }
 
 /**
- * Failure detection delays, in multiples of `watchMs`: until a watcher notices a silent peer, until the nodes that it
- * alerts notice, and until a dial to the peer times out.
+ * Failure detection delays, in multiples of `watchMs`:
+ * - `watchedShare`: until a node that monitors a silent peer notices.
+ * - `alarmedShare`: until the other nodes notice.
+ * - `silentShare`: until a dial to the peer times out.
  */
 const watchedShare: readonly [number, number] = [2.2, 2.7]
 const alarmedShare: readonly [number, number] = [4.4, 5.4]
@@ -187,8 +189,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Schedules the next false alarm. A peer becomes overdue when two consecutive heartbeats each lose their request or
-   * their reply.
+   * Schedules the next time that packet loss makes a healthy peer overdue. That happens when two heartbeats in a row go
+   * unanswered.
    */
   #miss(strain: HeartbeatLoss, watching: readonly Watching[]): void {
     const rate = (watching.length * lostTwice(strain.lossRate)) / watchMs

@@ -217,8 +217,8 @@ export class InvariantMonitor implements HostObserver {
 
   wrote(host: SimulatedHost, entry: Entry): void {
     this.#authenticity.wrote(entry)
-    // Record the entry here, because a large cluster spreads non-urgent updates only by sync, so `published` never sees
-    // them.
+    // In a large cluster, non-urgent updates are never gossiped, so the `published` hook misses them. Record them here
+    // instead.
     if (this.#swarm.hosts.length > fullMeshMax) this.#ledgerOf(host).write(entry)
   }
 
@@ -275,8 +275,8 @@ export class InvariantMonitor implements HostObserver {
   }
 
   /**
-   * For an agent's first publication after a restart, returns the record that it had stored. A later record that was
-   * gossiped but not yet written may have been lost in the crash.
+   * Returns the record that the agent had on disk when it restarted, if this is its first publication since. That
+   * record is the baseline, because any later record was lost in the crash.
    */
   #durablyBefore(host: SimulatedHost, { body }: Entry): Entry | undefined {
     if (body.origin !== host.config.self) return undefined
@@ -441,8 +441,8 @@ export class InvariantMonitor implements HostObserver {
 }
 
 /**
- * True if `viewer` has lost contact with the node without declaring its host down. A node behind NAT stays `suspect` if
- * only one publicly reachable node remains to report it missing.
+ * True if `viewer` considers the node unresponsive, but has not declared its host down. A node behind NAT can stay in
+ * that state if too few nodes are left to report it.
  */
 function isOnlyMissed(viewer: SimulatedHost | undefined, node: NodeId): boolean {
   const seen = viewer?.agent?.view().nodes.find(({ record }) => record.origin === node)

@@ -92,7 +92,7 @@ export const stormScenario = (
     displacedMs: 5_000,
     tenureMs: 10_000,
     resyncMs: 20_000,
-    // In some storms, everything about absent hosts is forgotten before they return.
+    // Some storms use short timeouts, so that absent hosts are evicted and forgotten before they return.
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
@@ -164,9 +164,8 @@ function play(
 }
 
 /**
- * Evicts resurrected nodes by hand, as the operator would. A host that was isolated for longer than tombstones last
- * reintroduces removed nodes. If an attacker's fake nodes then outnumber the live hosts, agents must not evict
- * automatically, and ask the operator instead.
+ * Evicts nodes that have reappeared after their removal, as an operator would. A long-isolated host can bring such
+ * nodes back. Agents cannot evict them automatically if an attacker's fake nodes make the live hosts a minority.
  */
 function evictRevived(swarm: SimulatedCluster): void {
   const seed = swarm.host(0)

@@ -302,7 +302,7 @@ export class SimulatedTransport {
     const target = this.#targets.get(address)
     if (target?.state !== 'idle') return
     if (this.#isConnectedAt(address)) return this.dialled(address, 'connected')
-    // This seed is already a member, so its watchers dial it. Just check again later.
+    // The seed is a known member, so its ring neighbours will dial it. Check again later.
     if (this.#isLooseSeed(address)) {
       if (this.#closed.delete(address)) this.#reportClosed(address, '')
       return this.#dialLater(address)

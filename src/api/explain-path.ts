@@ -95,9 +95,8 @@ async function answerOf(
 }
 
 /**
- * Collects each host's steps for one direction. If one `reply` check succeeded, the other `reply` checks are dropped: a
- * container that only has a route to the pool replies to the sender's host, which is what matters, but may not reply to
- * its own host's address.
+ * Collects each host's steps for one direction. Both hosts check whether the container replies, and one success is
+ * enough. The other check may fail only because the container has no route to that host's address.
  */
 function hopsOf(hosts: readonly HostAnswer[], direction: 'there' | 'back') {
   const all = hosts.flatMap((host) => host[direction])

@@ -52,8 +52,8 @@ export async function inspectHost(
 }
 
 /**
- * Returns the source address as it arrives at this host. A sender that uses the tunnel rewrites the source if either
- * end of the flow is a host address.
+ * Returns the packet's source address as this host sees it. The sending host rewrites the source of tunnelled packets
+ * that come from or go to a host's own address.
  */
 function arrivingSource(view: AgentView, { from, to }: Ends): Address {
   const sender = findAddressOwner(view, from)
@@ -75,8 +75,8 @@ async function inspectDirection(
   const sender = findAddressOwner(view, from)
   const owner = findAddressOwner(view, to)
   const ends = { from: sender?.origin === view.self, to: owner?.origin === view.self }
-  // A packet from another host arrives through the tunnel or on the interface that faces that host, regardless of the
-  // route back to its source. So look up the sender's next hop to find the input interface.
+  // Find the input interface from the sending host's next hop. The route back to the packet's source is no guide,
+  // because it may be wrong.
   const isWrapped = isEncapsulating(routeTo(view.routes, from)?.wanted)
   const hop =
     ends.from || isWrapped
@@ -125,9 +125,9 @@ async function inspectDirection(
 }
 
 /**
- * Tests whether the destination container can reply to other subnets. The agent may not enter the container to read its
- * routes, so it probes the container from an address outside its subnet. The container's own host also probes from the
- * gateway address, to distinguish a missing route from a container that never replies.
+ * Tests whether the destination container can reply to other subnets, by probing it from an address outside its subnet.
+ * On the container's own host, it is also probed from the gateway. If only that probe is answered, the container lacks
+ * a route.
  */
 async function probeReply(
   view: AgentView,

@@ -19,8 +19,8 @@ import { formatTimestamp, lostSubnetMessages, subnetUsageMessage } from './lease
 export type LinkNames = ReadonlyMap<number, string>
 
 /**
- * Takes a snapshot of the view for a status response. Convergence is captured synchronously, so that the response shows
- * the state that ended the caller's wait. Only the long lists are collected asynchronously.
+ * Takes a snapshot of the view for a status response. Only the long lists are collected asynchronously. Everything else
+ * is read at once, so that a caller that waited for convergence sees the converged state.
  */
 export async function snapshotForStatus(view: AgentView): Promise<AgentView> {
   const names = Object.keys(view).filter((name) => !['claims', 'routes', 'nodes'].includes(name))

@@ -29,8 +29,8 @@ export interface FeatureCommands {
   /** The feature's rows in `starling status`. Rows with an empty string are omitted. */
   statusRows?(status: StatusResponse): readonly (readonly [label: string, text: string])[]
   /**
-   * Resolves a name to a virtual address that is translated to several containers. Takes precedence over a container
-   * with the same name.
+   * Resolves a name to a virtual address, such as a service's. A match takes precedence over a container with the same
+   * name.
    */
   findTranslated?(search: NameSearch): Promise<NameSearchResult | undefined>
   /**

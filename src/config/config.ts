@@ -88,8 +88,8 @@ export function loadConfig(input: {
   const config = freeze({
     ...complete,
     ...deriveConfig(complete, { ...history, accepted }, isDefault, former),
-    // Staging applies only to values from the same source as `staged`, so a flag or variable that overrides the file
-    // takes effect immediately.
+    // A setting is staged only if it comes from the same source as the `staged` list. A flag that overrides the
+    // settings file therefore takes effect immediately.
     staged: complete.staged.filter(
       (key) =>
         parsed.get(key) === schema.fieldOf(key).stagedValue &&

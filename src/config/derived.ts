@@ -80,8 +80,8 @@ export function deriveConfig(
 }
 
 /**
- * Pairs each pool with the subnet length at the same position. A pool without a length inherits it from the first
- * `former` pool that it contains, because a different length would make the host lose its subnet.
+ * Pairs each pool with the subnet length at the same position. If no length is given, the length from the previous
+ * run's pools (`former`) is reused, so that the host keeps its subnet.
  */
 export const pairPoolsWithSubnetLengths = (
   prefixes: readonly Prefix[],
@@ -101,8 +101,8 @@ export const hasSmallSubnets = ({ prefix, subnetLength }: Pool): boolean =>
   addressBits(prefix.family) - subnetLength <= 4
 
 /**
- * The pools that inherited very small subnets rather than having them configured, where the default subnets would be at
- * least eight times as large.
+ * Returns the pools whose subnets are very small only because their size was inherited from an earlier run. The default
+ * size would be at least eight times as large.
  */
 export const poolsWithUndersizedSubnets = ({ pools, prefixLength }: Config): Pool[] =>
   pools
@@ -120,8 +120,8 @@ function defaultSubnetLength({ family, length }: Prefix): number {
 export const subnetLengthMax: Readonly<Record<Family, number>> = { 4: 30, 6: 126 }
 
 /**
- * `accepted` holds only explicitly configured prefixes. The default list covers everything that nodes could announce,
- * which says nothing about what they do announce.
+ * Derives the firewall settings. `accepted` must list only the prefixes that the operator configured. The default
+ * accept list is too broad to say which prefixes belong to the cluster.
  */
 function firewallOf(
   settings: BaseSettings,

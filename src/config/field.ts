@@ -69,8 +69,8 @@ interface Spec extends ParserHelp {
   /** `starling up` writes this value for a new host, unless the other settings forbid it. */
   readonly suggested?: string
   /**
-   * The value that `starling up` assumes if the flag is given alone. Settings with this property protect containers, so
-   * a joining host must match the invitation's value.
+   * The value that `starling up` assumes if the flag is given without one. Only security settings have this, and a
+   * joining host may not override the invitation's value for them.
    */
   readonly bare?: string
   /** The value that `starling set` rolls out in stages: it takes full effect only once all hosts are ready. */

@@ -131,8 +131,8 @@ function joined(tokens: readonly Token[], flags: Flags): readonly Token[] {
 }
 
 /**
- * True if the previous token was an unknown flag, or a flag that swallowed another flag as its value. The stray
- * argument after it is then not reported as a second error.
+ * True if the previous token was already reported as a mistake, such as an unknown flag. The argument that follows it
+ * is then not reported as a second error.
  */
 const belongsToMistake = (before: Token | undefined, known: readonly string[]): boolean =>
   before?.kind === 'option' &&

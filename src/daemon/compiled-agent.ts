@@ -1,7 +1,7 @@
 /**
- * Replaces `agent-command.ts` in dist/, where the agent is bundled into one script. Runs that script with V8's code
- * cache from an earlier run. Node's own compile cache lacks the functions called during start-up, and compiling them
- * takes a fifth of the start-up time.
+ * In the built package, this file takes the place of `agent-command.ts`. It runs the bundled agent with V8's code cache
+ * from an earlier run, which saves a fifth of the start-up time. Node's own compile cache is less effective, because it
+ * lacks lazily compiled functions.
  */
 
 import { readFileSync } from 'node:fs'
@@ -14,8 +14,8 @@ import type { AgentExit } from './hooks.ts'
 
 const name = 'agent.js'
 /**
- * When to save the code cache: start-up is complete by then, and V8 has not yet flushed the functions that only
- * start-up calls.
+ * Delay before the code cache is saved. By then start-up is complete, but V8 has not yet discarded the compiled
+ * start-up code.
  */
 const startedMs = 5_000
 const headerBytes = 8

@@ -26,7 +26,10 @@ import type * as api from '../wire/proto/starling.ts'
 
 /** The exports of a feature's `agent.ts`, in the order in which the daemon uses them. */
 export interface AgentHooks<FeatureFields extends SettingFields = Record<never, never>> {
-  /** Runs before the settings are loaded for the last time. Returning an outcome aborts start-up. */
+  /**
+   * Runs before the final settings are loaded, and may supply some of them. If it returns an exit code or signal, the
+   * agent does not start.
+   */
   prepare?(loaded: LoadedConfig, stop: AbortSignal): Promise<AgentExit | undefined>
   /** Tells the core about sources of peers other than the seeds. */
   readonly coreConfigOverrides?: Pick<CoreConfig, 'discovers' | 'hasInventory'>

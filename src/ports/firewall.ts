@@ -6,8 +6,8 @@ import type { AsyncResult } from './async-result.ts'
 
 export interface Firewall {
   /**
-   * Brings the firewall to the requested state, writing only the differences in one batch. Other programs' rules are
-   * untouched, except for the jumps to our chains and the policy that Docker would have set. Never rejects.
+   * Brings the firewall to the requested state, writing only the differences. Never rejects. Other programs' rules are
+   * not changed, although jumps to our chains may be added and the FORWARD policy may be set.
    */
   reconcile(request: FirewallRequest): AsyncResult<ResourceOutcome>
   /**

@@ -61,9 +61,8 @@ export interface Kernel {
   /** Finds the interface and addresses at which peers reach this host. Addresses inside `subnets` do not count. */
   locateUplink(subnets: readonly Prefix[]): AsyncResult<Uplink>
   /**
-   * Configures the bridge idempotently, creating it if it needs addresses. Removes only unwanted addresses that carry
-   * this agent's protocol number, and `former` addresses on any link. The bridge answers neighbour requests for the
-   * addresses in `answers`. Returns an error message, or undefined on success.
+   * Brings the bridge to the given state, creating it if necessary. Never removes an address that another program
+   * added. Returns an error message, or undefined on success.
    */
   configureBridge(bridge: BridgeState): AsyncResult<string | undefined>
   /** Creates or removes the tunnel interface idempotently. Returns an error message, or undefined on success. */

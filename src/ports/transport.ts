@@ -55,8 +55,8 @@ export interface Transport {
    */
   seek(neighbours: readonly DiscoveredHost[]): void
   /**
-   * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed`. This takes at most a second
-   * or two, less with a lower `watchMs`. An unresponsive peer is disconnected before the event.
+   * Tests a peer by opening a new connection, even if one exists, and emits `peer-probed` within a second or two. A
+   * peer that does not respond is disconnected first.
    */
   probe(peer: NodeId, addresses: readonly string[]): void
   /** Like `probe`, but always keeps the existing connection and discards the new one. Emits `dialled-back`. */

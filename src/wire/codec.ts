@@ -80,8 +80,8 @@ interface Unchecked {
 }
 
 /**
- * Returns the entry and all signatures in it that must be checked. Undefined if it is from a newer version. Throws on
- * malformed input.
+ * Decodes an entry, and returns it with the signatures that still have to be verified. Returns undefined for an entry
+ * from a newer version. Throws on malformed input.
  */
 function readEntry(
   packed: Uint8Array,

@@ -39,8 +39,8 @@ export function createKeyChange({ changes }: KeyHistory, request: RotationReques
 }
 
 /**
- * How a key change relates to a host's history. `next` replaces the current key. A rival is a concurrent rotation that
- * started from an older key: it wins if its serial is higher than that of the host's last change.
+ * How a key change relates to the changes that a host has already applied. `next` follows directly from the current
+ * key. A rival comes from a concurrent rotation, and wins if it has the higher serial number.
  */
 export type KeyChangeRelation =
   | 'next'

@@ -7,8 +7,8 @@ import { type AttackCase, attackCases, groupByArena } from '../../simulations/ho
 import { requireLabMachine } from '../../simulations/lab/iproute.ts'
 
 /**
- * Registers tests for the attacks that the component `fixes` defends against, and for other attacks that share a
- * cluster with them.
+ * Registers a test for each attack that the given part of the agent (`fixes`) defends against. Other attacks that run
+ * on the same cluster are included.
  */
 export function testAttacks(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {

@@ -114,8 +114,8 @@ async function obey({ publish, to, of }: InsiderCommand): Promise<void> {
 }
 
 /**
- * Returns a final record and a tombstone for each fake node. The records supersede all earlier ones and have no claims,
- * because a tombstone would fence any claimed subnet.
+ * Returns the entries that make all fake nodes leave: a final record and a tombstone for each. The records have no
+ * claims, so that the tombstones affect no real host's subnet.
  */
 function farewells(): Entry[] {
   const version = { incarnation: 9, seqno: 1 }

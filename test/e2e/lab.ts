@@ -96,8 +96,8 @@ export const addressesLeasedTo = async (host: LabHost, id: string): Promise<stri
   (await fetchLeases(host)).filter((lease) => lease.id === id).map(({ address }) => address)
 
 /**
- * Returns the first three octets of a /24 within the /22 `subnet` that contains no address from `taken`. No fixed block
- * is safe, because allocation starts at a random address.
+ * Finds an unused /24 inside the /22 `subnet`, and returns its first three octets. `taken` lists the addresses in use,
+ * which are allocated at random.
  */
 export function unusedSlash24In(subnet: string, taken: string): string {
   const [first, second, third] = subnet.split('.')

@@ -19,8 +19,8 @@ export interface UnderlayScripts {
 export interface UnderlayScenario extends UnderlayScripts {
   readonly name: string
   /**
-   * The second host's LAN; the first host is on LAN 1. Alternatively a function that adds the hosts, in which case the
-   * last two are tested.
+   * The number of the second host's LAN; the first host is always on LAN 1. For other topologies, a function that adds
+   * all hosts. The last two hosts are then tested.
    */
   readonly lan: 1 | 2 | ((lab: Lab) => Promise<unknown>)
   readonly seed?: string
@@ -28,7 +28,8 @@ export interface UnderlayScenario extends UnderlayScripts {
   /** Extra options for the first host, used in place of its `--seed`. */
   readonly firstOptions?: readonly string[]
   /**
-   * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with the new side.
+   * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with that host and
+   * its new container.
    */
   readonly event?: (scene: UnderlayScene) => Promise<HostWithContainer> | Promise<void>
   /**

@@ -95,8 +95,8 @@ export function injectedFaultsOf(
 }
 
 /**
- * Returns when recovery from a fault could begin. That can be later than its repair: containers are reattached only
- * after the round, and another fault may have stopped the agent that must restore the kernel's state.
+ * Returns when the cluster could begin to recover from a fault. That may be later than the fault's repair, if
+ * containers had to be reattached or another fault kept the host's agent down.
  */
 function healedAtMs(
   { fault, mendedAtMs }: Omit<InjectedFault, 'healedAtMs'>,

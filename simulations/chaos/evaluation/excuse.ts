@@ -120,7 +120,7 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
   ]
 }
 
-/** Echoes per second between two containers: small ones and one that fills a frame. */
+/** Echoes per second between two containers: 20 small echoes and one full-size echo. */
 const perSecond = 21
 
 /** Returns how many echoes these faults could excuse at most. */

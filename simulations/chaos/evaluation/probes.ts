@@ -66,8 +66,8 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 }
 
 /**
- * Returns the faults during which these probes to a dead host should have got an error. A fault is left out if another
- * fault could have kept the sender from learning of the death.
+ * Returns the faults that had killed the probed host, and during which the probes should therefore have got an ICMP
+ * error. A fault does not count if the sender may have been unable to learn of it.
  */
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
@@ -77,7 +77,8 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
     const isWithin = (atMs: Millis) => fromMs <= atMs && atMs <= toMs
-    // Require more than two probes. With only two, there may have been a different result between them.
+    // Only a series of more than two probes counts as covering the whole period. Two probes could lie on either side of
+    // it.
     const isThroughout = count > 2 && firstMs < fromMs && lastMs > toMs
     if (toMs < fromMs || !(isWithin(firstMs) || isWithin(lastMs) || isThroughout)) return false
     return !played.some((other) => other.fault !== fault && hinders(other, from, bittenAtMs, toMs))

@@ -11,9 +11,9 @@ export type CheckerName =
   | 'probe'
   // Packets for the pool reached the LAN's gateway, or the switch saw one that should be encrypted.
   | ('leak' | 'plaintext')
-  // Kernels got the correct routes too late or never, or routes changed without a fault.
+  // `right` and `observed`: the cluster recovered too late or not at all. `quiet`: routes changed without a fault.
   | ('right' | 'observed' | 'quiet')
-  // A fault had no effect.
+  // The fault had no observable effect.
   | 'witness'
   // A node lost its subnet, or its incarnation number decreased.
   | ('subnet' | 'incarnation')

@@ -17,10 +17,7 @@ const stepBytes = 2 << 20
 const limitsMax = 30
 const fineBytes = 256 << 10
 const finerMax = 8
-/**
- * How many API sessions to open at a time to exhaust the agent's memory. The first may still fit into its existing
- * heap.
- */
+/** How many API sessions are opened per wave to exhaust the agent's memory. */
 const sessionsEach = 100
 const wavesMax = 4
 const waveMs = 1_000

@@ -12,7 +12,7 @@ export interface FaultKind {
   readonly hits: FaultScope
   readonly costs: AllowedLoss
   /**
-   * The affected hosts cannot have another fault in the same round, because this one removes their agents or
+   * True if the affected hosts cannot have another fault in the same round, because this fault removes their agents or
    * namespaces.
    */
   readonly isAlone: boolean
@@ -57,8 +57,8 @@ export type FaultCategory =
 export type FaultImpactOnAgents = 'none' | 'ended' | 'lost'
 
 /**
- * Which hosts a fault targets. `minority` is fewer than half. `pair` is two hosts and `ring` is all hosts, both in a
- * significant order.
+ * Which hosts a fault targets. `minority` is fewer than half of the hosts, `pair` is an ordered pair, and `ring` is all
+ * hosts arranged in a ring.
  */
 export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 
@@ -147,7 +147,7 @@ export const faultCatalogue = {
     hits: 'all',
     what: 'kill -9 of all agents at once',
     lastsMs: [0, 0],
-    // Twelve agents took 20.4, 21.1 and 25.9 s on two cores that also handled the echoes.
+    // Measured: twelve agents needed up to 25.9 s to start on two busy cores.
     rightPerHostMs: 1_500,
   },
   'restart-in-turn': {
@@ -399,8 +399,7 @@ export const faultCatalogue = {
     what: 'another agent starts with a copy of what a host has stored',
     lastsMs: [10_000, 20_000],
     rightWithinMs: 20_000,
-    // A clone that has stood down makes contact only every 10 s, so it counts as gone after 30 s. That update then has
-    // to propagate.
+    // A clone is considered gone only after 30 s of silence, and that news then has to spread.
     lingering: { codes: ['duplicate-identity', 'node-twice'], forMs: 35_000 },
   },
   'hostile-member': {

@@ -152,7 +152,7 @@ function drawFault(
     readonly random: Random
     readonly hosts: number
     readonly forMs: Millis
-    /** Hosts that already have a fault which excludes all others. */
+    /** The hosts that cannot take another fault in this round. */
     readonly taken: Set<number>
     /** Hosts whose network or kernel is affected, and whose namespace must therefore stay. */
     readonly touched: Set<number>

@@ -66,8 +66,8 @@ export async function readForwarding(
 }
 
 /**
- * Returns the address families for which starling enabled forwarding and the firewall forwards between arbitrary
- * machines.
+ * Returns the address families in which starling has turned the host into an open router: it enabled forwarding, and no
+ * firewall rule restricts it.
  */
 export async function readUnrestrictedFamilies(
   ownTables: readonly TableDefinition[],

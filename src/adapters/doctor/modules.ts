@@ -78,7 +78,7 @@ export function availabilityOf(module: KernelModule, files: KernelFiles): Module
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)
   const isLoaded = new RegExp(`^${module} `, 'm').test(loaded)
   if (value === 'y' || isLoaded || file.test(`${installed}\n${builtIn}`)) return 'there'
-  // A kernel built with NF_TABLES_BRIDGE but without this module supports the `bridge` family anyway.
+  // Some kernels support the nftables `bridge` family without this module. They have the option NF_TABLES_BRIDGE.
   if (module === 'nft_meta_bridge' && value === 'n' && config?.has('NF_TABLES_BRIDGE'))
     return 'there'
   if (value === 'n') return 'not-built'

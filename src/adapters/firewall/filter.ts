@@ -23,8 +23,8 @@ export const hasJumpToOwnChain = (filter: Filter, ours: OwnIptablesRules): boole
   jumpsIn(filter, ours).length > 0
 
 /**
- * Whether a rule jumps to our chain. Ignores the rule's comment, which nft drops when it saves and restores rules. The
- * restored copy may exist alongside the original.
+ * True if the rule jumps to our chain. The rule's comment is not compared, because it is lost when nft saves and
+ * restores the rules.
  */
 const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
@@ -74,8 +74,8 @@ export function closeForwardScript(filter: Filter, ours: OwnIptablesRules): stri
 }
 
 /**
- * Chooses the chains that should jump to ours. DOCKER-USER, which Docker reserves for operators, is preferred. It is
- * avoided with kube-proxy, because it may run before kube-proxy's chains.
+ * Chooses the chains that should jump to our chain. The first choice is DOCKER-USER, which Docker provides for this
+ * purpose. With kube-proxy, FORWARD is used instead, because our rules must not run before kube-proxy's.
  */
 function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
   const forward = rulesIn(filter, 'FORWARD')
@@ -90,14 +90,14 @@ function parentsIn(filter: Filter, ours: OwnIptablesRules): string[] {
 }
 
 /**
- * True for the FORWARD rules that must run before ours: DOCKER-USER, and kube-proxy's, which enforce source ranges and
- * reject Services without endpoints.
+ * True for a FORWARD rule that must run before our rule. That applies to the jump to DOCKER-USER and to kube-proxy's
+ * rules, since both may reject packets on purpose.
  */
 const precedesInForward = (rule: string): boolean => /-j (KUBE-|DOCKER-USER$)/.test(rule)
 
 /**
- * True unless the rule is another starling agent's jump. Otherwise two agents would keep moving their rules behind each
- * other.
+ * True unless the rule belongs to another starling agent. Such rules are ignored, or two agents would keep competing
+ * for the last position.
  */
 const isOperators = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 
@@ -105,10 +105,7 @@ const isOperators = (rule: string): boolean => !/-j STARLING(-\d+)?$/.test(rule)
 const firstPlaceAmong = (others: readonly string[], precedes: (rule: string) => boolean): number =>
   others.slice(0, lastPlaceAmong(others)).findLastIndex(precedes) + 1
 
-/**
- * Returns the last acceptable position for our rule: before the first unconditional verdict. Allowing a range of
- * positions lets other programs insert rules before ours.
- */
+/** Returns the last position at which our rule still takes effect, which is before the first unconditional verdict. */
 function lastPlaceAmong(others: readonly string[]): number {
   const end = others.findIndex((rule) => /^-j (RETURN|ACCEPT|DROP|REJECT\b.*)$/.test(rule))
   return end < 0 ? others.length : end

@@ -25,8 +25,8 @@ export const listingCharactersMax = 1_000_000
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
 
 /**
- * Evaluates a forwarded packet against the host's firewall. `unopened` is the bridge that `--open-forward` would open,
- * or an empty string if there is no bridge or it is already open.
+ * Evaluates a forwarded packet against the host's firewall. `unopened` names the bridge if `--open-forward` is off, so
+ * that the result can say whether that option would help. Otherwise it is an empty string.
  */
 export async function evaluateForwardedPacket(
   packet: Packet,

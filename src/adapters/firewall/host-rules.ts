@@ -113,8 +113,8 @@ function list(command: string): Promise<string | ProgramError> {
 }
 
 /**
- * Whether a listed table has flags. A table with the `owner` flag disappears without a notification when its program
- * exits.
+ * True if a listed table has flags. Such a table must be polled, because the `owner` flag makes it disappear without a
+ * notification when its program exits.
  */
 const hasFlags = (listing: string): boolean => /"table": \{[^}]*"flags"/.test(listing)
 

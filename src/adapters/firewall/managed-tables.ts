@@ -27,7 +27,10 @@ interface Entry {
   readonly table: ManagedTable
   /** True while a write is in progress whose transaction has not been reported. */
   isExpecting: boolean
-  /** The sets changed by the first transaction seen during the current write, which is presumed to be ours. */
+  /**
+   * The sets changed by the first transaction that arrived during the current write. That transaction is presumed to be
+   * ours.
+   */
   presumedOwn: readonly string[]
   /** The current streak of repairs. The count resets after a quiet period. */
   repairs: { readonly count: number; readonly endedAt: number; readonly tookMs: number }
@@ -43,7 +46,7 @@ export class ManagedTables {
   readonly #deps: ManagedTablesDeps
   /** The maintained tables, keyed by their first kernel name. */
   readonly #entries = new Map<string | undefined, Entry>()
-  /** How many missed transactions could still turn out to be our own writes in progress. */
+  /** The number of missed transactions that are not yet known to be our own writes. */
   #unexplained = 0
   readonly #rests = new Set<() => void>()
 
@@ -52,7 +55,7 @@ export class ManagedTables {
   }
 
   /**
-   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or an `TableMissingError`.
+   * Brings a table to `contents`. `isResync` forces a full rewrite. Rejects with a ProgramError or a TableMissingError.
    */
   async keep(
     names: readonly string[],
@@ -96,7 +99,7 @@ export class ManagedTables {
         entry.presumedOwn = sets
         continue
       }
-      // If two transactions arrived during one write, either may be the foreign one, so distrust the sets of both.
+      // This transaction is foreign, unless the one that we took for our own was. Mark the sets of both as altered.
       entry.table.markAltered([...sets, ...entry.presumedOwn])
       this.#deps.changed()
     }
@@ -135,7 +138,8 @@ export class ManagedTables {
     // the socket.
     if (outcome.status === 'fulfilled' && entry.isExpecting && this.#unexplained > 0)
       this.#unexplained -= 1
-    // The write failed, yet a transaction was seen: either it was foreign, or nft was killed after committing.
+    // Our write failed, yet a transaction arrived. It may have been another program's, so the table's contents are
+    // unknown.
     if (outcome.status === 'rejected' && !entry.isExpecting) entry.table.markInDoubt()
     entry.isExpecting = false
     entry.presumedOwn = []

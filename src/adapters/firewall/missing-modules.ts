@@ -65,7 +65,10 @@ async function missingModules(error: string, rules: string): Promise<string[]> {
   return isSuspect && (await lacksConntrack()) ? ['nf_conntrack', ...missing] : missing
 }
 
-/** No rule tests nf_conntrack directly, so run two probes that would load it and then look for its sysctl. */
+/**
+ * Checks for nf_conntrack, which no rule tests directly. Tries two rules that would load the module, and then looks for
+ * its sysctl.
+ */
 async function lacksConntrack(): Promise<boolean> {
   await Promise.all([probes.nft_ct, probes.nft_chain_nat].map(isRefused))
   return !existsSync('/proc/sys/net/netfilter/nf_conntrack_max')

@@ -34,8 +34,8 @@ export interface NftBaseChainInfo {
 export type IptablesTableNames = ReadonlySet<string>
 
 /**
- * Returns the base chains that may drop packets, from `nft --json list chains`. Excludes those that iptables
- * shows.
+ * Parses `nft --json list chains`, and returns the base chains that may drop packets. Chains that iptables manages are
+ * left out.
  */
 export const parseBaseChains = (
   listed: string,

@@ -24,7 +24,10 @@ import type { TableWriteOutcome } from './table.ts'
 
 export const openingChainName = (name: string): string => `${name}-opening`
 
-/** The iptables tables that are never opened, because a drop rule outside `filter` is deliberate. */
+/**
+ * The iptables tables to which we never add accept rules. A drop rule there is deliberate, unlike a default policy in
+ * `filter`.
+ */
 const untouched = ['ip', 'ip6'].flatMap((family) =>
   ['mangle', 'security'].map((table) => `${family} ${table}`),
 )
@@ -53,8 +56,8 @@ export class NftForwardOpener {
   }
 
   /**
-   * Opens every table that it can, and only then rejects with a ProgramError if any failed. `shown` lists the tables
-   * that iptables manages.
+   * Adds our accept chain to every table that needs it. If some table fails, the rest are still processed before the
+   * call rejects with a ProgramError. `shown` lists the tables that iptables manages.
    */
   async keep(opening: ForwardAcceptRules, shown: IptablesTableNames): Promise<TableWriteOutcome> {
     const { families } = opening
@@ -116,8 +119,10 @@ export class NftForwardOpener {
   }
 
   /**
-   * Removes our chains. That includes chains created through iptables in tables that are not in `shown`, because
-   * iptables stops listing a table once it has rules that iptables cannot parse. Rejects with a ProgramError.
+   * Removes our chains. Rejects with a ProgramError.
+   *
+   * `shown` lists the tables that iptables can read. In all other tables, the chains that we created through iptables
+   * are removed here too, because iptables cannot do so any more.
    */
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
@@ -209,8 +214,8 @@ const placesOf = (tables: readonly { readonly family: string; readonly table: st
   new Set(tables.map(({ family, table }) => `${family} ${table}`))
 
 /**
- * Lists all chains as JSON, or none if nft fails. Either the kernel lacks nftables, or iptables hits the same error and
- * reports it.
+ * Lists all chains as JSON. If nft fails, the list is empty. The error need not be reported here, because iptables
+ * would fail in the same way and report it.
  */
 async function chainsListed(): Promise<string> {
   const { exitCode, stdout } = await tryRunProgram(['nft', '--json', 'list', 'chains'])

@@ -1,9 +1,9 @@
 /**
- * Works around an incompatibility between nft versions on one host. From 1.1.2 on, nft stores metadata with each set
- * that is declared with `type`, and older versions crash on that metadata even when listing another table. So newer
- * versions are given `typeof` declarations.
+ * Lets different nft versions coexist on one host.
  *
- * Anonymous maps get the same metadata, so our rules must not use them.
+ * Since 1.1.2, nft stores extra metadata with each set that is declared with `type`. Older versions crash on that
+ * metadata, even when listing an unrelated table. For newer versions, our scripts are therefore rewritten to use
+ * `typeof`. Our rules also avoid anonymous maps, which get the same metadata.
  */
 
 import { nftCrashMessage } from '../../core/text/nft-crash.ts'
@@ -22,8 +22,8 @@ type Execute = (words: CommandLine, input: string) => Promise<ProgramResult>
 export const crashExitCode = 139
 
 /**
- * The nft binary in use. Only starling's container image has `nft-newer`. Its `nft` is an old version, whose sets every
- * version can read.
+ * The nft binary in use. starling's container image has two: `nft` is an old version whose sets every host can read,
+ * and `nft-newer` is the fallback.
  */
 let program: 'nft' | 'nft-newer' = 'nft'
 let isNewer: boolean | undefined

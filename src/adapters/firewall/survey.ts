@@ -70,9 +70,9 @@ export function findInboundBlockage(
 }
 
 /**
- * Finds a chain that drops all new connections in one direction. A chain that distinguishes ports or addresses in the
- * other direction is taken to be a deliberate allow-list, and is not reported. ICMP is ignored, because ufw forwards
- * pings by default.
+ * Finds a chain that drops all new connections to or from containers. The chain is not reported if it filters by port
+ * or address in the opposite direction, because the operator then evidently configured it on purpose. ICMP is ignored,
+ * because ufw forwards pings by default.
  */
 export function findForwardBlockage(
   chains: readonly BaseChain[],
@@ -107,7 +107,7 @@ function without(base: BaseChain, name: string, omitted: RegExp): BaseChain {
   return { ...base, others: new Map(base.others).set(name, { ...chain, rules }) }
 }
 
-/** True if a chain may drop the tunnel's outer UDP packets when they are untracked, but not when they are tracked. */
+/** True if the host's firewall accepts the tunnel's UDP packets only while they go through connection tracking. */
 export function needsConntrack(
   chains: readonly BaseChain[],
   family: Family,

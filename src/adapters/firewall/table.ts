@@ -32,7 +32,10 @@ export type TableWriteOutcome = 'as it was' | 'written' | 'restored'
 export class TableMissingError extends Error {}
 
 export class ManagedTable {
-  /** The family and name of the table, and of its companion table for `frames` if it has one. */
+  /**
+   * The table's family and name, such as `inet starling`. A second entry names its layer-2 companion table, if it has
+   * one.
+   */
   readonly #names: readonly string[]
   readonly #write: WriteRules
   /** The last contents written under each name. Another program may have changed them since. */
@@ -61,7 +64,7 @@ export class ManagedTable {
     this.#altered = new Set([...(this.#altered ?? []), ...sets])
   }
 
-  /** Brings the table to `contents`. Rejects with a ProgramError or an `TableMissingError`. */
+  /** Brings the table to `contents`. Rejects with a ProgramError or a TableMissingError. */
   async keep(contents: TableContents): Promise<TableWriteOutcome> {
     const wanted = contents.frames ? [contents, contents.frames] : [contents]
     const before = this.#written
@@ -161,9 +164,9 @@ export class ManagedTable {
 const intervalsMax = 10_000
 
 /**
- * Whether a script would make nft read so many intervals that a refill is better. Before any `element` command, nft
- * 1.0.6 reads all interval sets. That takes 60 ms for `intervalsMax` elements, and restarts whenever another program
- * commits. A refill uses no `element` commands.
+ * True if rewriting the table would be faster than running this incremental script. Before any `element` command, nft
+ * 1.0.6 reads all interval sets from the kernel, which takes 60 ms for `intervalsMax` elements. A rewrite uses no such
+ * commands.
  */
 const readsManyIntervals = (script: string, tables: readonly TableObjects[]): boolean =>
   /^\w+ element /m.test(script) && intervalsInAll(tables) > intervalsMax
@@ -179,8 +182,8 @@ const intervalsIn = memoized(({ sets, parts = [] }: TableObjects): number =>
 )
 
 /**
- * A `catch` handler that returns false if nft rejected the script, since a different script may work. Rethrows if nft
- * was killed or timed out, which a longer script would not fix.
+ * A `catch` handler for an nft script. Returns false if nft rejected the script, so that the caller can try a full
+ * rewrite. Rethrows if nft was killed or timed out.
  */
 function unlessRefused(thrown: unknown): false {
   if (thrown instanceof ProgramExitError) return false
@@ -188,8 +191,8 @@ function unlessRefused(thrown: unknown): false {
 }
 
 /**
- * Lists a table's sets, maps and chains, or returns undefined if it has none. Avoids `list table`, for which nft 1.0.6
- * reads all elements and restarts whenever another program commits.
+ * Lists a table's sets, maps and chains, or returns undefined if it has none. This is faster than `list table`, for
+ * which nft 1.0.6 reads all set elements.
  */
 async function listObjects(table: string): Promise<string | undefined> {
   const commands = ['sets', 'maps', 'chains'].map((kind) => `list ${kind} ${table.split(' ')[0]}`)

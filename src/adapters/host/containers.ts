@@ -103,8 +103,8 @@ async function readProcesses(): Promise<View> {
     const found = await inodesOf(names, (name) => join(processes, name, 'ns/net'))
     for (const { name, inode, why = '' } of found) {
       if (inode !== undefined) inodes.add(inode)
-      // A process that we may not inspect could be in any namespace, so the list is incomplete. Exited processes do not
-      // matter. Neither does pid 1, which may be more privileged than we are but is in the host's namespace.
+      // If a process cannot be inspected, its namespace is unknown and the list is incomplete. Two cases are harmless:
+      // a process that has exited, and pid 1, which is always in the host's namespace.
       else if (!ended.includes(why) && name !== first) isWhole = false
     }
     return { inodes, isWhole }

@@ -18,8 +18,8 @@ const named = '/run/netns'
 const firstPidNamespace = 'pid:[4026531836]'
 
 /**
- * Whether the agent can inspect all processes. Cached once true, because the check reads every process and privileges
- * do not change. False is not cached: it may be caused by an exiting process.
+ * True once the agent has been able to inspect all processes. Success is cached, because the check is slow and
+ * privileges do not change. Failure is not, because an exiting process can cause it.
  */
 let seesAll = false
 
@@ -33,7 +33,7 @@ export async function readLimitations(
   const paths = [...leases].map(({ witness }) => witness.path).filter((path) => path !== '')
   if (paths.length === 0) return []
   const isAmongAll = (await link('/proc/self/ns/pid')) === firstPidNamespace
-  // systemd sets this variable. Its services see the processes of their host, even if that host is a container.
+  // systemd sets this variable for its services. A service can always see its host's processes.
   const isService = process.env.INVOCATION_ID !== undefined
   const found: AgentLimitation[] = []
   if (

@@ -11,7 +11,7 @@ import type { ProbeEvent, ProbeSender } from '../../ports/probes.ts'
 const kind = { probe: 1, echo: 2 } as const
 const at = { size: 2, test: 4, sentAt: 8, tag: 16, end: 32 } as const
 const ipAndUdpBytes = { 4: 28, 6: 48 } as const
-/** Enough for a gateway and a trial address in each family, for both the current and the previous subnets. */
+/** Enough for two probe source addresses per subnet, with a current and a previous subnet in each address family. */
 const socketsMax = 8
 /** How many datagrams libuv reads from a socket in one turn of the event loop. */
 const turnMax = 32
@@ -86,8 +86,8 @@ export class UdpProbes implements ProbeSender {
   }
 
   /**
-   * Reports likely receive-buffer overruns. Node cannot query the kernel's drop count, so an overrun is assumed when
-   * half a buffer is read without draining the socket.
+   * Reports when the socket has probably dropped datagrams. Node cannot query the kernel's drop count, so a backlog of
+   * half the receive buffer is taken as a sign of it.
    */
   #watchBacklog(socket: Socket): void {
     let bufferBytes = Number.POSITIVE_INFINITY

@@ -71,8 +71,10 @@ export interface AddressWriteRequest {
   /** Marks the address as this agent's. Old kernels ignore it. */
   readonly protocol: number
   /**
-   * Marks a special-purpose address, which adds no prefix route. The kernel does not pick a `hidden` address as the
-   * source on other links, nor a `floating` address if its link has an earlier address.
+   * Marks a special-purpose address, for which the kernel adds no prefix route.
+   * - `source`: may be used as a source address.
+   * - `hidden`: is not picked as the source for other links.
+   * - `floating`: is not picked as the source if the link has an earlier address.
    */
   readonly role?: 'source' | 'hidden' | 'floating'
   /** For a floating address: the kernel removes it after this time, unless it is added again. */

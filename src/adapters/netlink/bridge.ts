@@ -84,8 +84,7 @@ export class BridgeConfigurator {
   async #isolate({ ifindex, name, mac: found }: LinkFacts): Promise<void> {
     if (await disableAutoconfig(name, this.#editor.settings)) await this.#forgetLearned(ifindex)
     if (this.#fixed === ifindex) return
-    // The MAC address is all zeros on a bridge without ports, as left by a container that started before the agent and
-    // failed.
+    // A bridge that has lost all its ports has an all-zero MAC address. Use our own address in that case.
     const mac = found.some((byte) => byte !== 0) ? found : macOf(this.#node)
     await this.#change(`cannot fix the hardware address of ${name}`, ifindex, { mac })
     this.#fixed = ifindex
@@ -128,11 +127,11 @@ export class BridgeConfigurator {
   }
 
   /**
-   * Removes obsolete addresses, and adds missing addresses to the bridge `ifindex` unless it is 0.
+   * Removes obsolete addresses, and adds missing addresses to the bridge. If `ifindex` is 0, nothing is added.
    *
-   * Additions normally come first, because a link that loses its last IPv4 address loses all its routes. An address in
-   * the same subnet as an obsolete address is added afterwards, because it would become a secondary and be deleted with
-   * the primary.
+   * New addresses are normally added first, because a link loses all its routes with its last IPv4 address. The
+   * exception is a new address in the same subnet as an obsolete one. The kernel would delete both together, so it is
+   * added afterwards.
    */
   async #readdress(wanted: BridgeState, links: readonly LinkFacts[], ifindex = 0): Promise<void> {
     const addresses = await this.#editor.addresses()

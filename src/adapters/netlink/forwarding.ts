@@ -80,8 +80,8 @@ export async function disableAutoconfig(bridge: string, settings: SysctlAccess):
 }
 
 /**
- * The kernel ignores this sysctl, so the agent uses it to tell later runs in this network namespace that it enabled
- * IPv6 forwarding.
+ * This sysctl has no effect in the kernel. The agent sets it as a marker, so that later runs know that it enabled IPv6
+ * forwarding.
  */
 const mark = 'net/ipv6/conf/all/accept_ra'
 

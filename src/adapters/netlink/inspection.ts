@@ -94,8 +94,8 @@ class Inspector {
       readLookup,
     )
     if (answer) return { ok: true }
-    // Since Linux 6.13, every failure is EINVAL. Restore EXDEV, which older kernels return for the reverse path filter,
-    // if that filter is strict.
+    // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for every
+    // failure. If the filter is strict, assume that it was the cause.
     if (error === 'EINVAL' && (await filtersStrictly(await this.#linkName(ifindex))))
       return { ok: false, error: 'EXDEV' }
     return error ? { ok: false, error } : undefined

@@ -244,8 +244,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Called when the monitor is receiving again, starting at or after our write `seq`. Earlier notifications may have
-   * been lost.
+   * Called when the monitor is receiving notifications again. Any notification from before our write number `seq` may
+   * have been lost.
    */
   #onMonitorReady(seq: number, missed: string | undefined): void {
     this.#ledger.seen(seq)
@@ -259,8 +259,8 @@ export class NetlinkKernel implements Kernel {
   }
 
   /**
-   * Starts watching foreign routes outside our scope that blocked a write. They are then read again, in case they were
-   * removed before the watch began.
+   * Starts watching other programs' routes that blocked one of our writes, even if they lie outside the pools. Those
+   * routes are then read again, in case they were removed before the watch began.
    */
   #watchAliens({ results, failures }: WriteOutcome): void {
     let isNew = false
@@ -312,8 +312,8 @@ export const hostAddressOf = ({ ifindex, address, length, owned }: KernelAddress
   owned ? { ifindex, address, length, owned } : { ifindex, address, length }
 
 /**
- * Serializes kernel reads, writes and event delivery, so that a notification delivered after a response is never older
- * than that response.
+ * Runs kernel reads, kernel writes and the delivery of notifications one at a time, so that the core sees them in the
+ * right order.
  */
 export class KernelAccessQueue {
   #taken = false

@@ -9,9 +9,9 @@ const linkHeaderBytes = 16
 /**
  * Decodes a link message.
  *
- * `up` is the administrative state, which decides whether the kernel keeps the link's routes. Routes survive without
- * carrier, as on a bridge without ports. `carrier` is true while either IFF_RUNNING or IFF_LOWER_UP is set: the kernel
- * treats routes as dead only once both are clear, but may send a notification in between.
+ * `up` is the administrative state. The kernel keeps a link's routes while it is up, even without a carrier. `carrier`
+ * is true if either IFF_RUNNING or IFF_LOWER_UP is set, because the kernel marks routes as dead only when both are
+ * clear.
  */
 export function readLink(message: NetlinkMessage): LinkFacts | undefined {
   if (message.type !== rt.messageType.newLink && message.type !== rt.messageType.delLink)

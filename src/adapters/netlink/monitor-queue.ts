@@ -39,7 +39,7 @@ export class MonitorQueue {
   #seq = 0
   #seqTaken = 0
 
-  /** Advances to our write `seq`, when the notifications of our writes up to it will never arrive. */
+  /** Treats all our writes up to number `seq` as seen. Called when their notifications will never arrive. */
   skipOwn(seq: number): void {
     // Sequence numbers wrap around.
     if (((seq - this.#seq) | 0) > 0) this.#seq = seq
@@ -97,7 +97,7 @@ export class MonitorQueue {
   }
 
   #offerRoute(message: NetlinkMessage): void {
-    // A message with only a header marks our own latest write.
+    // The monitor reports our own writes as header-only messages, which carry just the sequence number.
     if (message.end - message.start === headerBytes) {
       this.#seq = message.seq
       return
@@ -109,8 +109,8 @@ export class MonitorQueue {
     const textAt = (at: number) => (at === 0 ? '' : message.data.toString('latin1', at, at + bytes))
     const identity = `${family}/${length}/${table}/${metric}/${protocol}/${type}/${oif}/${textAt(destinationAt)}/${textAt(gatewayAt)}`
     if ((message.flags & messageFlag.replace) === 0) return this.#keep(identity, message)
-    // Store a replacement under its own key, so that a later removal does not overwrite it. It is the only sign that
-    // the replaced route is gone.
+    // A route has replaced another. Queue this under a separate key, so that a later removal of the new route does not
+    // hide the fact that the old route is gone.
     this.#waiting.delete(identity)
     this.#keep(`${identity}=`, message)
   }

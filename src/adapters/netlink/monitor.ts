@@ -51,7 +51,7 @@ export class KernelMonitor {
   readonly #handlers: MonitorHandlers
   readonly #queue = new MonitorQueue()
   #reader: MonitorProcess | undefined
-  /** The latest configuration update whose acknowledgement triggers `ready`. */
+  /** The configuration update that is in flight. `ready` is called when the monitor acknowledges it. */
   #beginning: Promise<unknown> | undefined
   #isAnnounced = false
   #readsRoutes = true
@@ -88,8 +88,8 @@ export class KernelMonitor {
 
   /** Stops reading route changes, our own and others', until `resume`. Returns false if that is not possible. */
   async pause(): Promise<boolean> {
-    // A stopped monitor process never acknowledges, so only the first call waits for it. Its buffer then overruns,
-    // which triggers a dump.
+    // Do not wait again if an earlier pause is still unacknowledged, since the monitor may be suspended. At worst its
+    // buffer overruns, which triggers a dump.
     if (this.#capacity === 0 || this.#isPausing) return false
     this.#isPausing = true
     this.#readsRoutes = false
@@ -136,8 +136,8 @@ export class KernelMonitor {
   }
 
   /**
-   * Sends the configuration, and calls `ready` once the monitor has applied it. `missed` is the reason why a dump is
-   * needed, if it is.
+   * Sends the configuration, and calls `ready` once the monitor has applied it. If notifications may have been lost,
+   * `missed` gives the reason.
    */
   async #begin(missed: string | undefined): Promise<void> {
     const { seq } = this.#handlers.setup()

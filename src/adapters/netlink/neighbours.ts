@@ -11,20 +11,20 @@ import { neighbourState } from './rtnetlink.ts'
 const probeTimeoutMs = 12_000
 const everyMs = 1_000
 /**
- * A neighbour that stays unresolved for this long counts as silent. The kernel gives up after 3 s, but other traffic
- * restarts resolution immediately, so the FAILED state is rarely visible.
+ * A neighbour that stays unresolved for this long counts as silent. Waiting for the kernel's FAILED state is
+ * unreliable, because any further packet restarts the resolution.
  */
 const unresolvedMsMax = 4_000
 /** The discard port. The packet only serves to make the kernel resolve the neighbour. */
 const port = 9
 /**
- * Packets occupy the send buffer until their neighbour is resolved or fails, and a full buffer blocks all further
- * packets. The kernel doubles this value, which then holds about 500 packets.
+ * The send buffer size, enough for about 500 packets. Packets stay in the buffer until their neighbour is resolved, and
+ * a full buffer would block further probes.
  */
 const sendBufferBytes = 212_992
 /**
- * How long to wait after each round of a scan. Containers reply immediately, but pinning the bridge's MAC address at
- * start-up flushes one round's results. Virtual machines may reply more slowly.
+ * How long to wait after each round of a scan. Containers reply within the first round. The second round covers a
+ * neighbour table that was flushed at startup, and the third covers slow virtual machines.
  */
 const scanWaitsMs = [5, 10, 500]
 

@@ -48,8 +48,8 @@ export class NftablesListener implements NftListener {
   /** The generation number of the last transaction that was reported. */
   #generation: number | 'none yet' | 'unknown' = 'none yet'
   /**
-   * Set when notifications are lost, and cleared once the missed transactions are counted. Each loss is a new object,
-   * so that a further loss can be detected by identity.
+   * Set from when notifications are lost until the missed transactions have been counted. Each loss creates a new
+   * object, so that a second loss during the count is noticed.
    */
   #loss: object | undefined = {}
   #hasAnswered = false
@@ -111,7 +111,7 @@ export class NftablesListener implements NftListener {
   /** Waits until the monitor has delivered all pending notifications. Returns false if it has exited. */
   async #drain(monitor: MonitorProcess): Promise<boolean> {
     let isWaiting = true
-    // Defer the kill: after this process has stalled, the timer fires before a pending response is read.
+    // Kill only after one more round of I/O. If this process was stalled, the response may already be waiting.
     const timer = setTimeout(
       () => setImmediate(() => isWaiting && void monitor.kill()),
       timeoutsMs[this.#hasAnswered ? 'running' : 'starting'],

@@ -6,7 +6,10 @@ import { type DecodedRouteMessage, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
 import { ScopeFilter } from './scope.ts'
 
-/** Our own writes are reported only once per this many, or just before any other notification. */
+/**
+ * Notifications of our own writes are merged into a single marker. The marker is sent after this many writes, or before
+ * any other notification.
+ */
 const ownHeldMax = 64
 
 export class NotificationFilter {
@@ -86,8 +89,8 @@ function whole(message: Buffer): Buffer {
 }
 
 /**
- * True for an IPv6 link-local route. These are ignored, because every container's link has one, and on the links that
- * matter an address change is reported too.
+ * True for an IPv6 link-local route. Every container's interface has such a route, so they are ignored. Relevant
+ * changes are still noticed through address notifications.
  */
 const isLinkLocal = ({ family, destinationAt, message }: DecodedRouteMessage): boolean =>
   family === 6 &&

@@ -5,8 +5,8 @@ import type { KernelRoute } from '../../core/kernel/route.ts'
 import type { WriteOutcome } from './route-writer.ts'
 
 /**
- * The most writes that are remembered. Beyond it, which happens only while the monitor is paused, the oldest are
- * dropped and `knowsSince` returns false.
+ * Limit on the remembered writes. It is reached only while the monitor is paused, and the oldest writes are then
+ * dropped.
  */
 const resultsMax = 65_536
 
@@ -53,8 +53,8 @@ export class OwnWriteLog {
   }
 
   /**
-   * True if one of our writes after `seq` makes a notification about `route` obsolete. A successful add supersedes any
-   * route, since the key must have been free. A removal supersedes only our own routes.
+   * True if a notification about `route` is obsolete, because we wrote the same route key after write number `seq`. A
+   * successful add proves that any earlier route was gone. A removal proves that only for our own routes.
    */
   supersedes(route: KernelRoute, seq: number): boolean {
     for (const entry of this.#entries) {

@@ -227,7 +227,7 @@ export function writeRouteChange(
   writer.u32(0)
   writer.attributeAddress(rt.routeAttribute.destination, prefix.family, prefix.first)
   if (table > 255) writer.attributeU32(rt.routeAttribute.table, table)
-  // The kernel treats metric 0 as missing: IPv4 stores 0, and a removal takes the owned route with the lowest metric.
+  // Omit a metric of 0, which the kernel treats as unspecified anyway.
   if (metric !== 0) writer.attributeU32(rt.routeAttribute.priority, metric)
   if (change.type === 'remove' && change.nextHop) {
     writer.attributeAddress(rt.routeAttribute.gateway, change.nextHop.family, change.nextHop.value)

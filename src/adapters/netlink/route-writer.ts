@@ -6,9 +6,8 @@ import { isWritable, writeRouteChange } from './route-message.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
- * The receive buffer space to budget per change. Each failed change produces a 0.8 KiB error, and the buffer must never
- * overrun, so a chunk may fill at most half of it. Successful changes produce no response, except for the last in a
- * chunk.
+ * The receive buffer space to reserve per change. A failed change produces a 0.8 KiB error message, and twice that is
+ * reserved because the buffer must never overrun.
  */
 const bufferBytesPerChange = 1_664
 const chunkSizeMax = 256

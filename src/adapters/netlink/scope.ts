@@ -37,7 +37,7 @@ export class ScopeFilter {
    * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
    */
   #tables: ReadonlySet<number> | undefined
-  /** Prefixes outside the scope at which an alien route blocked a write. */
+  /** Prefixes outside the scope for which another program's route has blocked one of our writes. */
   readonly #watched = new Set<string>()
 
   constructor(scope: SerializedKernelScope) {

@@ -219,8 +219,8 @@ export class RequestSocket {
   }
 
   /**
-   * Starts the timeout. It takes two intervals, because after this process was suspended the first timer fires before
-   * pending responses are read.
+   * Starts the timeout. The request fails only when the timer has fired twice. If this process was suspended, a
+   * response may still be unread the first time.
    */
   #wait(): void {
     this.#answered = false

@@ -108,9 +108,8 @@ export async function locateUplink(
 }
 
 /**
- * Returns further addresses at which peers may reach this host. Excludes container networks, and /32 and /128
- * addresses, which are usually floating or service addresses. Such an address is kept if its interface has no other,
- * because some clouds attach private networks that way.
+ * Returns further addresses at which peers may reach this host. Addresses on container networks are excluded. So are
+ * /32 and /128 addresses, which usually move between hosts, unless they are an interface's only address.
  */
 function alternatesOf({ links, addresses }: HostNetwork, nextHops: readonly Address[]): Address[] {
   const usable = addresses.filter(({ ifindex, address: own, length, scope, lasting }) => {
@@ -185,8 +184,8 @@ async function towards(
 }
 
 /**
- * Returns the host's first stable address in the same network as `named`. A seed address may be a floating address that
- * moves to another host.
+ * Returns the host's first stable address in the same network as `named`. That address is preferred, because `named`
+ * may be a floating address that moves to another host.
  */
 const firstOfNetwork = (named: KernelAddress, { addresses }: HostNetwork): KernelAddress =>
   addresses.find(

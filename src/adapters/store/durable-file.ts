@@ -120,8 +120,8 @@ export const temporaryPathOf = (place: FileLocation): string =>
 const discard = (path: string): Promise<void> => rm(path, { force: true }).catch(() => undefined)
 
 /**
- * Whether a temporary file's writer is still running. Our own pid counts as dead: we have written nothing yet, and in a
- * container the previous agent had the same pid.
+ * True if the process that wrote a temporary file is still running. A file with our own pid must come from a previous
+ * agent, since pids repeat in containers.
  */
 function isRunning(pid: number): boolean {
   if (pid === process.pid) return false

@@ -89,15 +89,12 @@ const checksum = (framed: Buffer): number =>
 const damaged = (fact: string): UnframeResult => ({ ok: false, code: 'damaged', fact })
 
 /**
- * The most cached entries: enough for the nodes, tombstones and fences at the highest `nodesMax`. Any excess is
- * dropped, which is harmless for a cache.
+ * Limit on the cached entries. It fits the largest cluster that the settings allow. Excess entries are dropped, and
+ * fetched from peers again.
  */
 export const knownEntriesMax = 81_920
 
-/**
- * The most stored gateway addresses: one per family on the current bridge, and on each earlier bridge that could not be
- * cleaned up.
- */
+/** Limit on the stored gateway addresses, including those on earlier bridges that could not be cleaned up. */
 const gatewaysMax = 64
 /** The maximum length of an interface name. */
 const nameMax = 15

@@ -23,8 +23,8 @@ export async function loadOrCreateIdentity(
   random: () => Uint8Array,
 ): Promise<KeyPair> {
   const place: FileLocation = { directory, name: 'identity' }
-  // List the state before reading the identity. A concurrent process writes its identity first, so this order never
-  // sees its state without its identity.
+  // List the state files before reading the identity. In the opposite order, a concurrent first start could create both
+  // in between, and the identity would appear to be missing.
   const state = (await listDirectory(directory)).filter(
     (name) => name === 'own' || name === 'known',
   )

@@ -22,8 +22,8 @@ export type SerializedLeaseDetails = Readonly<
 >
 
 /**
- * Serializes a lease's details, prefixed with the lease's start time. The prefix exposes stale entries, which an older
- * version leaves behind when it grants the address again.
+ * Serializes a lease's details, prefixed with the lease's start time. An older version does not update these details
+ * when it reassigns the address, and the start time reveals that they are stale.
  */
 export function serializeLeaseDetails({
   sinceMs,
@@ -61,8 +61,8 @@ export function withStoredDetails(
 }
 
 /**
- * Reconstructs a workload that 0.2.0 stored incompletely. Some builds stored a container's project only in its DNS
- * names, and builds without isolation stored no workload for CNI containers.
+ * Fills in the container metadata that version 0.2.0 did not store. It is recovered from the lease's name and DNS
+ * names.
  */
 function completed(lease: Lease, stored: Workload | undefined): Workload | undefined {
   const { naming, attachment } = lease

@@ -72,8 +72,8 @@ export function readStoredPools(directory: string): readonly Pool[] {
     const bytes = readFileSync(pathOf({ directory, name: 'own' }))
     const unframed = decodeStateFile(bytes, { kind: 'own', owner: 'any' })
     const record = unframed.ok ? recordIn(decodeOwnState(unframed.contents).entry) : undefined
-    // `probePort` is set only with a managed bridge. Without one, containers get their addresses elsewhere, so `used`
-    // proves nothing.
+    // The `used` flag is reliable only if the agent manages a bridge, which `probePort` indicates. Without a bridge,
+    // containers get their addresses elsewhere.
     const isUnused = record?.paths?.probePort && !record.claims.some(({ used }) => used)
     return !record || (isUnused && !knowsOthers(directory)) ? [] : record.pools
   } catch {

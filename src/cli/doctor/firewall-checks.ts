@@ -90,7 +90,8 @@ export const firewallChecks: readonly DoctorCheck[] = [
     wrong:
       'starling has switched forwarding on, and no firewall limits it: the host routes for anybody.',
     fix: 'Start the agent with --open-forward, and set the policy of FORWARD to DROP.',
-    // This check never reports ok, because an agent in a container cannot tell who enabled forwarding.
+    // This check reports a warning or nothing. It cannot report success, because an agent in a container cannot tell
+    // who enabled forwarding.
     evaluate: ({ unlimited }) =>
       unlimited.length > 0
         ? warningFinding(unlimitedForwardingWarning(unlimited), unlimitedForwardingFix)

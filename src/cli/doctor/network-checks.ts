@@ -242,7 +242,8 @@ function matchesGlob(pattern: string, name: string): boolean {
 
 function checkUplink({ agent, setup, uplink, links, routes }: DoctorFacts): CheckFindings {
   const named = setup.interface
-  // If the agent has an uplink, the configured name is valid: it is an altname, which `links` does not list.
+  // If the agent has found its uplink, the configured name must be valid. It may be an alternative interface name,
+  // which `links` does not list.
   if (named !== '' && !links.has(named) && !agent?.status.uplink) {
     return failureFinding(
       `there is no interface ${named}`,

@@ -56,8 +56,8 @@ export async function findInstallation(
     const env = { ...variables, [configFileVariable]: path ?? '' }
     return { config: load(words, env), args, env, path }
   }
-  // A missing settings file is tolerated if the service names it. If the operator names it, fail here: falling back to
-  // the defaults could take down a different agent.
+  // Fail if the operator's environment names a settings file that does not exist. Using the defaults instead could take
+  // down the wrong agent.
   const own = normalizeEnvironment(process.env)[configFileVariable]
   if (own && !existsSync(own) && readFlags(schema, args, others).file === undefined)
     load([], { [configFileVariable]: own })
@@ -92,8 +92,8 @@ export async function findInstallation(
 }
 
 /**
- * Throws if a second agent's state directory, bridge or route protocol is the same as the main agent's. A stopped agent
- * cannot report its real values, and the defaults would remove the main agent's resources.
+ * Throws if a second agent appears to share its state directory, bridge or route protocol with the host's main agent.
+ * Taking it down would then remove the main agent's resources.
  */
 function refuseShared(second: Config, first: Config): void {
   const shared = (['stateDir', 'bridge', 'protocol'] as const).filter(

@@ -60,8 +60,8 @@ export async function leaveCluster({ config }: Installation, steps: StepReporter
         return !isUnconfirmed
       }
       await pollUntil(systemClock, hasPeer, polling)
-      // Forcing is safe with starling's own bridge: it was checked to have no ports, so no container uses the remaining
-      // leases.
+      // With starling's own bridge, leave even if leases remain. The bridge was checked to have no ports, so no
+      // container uses them.
       const left = await agent.call(
         'Leave',
         { force: hasOwnBridge(config) },

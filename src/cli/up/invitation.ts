@@ -55,8 +55,8 @@ export function buildInvitation(
 }
 
 /**
- * Replaces each seed that does not point to a cluster node with the address of a live node. The list never gets longer,
- * so the invitation stays the same as the cluster grows.
+ * Replaces each seed that is no longer a cluster node with the address of a live node. No seeds are added, so that the
+ * invitation does not change as the cluster grows.
  */
 export async function replaceDeadSeeds(
   seeds: readonly string[],

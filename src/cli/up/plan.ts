@@ -161,8 +161,8 @@ function newSettings(
       )
     if (!hasPool && pool) values.set('pool', [pool.text])
   }
-  // Write the subnet length to the file, so that widening the pool later does not change it, even if the host has left
-  // or lost its state. Do not pin very small subnets, which may come from a typo in the pool.
+  // Write the subnet length to the file, so that it stays the same if the pool is widened later. Very small subnets are
+  // the exception, because they probably result from a typo in the pool.
   const isSmall = requestedConfig.config.pools.some(hasSmallSubnets)
   if (values.has('pool') && !isExplicitlySet(requestedConfig, 'prefixLength') && !isSmall)
     values.set('prefixLength', effectiveValues(load(schema, values, serviceEnv), 'prefixLength'))

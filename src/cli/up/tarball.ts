@@ -19,8 +19,8 @@ const cache = '/var/cache/starling'
 /** The folder above dist/. */
 const ownHome = dirname(import.meta.dirname)
 /**
- * A copy of the installed tarball's `system` folder, which holds the files for /etc, the manifest `files`, and `build`
- * (version and digest). Later runs use the copy to tell which files are starling's and whether they were edited.
+ * The directory that records what is installed: the original files for /etc, the list of installed files, and the
+ * build's version. An upgrade uses it to tell which files are starling's and whether they were edited.
  */
 const record = join(installDirectory, 'installed')
 

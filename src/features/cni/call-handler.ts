@@ -1,9 +1,8 @@
 /**
  * Executes the CNI plugin's calls.
  *
- * Calls for the same attachment run one at a time. A DEL that the plugin queued on disk runs before a later ADD, and an
- * ADD whose result never reaches the runtime is rolled back. So every lease is either known to its container or being
- * released.
+ * Calls for the same container interface run one at a time. A DEL that the plugin queued on disk runs before any later
+ * ADD. An ADD is rolled back if its result never reaches the runtime. Together, these rules keep leases from leaking.
  */
 
 import {
@@ -248,7 +247,7 @@ export class CniCallHandler {
     // An ADD in the same millisecond counts as later than the queued DEL.
     this.#cancelAddsUntil(key, moment.uptimeMs - 1)
     const ready = [...(this.#adding.get(key) ?? [])].filter(({ isReady }) => isReady)
-    // Drop the DEL if a later ADD is in progress. That keeps the ADD's leases, and avoids waiting for its plugin.
+    // Drop the DEL if a later ADD for the same container is in progress, because that ADD now owns the leases.
     if (ready.some(({ uptimeMs }) => uptimeMs >= moment.uptimeMs)) return undefined
     return this.#turns.take(key, async () => {
       const isOver = this.#isNewer(attachment, moment) || (await this.#end(request))
@@ -300,8 +299,8 @@ export class CniCallHandler {
   }
 
   /**
-   * Whether the plugin has stopped waiting. Checks the call's age too, because an agent that was suspended reads old
-   * calls before it sees that their connections are closed.
+   * True if the plugin has stopped waiting for a reply. A call that is too old counts too, because after a suspension
+   * the agent may not have noticed the closed connection yet.
    */
   #isGivenUp(caller: PluginConnection, { uptimeMs }: CallTime): boolean {
     return caller.isGone || this.#deps.now().uptimeMs - uptimeMs > pluginMs
@@ -317,8 +316,8 @@ export class CniCallHandler {
   }
 
   /**
-   * Releases the attachment's leases. Also releases anonymous leases on the container's addresses, which an agent that
-   * lost its state has rediscovered.
+   * Releases the attachment's leases. If the agent lost its state and rediscovered the container's addresses without
+   * knowing their owner, those leases are released too.
    */
   async #end({ attachment, previous }: DelRequest): Promise<boolean> {
     const { ipam } = this.#deps.operator.view()

@@ -16,8 +16,8 @@ import {
 } from './installation.ts'
 
 /**
- * Writes the network once containers can get addresses, and not earlier, because runtimes treat a host with a network
- * as ready. The file remains after the agent exits, because containers are still started and stopped.
+ * Writes the CNI network file as soon as containers can get addresses. It must not exist earlier, because runtimes take
+ * it as a sign that the host is ready. The file stays when the agent exits, because runtimes still need it.
  */
 export function maintainCniNetwork(options: {
   readonly places: Pick<CniInstallRequest, 'binDir' | 'confDir' | 'cniSocket'>
@@ -34,7 +34,8 @@ export function maintainCniNetwork(options: {
   const check = async (): Promise<void> => {
     const view = operator.view()
     if (view.phase === 'left') return
-    // After a purge, do not undo `cni uninstall`. On Kubernetes, the agent cannot be stopped before that command runs.
+    // If the operator has purged the agent and run `cni uninstall`, do not reinstall the files. On Kubernetes the agent
+    // is still running at that point.
     if (view.phase === 'purged' && written && isUninstalled(written)) return
     if (written === undefined && !isFullyReady(view)) return
     try {

@@ -55,7 +55,8 @@ export async function listenForCni(
   })
   await attending.first
 
-  // Close twice: a running sweep may be waiting for a caller, and may reopen the socket before it finishes.
+  // Close the server twice. The first close ends calls that a running sweep may be waiting for. The second is needed
+  // because that sweep may have reopened the socket.
   return { close: () => Promise.all([close(), attending.stop()]).then(close) }
 }
 

@@ -35,8 +35,8 @@ export interface ContainerDescriberDeps
 
 const sigkill = 9
 /**
- * If a container is still running this long after its stop timeout, the signal was not meant to stop it. The margin is
- * wide, because Docker does not report the timeout of `docker stop -t`.
+ * How long after its stop timeout a signalled container still counts as stopping. If it keeps running, the signal was
+ * not meant to stop it. The margin is wide, because `docker stop -t` can extend the timeout.
  */
 const outlivedMs = 3_600_000
 
@@ -180,7 +180,7 @@ export class ContainerDescriber {
     return isRunning
   }
 
-  /** Adds state that the agent has stored for this run of the container and that Docker's response lacks. */
+  /** Adds what the agent remembers about the container's current run, such as a stop signal, to Docker's response. */
   #withKnownState(container: InspectedContainer): InspectedContainer {
     const { id, startedAt, health } = container
     const indexed = this.index.of(id)

@@ -43,8 +43,9 @@ export async function rootlessSocket(): Promise<string | undefined> {
 }
 
 /**
- * Lists the DNS keys of daemon.json if they make the agent the resolver of all containers, or returns an empty string.
- * Checking the search domain also catches a resolver at a former subnet's gateway.
+ * Checks whether daemon.json makes the agent the resolver of all containers. Returns the offending keys, or an empty
+ * string. The search domain is checked too, because the configured resolver may be a gateway address that this host no
+ * longer has.
  */
 export async function findGlobalDnsKeys(gateways: readonly string[]): Promise<string> {
   const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))

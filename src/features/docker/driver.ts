@@ -83,8 +83,8 @@ class Driver {
   async requestPool(body: JsonObject): Promise<object> {
     const pool = textIn(body, 'Pool')
     if (pool === '') {
-      // Require an explicit subnet. Docker rejects a driver-chosen pool that overlaps a host network, as ours always
-      // does, and would retry forever.
+      // Require an explicit subnet. If the driver chose the subnet, Docker would reject it for overlapping the bridge's
+      // network, and keep asking for another.
       const message = `this driver needs --subnet with the host's subnet: ${instead}`
       throw new DriverError(message)
     }
@@ -183,8 +183,8 @@ class Driver {
   }
 
   /**
-   * Reclaims an address whose release request never arrived, provided that it does not respond. Docker gives up on a
-   * release after 15 s, and the container may restart with the same address.
+   * Frees a leased address if no container answers at it. Docker's release request may have been lost, and a restarted
+   * container then asks for the same address.
    */
   async #reclaim(address: Address): Promise<boolean> {
     const { ipam } = this.#operator.view()

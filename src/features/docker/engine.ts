@@ -1,4 +1,4 @@
-/** Calls dockerd's API over its unix socket. Every failure is an DockerEngineError that names the fix. */
+/** Calls dockerd's API over its unix socket. Every failure is a DockerEngineError that suggests a fix. */
 
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { constants } from 'node:os'
@@ -87,7 +87,8 @@ export const isDockerErrorResponse = (thrown: unknown): boolean =>
   thrown instanceof DockerEngineError && thrown.code === 'docker-refused'
 
 /**
- * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws an DockerEngineError if it is not a unix socket.
+ * Creates a client for dockerd. `host` has the format of DOCKER_HOST. Throws a DockerEngineError if it is not a unix
+ * socket.
  */
 export function createDockerClient(host: string, withinMs = answerMs) {
   const path = /^unix:\/\/(\/.+)$/.exec(host)?.[1]

@@ -49,8 +49,8 @@ function read(file: string): Map<string, WorkloadLabels> {
     const entries = Object.entries(parseObjectOrEmpty(readFileSync(file, 'utf8')))
     return new Map(entries.map(([id, labelled]) => [id, objectOrEmpty(labelled)]))
   } catch {
-    // Start empty. The labels of a container whose image was deleted then grant no access, which `starling status`
-    // reports.
+    // The file is missing or unreadable, so start empty. At worst, a container whose image was deleted has its labels
+    // ignored, which `starling status` reports.
     return new Map()
   }
 }

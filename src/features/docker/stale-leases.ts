@@ -15,9 +15,9 @@ export interface StaleLeaseDeps {
 }
 
 /**
- * Releases each lease that Docker does not list, that does not respond on the bridge, and that is still unlisted
- * afterwards. Docker's list alone is not enough: a container appears in it only after requesting its address, and the
- * socket may belong to another dockerd.
+ * Releases the leases of containers that no longer exist. A lease is released only if Docker does not list its
+ * container, its address does not answer on the bridge, and Docker still does not list it afterwards. One listing is
+ * not enough, because a starting container is not listed yet.
  */
 export async function releaseStaleLeases(deps: StaleLeaseDeps): Promise<void> {
   const { engine, operator, silent, signal } = deps

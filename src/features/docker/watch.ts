@@ -38,8 +38,10 @@ const stoppingMs = 30_000
 const describeTimeoutMs = 10_000
 
 /**
- * Follows Docker's events. Any new connection would make systemd start a dockerd that the operator has stopped, so this
- * class connects only while dockerd is known to run, and sends no queries when containers exit.
+ * Follows Docker's events.
+ *
+ * With socket activation, any connection restarts a dockerd that the operator has stopped. This class therefore
+ * connects only while dockerd is running, and sends no queries when containers exit.
  */
 export class DockerEventWatcher implements ClosableListener, DockerContainers {
   readonly #deps: DockerWatchDeps

@@ -28,8 +28,8 @@ export function workloadLabelsOf(
 ): WorkloadLabels {
   const { labels } = container
   const isOwn = (key: string): boolean => image !== undefined && labels.get(key) !== image.get(key)
-  // Detect Compose by these labels, because images built by Compose carry the project and service labels too. An image
-  // from `docker commit` even has these labels, but with different values.
+  // Compose's project and service labels prove nothing, because images built by Compose carry them too. Look instead
+  // for labels that Compose sets only on containers.
   const isOfCompose = image
     ? ['config-hash', 'image', 'slug'].map(compose).some(isOwn)
     : isNamedByCompose(container)

@@ -14,8 +14,8 @@ import { readList } from './read-list.ts'
 
 export const requestTimeoutMs = 15_000
 /**
- * The timeout for a list. The server sends nothing while it builds the list, and times out by itself after a minute.
- * Like client-go we rely on that, so this timeout only detects a dead server.
+ * The timeout for a list request. It exceeds the server's own one-minute timeout, because the server sends nothing
+ * until the list is ready.
  */
 const listMs = 60_000 + requestTimeoutMs
 

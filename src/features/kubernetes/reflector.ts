@@ -51,14 +51,17 @@ type Step =
   | 'verify'
   /** List from the server's cache, at our resource version or later. */
   | 'list'
-  /** Like `list`, but the watch has reported all deletions, so any missing object counts as lost. */
+  /**
+   * Like `list`, but as a consistency check. An object that is missing without a deletion event was lost in an etcd
+   * restore.
+   */
   | 'audit'
   /** List from etcd, because the server does not recognize our resource version. */
   | 'start-over'
 
 /**
- * We ask the server to end each watch after one to two times this duration. A watch that outlasts its deadline has a
- * dead connection.
+ * The minimum duration that we request for a watch; the actual value is randomly up to twice as long. If the server
+ * does not end the watch by then, the connection is dead.
  */
 const watchSecondsMin = 120
 /** A watch that ends sooner than this counts as failed, even if it delivered events. */
@@ -136,8 +139,8 @@ export class Reflector<T extends ApiObject, Facts> {
   }
 
   /**
-   * Checks that the server has reached our resource version. After an etcd restore, a watch from a future version is
-   * accepted but stays silent, whereas a list is rejected. The selector matches no object, so the list is cheap.
+   * Checks that the server has reached our resource version, which it has not after an etcd restore. A watch would just
+   * stay silent in that case, but a list request fails. The request selects no objects, so it is cheap.
    */
   async #verify(): Promise<void> {
     const query = `${notOlderThan(this.#version)}&fieldSelector=metadata.name%3D-`
@@ -151,8 +154,8 @@ export class Reflector<T extends ApiObject, Facts> {
     const from = this.#version
     const query = `watch=1&allowWatchBookmarks=1&timeoutSeconds=${seconds}&resourceVersion=${from}`
     const auditAt = this.#auditAt
-    // Plan for an interruption; a watch that ends normally undoes this below. The audit catches a restored etcd that
-    // has already passed our version.
+    // Assume that the watch will be interrupted, and schedule the checks for an etcd restore. They are cancelled below
+    // if the watch ends normally.
     this.#next = 'verify'
     this.#auditAt ??= clock.now() + auditMsMin * (1 + rng())
     const { events, fail } = await this.#server.watch<T>(`${this.#kind.path}?${query}`)

@@ -141,8 +141,8 @@ async function agree(
 }
 
 /**
- * Proposes the shared settings. Only a new installation gets a cluster key. Local state alone does not prove that an
- * installation exists, because it may be left over.
+ * Proposes the settings that all nodes will share. A cluster key is generated only for a new installation. Whether one
+ * already exists is checked against the cluster, because local state may be left over from an old installation.
  */
 async function propose(
   server: KubernetesClient,
@@ -202,8 +202,8 @@ async function choosePools(
 }
 
 /**
- * Whether an agent is listening on any of the first 16 ready Nodes. Current agents listen only after the settings are
- * agreed, so this detects older versions.
+ * True if an agent is listening on any of the first 16 ready Nodes. Such an agent must be an older version, because
+ * current agents do not listen until the shared settings exist.
  */
 async function isAgentAmong(nodes: readonly KubernetesNode[], port: number): Promise<boolean> {
   const hosts = nodes.flatMap(({ state, addresses }) =>

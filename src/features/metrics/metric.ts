@@ -32,7 +32,7 @@ export interface ScrapeData
   readonly linesLost: number
   readonly software: string
   readonly isReady: boolean
-  /** Time since `converged` changed, as far as it was observed. */
+  /** The time since `converged` was last seen to change. */
   readonly convergedMs: number
 }
 

@@ -39,8 +39,8 @@ export const soa: NonAddressRecordData = {
 }
 
 /**
- * Addresses that accept no connections, returned to stop a client's search. After NXDOMAIN for `db.starling.internal`,
- * the client would try `db`, which Docker resolves to any project's container on the host.
+ * Addresses that accept no connections. They are returned in place of NXDOMAIN when the client must not keep searching.
+ * Otherwise it would next try the bare name, which Docker may resolve to another project's container.
  */
 const nowhere = ['255.255.255.255', 'ff01::1'].flatMap((text) => parseAddress(text) ?? [])
 
@@ -101,8 +101,8 @@ function relativeOf(name: string): string | undefined {
 const tasks = /^tasks\./
 
 /**
- * True for an address query without a domain, such as `db` or `tasks.db`. Docker forwards these unchanged, and musl
- * then tries no search domain.
+ * True for an address query without a domain, such as `db` or `tasks.db`. The agent must answer these itself, because
+ * clients that use musl do not retry with a search domain.
  */
 const isBare = (name: string, type: string): boolean =>
   (type === 'A' || type === 'AAAA') &&
@@ -130,8 +130,8 @@ function addressesOf(names: NamesView, name: string, asker: DnsClientContext): r
   // Prefer the service's answer, because the project's Docker network knows only the containers on this host.
   if (ofProject?.isFirm) return ofProject.addresses
   const own = asker.onOwnNetworks(name)
-  // Ignore a match on the client's other networks if those containers are about to join the service. Docker lists a
-  // container shortly before its labels are known.
+  // A match on the client's other networks normally wins. The exception is when those containers are also on starling's
+  // network, because they are then about to join the service.
   if (own.length > 0 && !(ofProject && own.every(asker.isLeased))) return own
   const found = isDnsName(name) ? names.resolve({ name, project, services }, asker.turn) : []
   if (found.length > 0) return found

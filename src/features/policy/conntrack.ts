@@ -67,10 +67,11 @@ export class ConntrackCleaner {
   }
 
   /**
-   * Removes the connections that originate from an address.
-   * - `all` is for a new lease: the previous holder's connections would let their servers reach the new container.
-   * - `unanswered` is for a container's new address on another network: its first connections to other hosts would keep
-   *   the wrong source address.
+   * Removes the conntrack entries of connections that originate from an address.
+   * - Use `all` when the address is leased to a new container. Old entries would let the previous container's peers
+   *   reach it.
+   * - Use `unanswered` when the rules begin to cover a container's address on another network. Earlier attempts would
+   *   keep the wrong source address.
    */
   forget(from: Address, which: Removal['which']): void {
     this.#waiting.set(`${from.text} ${which}`, { from, which })

@@ -57,7 +57,8 @@ export function createPodConverter(node: string): (pod: core.Pod) => Pod {
 
 const canonical = (text: string): string[] => {
   const address = parseAddress(text)
-  // Prefer the original string: the formatted one is built by concatenation, and would keep all its pieces in memory.
+  // Use the original string if it is already canonical. It takes less memory than the formatted string, which V8 stores
+  // in pieces.
   return address ? [address.text === text ? text : address.text] : []
 }
 

@@ -78,7 +78,8 @@ export class AgentInvariants {
   #holds(gateway: Address, length: number): boolean {
     const body = this.#stored.entry?.body
     const claims = body?.kind === 'record' ? body.claims : []
-    // A host address is the leftover gateway of a lost subnet, and was stored together with the original claim.
+    // A /32 or /128 address is the gateway of a lost subnet. Its claim was stored earlier, so there is nothing to
+    // check.
     if (length === addressBits(gateway.family)) return true
     return claims.some(
       ({ prefix, state }) =>

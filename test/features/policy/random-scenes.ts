@@ -106,8 +106,8 @@ const scene: fc.Arbitrary<KubernetesScene> = fc
 const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
 
 /**
- * Generates a sequence of states, each differing from the previous one in a single part. This keeps an unrelated change
- * from triggering a recompilation that would hide a missed update.
+ * Generates a sequence of cluster states, each differing from the previous state in only one part. With several changes
+ * at once, one of them could hide that the compiler missed another.
  */
 export const sceneSequence = (length: number): fc.Arbitrary<KubernetesScene[]> =>
   fc

@@ -20,8 +20,8 @@ const marks = [
 export type ForwardingMark = (typeof marks)[number]
 
 /**
- * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83 followed by one digit per address
- * family.
+ * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83, starling's route protocol number,
+ * followed by one digit per address family.
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 

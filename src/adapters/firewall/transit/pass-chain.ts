@@ -33,7 +33,10 @@ interface PassChainContext {
 /** Rules as `iptables-save` prints them. */
 export interface PassChainRules {
   readonly pass: readonly string[]
-  /** Two helper chains check the other end of a packet, so that each announced prefix needs only two rules. */
+  /**
+   * The rules of two helper chains, which check that a packet's source (`from`) or destination (`to`) is in the
+   * cluster. All announced prefixes share them.
+   */
   readonly from: readonly string[]
   readonly to: readonly string[]
 }
@@ -56,8 +59,8 @@ export function acceptClusterTrafficRules(
   const pass = [
     ...rulesFor('-d', announced, `${chain}-FROM`),
     ...rulesFor('-d', unbridged),
-    // Leave traffic to Docker's other networks, which may even lie inside the pool, to Docker. Its rules have already
-    // accepted what is allowed.
+    // Do not accept traffic to Docker's other networks, even if they lie inside the pool. Docker's own rules decide
+    // what may reach them.
     ...dockerBridges.toSorted().map((link) => `-o ${link} -j RETURN`),
     ...rulesFor('-s', announced, `${chain}-TO`),
     ...rulesFor('-s', unbridged),
@@ -118,8 +121,8 @@ export function passChainChanges(
 }
 
 /**
- * True for IPv4-mapped and IPv4-compatible prefixes. No packet has such an address, but a node may announce one.
- * iptables prints it in dotted form, so its rule would never compare equal to ours.
+ * True for IPv4-mapped and IPv4-compatible IPv6 prefixes. They get no rule: no real packet has such an address, and
+ * iptables prints it in a different notation, which would look like a changed rule.
  */
 const embedsIpv4 = ({ family, first }: Prefix): boolean =>
   family === 6 && first > 0n && first < 1n << 48n

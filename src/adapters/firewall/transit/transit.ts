@@ -80,7 +80,8 @@ export class ForwardPolicyRules {
     if (isNeeded) return this.#update(transit, owed)
     if (this.#hasChain !== 'unknown') return
     this.#hasChain = false
-    // This run only cleans up leftovers. Errors are ignored, because an agent that cannot use iptables has left none.
+    // The agent needs no rules here, and only cleans up after an earlier run. Errors are ignored: if iptables does not
+    // work, that run cannot have added rules either.
     await this.#update(transit, owed).catch(() => undefined)
   }
 
@@ -124,8 +125,8 @@ export class ForwardPolicyRules {
   }
 
   /**
-   * True if the mark could not be written, as in a container. Only meaningful for a family that `keep` has tried to
-   * mark.
+   * True if the sysctl that holds the mark is read-only, as in a container. Call it only after `keep` has tried to set
+   * the mark.
    */
   #isReadOnly(family: Family): boolean {
     return !this.#options.write && readForwardingMark(family) === 'none'
@@ -133,8 +134,8 @@ export class ForwardPolicyRules {
 }
 
 /**
- * Sets the marks after an upgrade from 0.2.0, which enabled forwarding without marking it: IPv4 through its sysctl file
- * or agent, IPv6 through its agent.
+ * Records that starling enabled forwarding, after an upgrade from 0.2.0. That version enabled forwarding without
+ * recording it.
  */
 export function markEarlierVersion(): void {
   for (const family of hasAgentSwitchedIpv6On() ? families : ([4] as const)) {
@@ -213,15 +214,15 @@ function owesPolicy(family: Family, { pools, switchedOn, traffic }: TransitPolic
 }
 
 /**
- * Whether `openForward` must exempt announced networks from the DROP policy. That also applies if Docker set the
- * policy, so that the start order does not matter.
+ * True if `openForward` requires accept rules for this host's announced networks. They are needed whether starling or
+ * Docker set the DROP policy.
  */
 const opensAnnounced = ({ traffic }: TransitPolicy): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
- * Whether starling should take charge of the DROP policy. An existing DROP is ours if a pass chain exists too: another
- * starling process set it, or it was restored from saved rules.
+ * True if starling is responsible for the FORWARD policy. If the policy is ACCEPT, that is the case when Docker would
+ * have set DROP. If it is already DROP, it is the case when starling's accept chain exists.
  */
 const shouldLimit = (filter: FilterTable): boolean =>
   isOpen(filter) ? wouldDockerSetDropPolicy() && !isRouter(filter.family) : hasPassChain(filter)
@@ -230,9 +231,8 @@ const isOpen = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
 
 /**
- * Returns rules that exempt unrelated IPv6 traffic from our DROP policy. Without starling there is usually no such
- * policy, only disabled forwarding, which affects neither bridged frames nor the IPv6 networks of a Docker that writes
- * no ip6tables rules.
+ * Returns rules that keep our IPv6 DROP policy from breaking traffic that worked before. That traffic consists of
+ * bridged frames, and of Docker's IPv6 networks if Docker writes no ip6tables rules itself.
  */
 function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): string[] {
   if (filter.family === 4) return []

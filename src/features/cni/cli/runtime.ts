@@ -46,8 +46,8 @@ async function find({
 }
 
 /**
- * Decides whether to reinstall. An outdated plugin does not pass labels on, and a network written before `dns` was
- * enabled has no resolver.
+ * Returns how to reinstall the plugin and its network if they are out of date. An old plugin does not pass on labels,
+ * and an old network file may lack the DNS settings.
  */
 async function refresh(
   config: InstalledAgent<CniSettings>['config'],
@@ -94,8 +94,8 @@ export const uninstallAdvice = (command: string): string =>
   `; if no other agent uses that, run starling ${command} uninstall`
 
 /**
- * Whether the installed plugins belong to this agent, which they do if they call its socket. Without a plugin, the
- * networks belong to the host's main agent.
+ * True if the installed CNI files belong to this agent, which is the case if the plugins use its socket. If no plugin
+ * is installed, the files are attributed to the host's main agent.
  */
 export const ownsPlugins = (
   { config, isUsual }: Pick<InstalledAgent, 'config' | 'isUsual'>,

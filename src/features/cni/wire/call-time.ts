@@ -15,8 +15,8 @@ export interface HostTime extends CallTime {
 }
 
 /**
- * True if the lease was granted after the call, or the call is from another boot, so that the call cannot refer to the
- * lease. Tolerates two clock ticks of 10 ms.
+ * True if the call cannot refer to this lease, because the lease was granted later or the call dates from an earlier
+ * boot. The comparison allows for 20 ms of clock granularity.
  */
 export function isLeaseNewerThanCall(lease: Lease, call: CallTime, now: HostTime): boolean {
   if (call.bootId !== now.bootId) return true

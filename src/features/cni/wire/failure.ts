@@ -33,8 +33,8 @@ export function formatCniFailure({ kind, message }: CniFailure, version: string)
 }
 
 /**
- * Alters "not found" and "no such file" in a DEL error. go-cni treats such errors as success, and its caller then
- * forgets the container. The phrases can only come from quoted configuration.
+ * Rewords "not found" and "no such file" in a DEL error, where they may appear in quoted configuration. containerd's
+ * CNI library treats errors with these phrases as success.
  */
 export const escapeIgnoredPhrases = ({ kind, message }: CniFailure): CniFailure =>
   new CniFailure(

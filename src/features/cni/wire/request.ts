@@ -80,7 +80,7 @@ export function callTimeOf({ entries }: CniCall): CallTime {
   const uptimeMs = Number(entries.get('STARLING_UPTIME_MS'))
   return {
     bootId: entries.get('STARLING_BOOT_ID') ?? '',
-    // Without a valid time the call counts as older than everything, so that it undoes nothing.
+    // A call without a valid time is treated as very old, so that it cannot release a newer lease.
     uptimeMs: Number.isSafeInteger(uptimeMs) ? uptimeMs : 0,
   }
 }

@@ -1,4 +1,4 @@
-/** Defines `starling names`, and what other commands show of names. */
+/** Defines the `starling names` command, and adds DNS information to `starling status` and `starling explain`. */
 
 import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'

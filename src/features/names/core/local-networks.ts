@@ -1,6 +1,6 @@
 /**
- * Finds the host's networks from which DNS queries may come. It uses the addresses that the core follows anyway, because
- * listing the interfaces of a host with a thousand containers would hold up all lookups.
+ * Finds the host's networks from which DNS queries may come. It uses the core's cached addresses, because listing the
+ * interfaces of a host with a thousand containers would delay lookups.
  */
 
 import type { InterfacesView } from '../../../core/host/feature-kernel.ts'

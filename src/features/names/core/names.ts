@@ -142,8 +142,8 @@ class Names implements FeaturePart, NamesView {
   }
 
   /**
-   * Returns a name's addresses, or undefined if no node has the name. A name on a host that is down yields an empty
-   * list, so that it still shadows the same name outside its project.
+   * Returns a name's addresses, or undefined if no node has the name. If the name's host is down, the list is empty.
+   * The lookup then stops, rather than finding an unrelated container with the same name.
    */
   #find(name: string, turn: number): Address[] | undefined {
     const places = this.#index.placesOf(name)

@@ -23,8 +23,8 @@ export const dnsListenPort = 7853
  */
 const aliveSeconds = 12
 /**
- * The conntrack zone for queries that bypass the agent. Without it, a client that reuses its socket, as nginx does,
- * would stick to the server that got its first query.
+ * The conntrack zone for queries that go to the fallback resolver. A separate zone makes existing flows switch servers
+ * too, which matters for clients such as nginx that reuse one socket.
  */
 const zone = 8353
 /** The bit offset of the original destination port within an ICMP error. */
@@ -138,8 +138,8 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
 }
 
 /**
- * Rewrites port 53 to the agent's port after the host's firewall, and back again before conntrack. The operator's rules
- * therefore see port 53, which would not be the case with NAT.
+ * Rewrites destination port 53 to the agent's port, and the source port of replies back to 53. Unlike NAT, this is
+ * invisible to conntrack and to the operator's firewall rules, which see only port 53.
  */
 const portChains: readonly TableChain[] = [
   {
@@ -173,10 +173,7 @@ const portChains: readonly TableChain[] = [
   },
 ]
 
-/**
- * Every outgoing packet traverses this chain, including tunnel packets. So each rule starts with a comparison that the
- * kernel evaluates inline.
- */
+/** Every outgoing packet traverses this chain, so each rule starts with the cheapest possible test. */
 const outputChain: TableChain = {
   name: 'output',
   base: 'type filter hook output priority -301',

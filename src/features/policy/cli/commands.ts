@@ -1,4 +1,7 @@
-/** Defines `starling policy`, and what other commands show of it. */
+/**
+ * Defines the `starling policy` command, and adds network policy information to `starling status` and `starling
+ * explain`.
+ */
 
 import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'

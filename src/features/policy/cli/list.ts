@@ -1,4 +1,4 @@
-/** Implements `starling policy`, and finds the containers that it knows. */
+/** Implements `starling policy`, and looks up containers by name for `starling explain`. */
 
 import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'

@@ -110,7 +110,8 @@ interface GatewayEvaluation {
   readonly gateways: readonly NodeGateway[]
   readonly admitted: HashedNftSet
   /**
-   * True if matching the gateways' own addresses against the networks would give a different result than `admitted`.
+   * True if gateways need a rule of their own, because matching their addresses against the networks would admit the
+   * wrong gateways.
    */
   readonly isAnyWrong: boolean
 }

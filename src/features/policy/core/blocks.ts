@@ -1,6 +1,6 @@
 /**
- * Policy peers that are given as IP blocks. Tunnelled traffic from a host has its gateway as the source, but is matched
- * by the host's own address.
+ * Matches policy peers that are given as IP blocks. When another host sends through a tunnel, its packets carry its
+ * gateway address. They are matched as if they carried the host's own address.
  */
 
 import type { Address, Family } from '../../../core/ip/address.ts'
@@ -19,8 +19,8 @@ export interface Interval<T> {
 }
 
 /**
- * Whether any block admits `peer`. If `peer` is a gateway, `node` is its host's address, which is matched in its place.
- * A block of exactly the gateway address matches too.
+ * True if any block admits `peer`. If `peer` is another host's gateway, pass that host's address as `node`, and the
+ * blocks are matched against it instead. The gateway address itself matches only a /32 or /128 block.
  */
 export const isAllowedByIpBlocks = (
   blocks: readonly IpBlock[],

@@ -51,7 +51,8 @@ export const isolatedSetName = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
 export function buildPolicyTable(given: PolicyLayout): TableContents {
-  // The common chains mention only containers that have addresses on other networks, have routes, or are held back.
+  // Most containers need no rules in the shared chains. The exceptions have addresses on other networks, have routes,
+  // or are waiting out an address reuse.
   const unusual = given.containers.filter(
     ({ otherNetworks, routes, isHeld }) =>
       otherNetworks.addresses.length > 0 || routes?.length || isHeld,
@@ -81,7 +82,8 @@ export function buildPolicyTable(given: PolicyLayout): TableContents {
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
-  // Do not partition Pods: they share large policies, and are all reclassified on each change anyway.
+  // Rules for projects are generated in cached blocks of containers. That would not help Pods, whose rules are all
+  // regenerated on each change.
   const blocks =
     layout.mode === 'projects'
       ? blocksOfContainers(given.containers, common)
@@ -265,8 +267,8 @@ function filter(layout: PolicyLayout, direction: DirectionName): TableChain[] {
 }
 
 /**
- * Drops packets to addresses without a lease. They would wait for ARP, and then reach whichever container gets the
- * address next. Ranges that a container routes are exempt, because that container is their next hop.
+ * Drops packets to local addresses that have no lease. Otherwise they would wait for ARP, and then be delivered to the
+ * next container that gets the address. Ranges that are routed through a container are exempt.
  */
 function unleasedDrops({ bridge, subnets, containers }: PolicyLayout): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
@@ -280,8 +282,8 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyLayout): string[] 
 }
 
 /**
- * Drops traffic between held-back containers and other hosts. For Pods this covers all addresses, since a host port
- * could lead to another node's Pods. For projects the pool is enough, since published ports are open to everyone.
+ * Drops traffic between other hosts and containers whose addresses were just reused. With Kubernetes policies, all
+ * remote addresses are blocked, because a host port can lead to a Pod. With projects, blocking the pool is enough.
  */
 function heldDrops({ mode, bridge, pools, containers }: PolicyLayout): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
@@ -298,8 +300,9 @@ function heldDrops({ mode, bridge, pools, containers }: PolicyLayout): string[] 
 }
 
 /**
- * Rewrites the source of packets that a container sends through another network to its starling address. Otherwise they
- * would reach other hosts with this host's address, which is not admitted there.
+ * Builds SNAT rules for containers that also have another network. Packets that they send to the cluster through that
+ * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
+ * receiver's policy.
  */
 function sideTranslation({ containers, remote }: PolicyLayout): TableObjects {
   const sets = families.map((v) => {

@@ -1,8 +1,8 @@
 /**
  * Generates the anti-spoofing rules that bind each address to its container's bridge port.
  *
- * The rules see the frames of all bridges, and not every kernel can match on a frame's bridge. So each drop rule
- * matches a port or an address of our own containers.
+ * The rules see the frames of all bridges on the host, and some kernels cannot match on the bridge. To leave other
+ * bridges alone, every drop rule names a port or an address of our own containers.
  */
 
 import type { Family } from '../../../core/ip/address.ts'
@@ -251,8 +251,8 @@ function delivering(layout: PolicyLayout): TableChain[] {
       name: 'forward',
       base: 'type filter hook forward priority -200',
       rules: [
-        // A frame that still has the mark bypassed the `inet` table, which clears it. That happens to VLAN-tagged
-        // frames, and to all frames without br_netfilter.
+        // The `inet` table clears the mark, so a frame that still has it has escaped the connection rules. That happens
+        // to VLAN-tagged frames, and to all frames without br_netfilter.
         `meta mark & ${sourceCheckedMark} != 0 jump unjudged`,
         'iifname != @known oifname @known jump new_source',
         ...toOwner,

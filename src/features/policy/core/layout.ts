@@ -36,8 +36,8 @@ export interface PolicyContainer extends ContainerIsolation {
   /** The container's bridge port. Without a port or an `expectedMac`, all its traffic is dropped. */
   readonly port: BridgePort | undefined
   /**
-   * The MAC address with which the container may send from any new port until its own port is found. Set only if its
-   * egress is unrestricted.
+   * The MAC address that identifies the container until its bridge port is found. Set only if its outbound traffic is
+   * unrestricted.
    */
   readonly expectedMac?: string
   /**
@@ -53,9 +53,9 @@ export interface PolicyContainer extends ContainerIsolation {
 }
 
 /**
- * Maps containers' addresses on other networks (`gateway`) to their starling addresses (`node`). A container reaches a
- * translated address through its default route, so its source may be the other address, which policy must treat as its
- * own.
+ * Maps each container's addresses on other networks to its starling address, so that policy recognizes it under either.
+ * A container may use such an address when it connects to a service. The result reuses the `NodeGateway` type:
+ * `gateway` is the other address, and `node` the starling address.
  */
 export const otherAddressMappings = ({ containers, reserved }: PolicyLayout): NodeGateway[] =>
   (reserved.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
@@ -77,8 +77,8 @@ export function localContainer(
 ): LocalContainer {
   const { port, siblings, isHeld } = found
   const [{ mac, workload }] = leases
-  // Omit the other addresses of a held-back container, because packets from them would be translated to its held
-  // address.
+  // Ignore the container's addresses on other networks while its starling address is blocked after reuse. Packets from
+  // them would be translated to the blocked address.
   const otherAddressStrings = (port && !isHeld ? workload?.sideAddresses : undefined) ?? []
   const isExpected = mac !== '' && !isolation.egress.rules && leases.every((each) => !each.port)
   return {

@@ -1,7 +1,7 @@
 /**
- * Compatibility with one build of 0.2.0, which identifies projects by their DNS names. Such an agent lists the
- * containers of a project without a DNS name as having no project. So any project-less container on its host may belong
- * to such a project, and must be admitted.
+ * Compatibility with one build of 0.2.0, which identifies projects by their DNS names. If a project's name is not valid
+ * in DNS, that build lists its containers without a project. To keep such a project connected, it must admit all
+ * project-less containers on those hosts.
  */
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'

@@ -4,8 +4,8 @@
  *
  *     172.16.8.2,fd00::a =@Shop @shop db.shop
  *
- * A plain word is `@PROJECT` or a name, in its DNS spelling. Where the exact spelling differs, it is added with a
- * leading `=`. An exact project overrides the plain project, and exact names override all plain names.
+ * A word that starts with `@` is the project, and any other word is a name. Both are spelled as in DNS. If the
+ * runtime's exact spelling differs, it is added with a leading `=`, and takes precedence.
  */
 
 import type { Lease } from '../../../core/addresses/lease.ts'
@@ -17,7 +17,7 @@ import { labelSpellingOf, nameTokens, projectToken } from './member-tokens.ts'
 export const inexactSpellingMarker = '~'
 
 export interface ProjectMember {
-  /** The addresses, left unparsed because most lines are never needed. */
+  /** The addresses, which are parsed only when needed. */
   readonly addresses: readonly string[]
   /** False if the line has only DNS spellings, which several projects may share. */
   readonly isExact: boolean
@@ -52,8 +52,8 @@ export function parseMemberLine(line: string): ProjectMember {
 export const isProjectToken = (word: string): boolean => word.startsWith('@')
 
 /**
- * The index key of a project. Inexact lines use separate keys, because a DNS spelling does not identify the exact
- * project.
+ * Returns the index key of a project. Projects that are known only by their DNS spelling get separate keys, because
+ * several projects may share that spelling.
  */
 export const projectIndexKey = (
   word: string,
@@ -78,7 +78,7 @@ export function memberKeysIn(page: string): string[] {
   return keys
 }
 
-/** The container's project word in DNS spelling, as agents without exact spellings know it. */
+/** Returns the container's project in its DNS spelling, such as `@shop`. Older agents know only this form. */
 export const dnsProjectToken = ({ naming }: Lease): string | undefined =>
   naming?.project ? `@${naming.project}` : undefined
 
@@ -98,6 +98,6 @@ function namesOf({ workload, naming }: Lease): readonly string[] {
   const plain = naming?.names ?? []
   const exact = workload?.name ? nameTokens(workload) : plain
   if (exact.every(isDnsName) && plain.every((name) => exact.includes(name))) return exact
-  // Emit a bare `=` if there are no exact names, so that the plain names are still overridden.
+  // If there are no exact names, emit a bare `=`. It tells readers to ignore the DNS names.
   return [...(exact.length > 0 ? exact : ['']).map((name) => `=${name}`), ...plain]
 }

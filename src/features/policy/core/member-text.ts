@@ -18,7 +18,7 @@ import { linesWithinLimit } from '../../../core/lists/pages.ts'
 import { legacyMemberListField } from './fields.ts'
 import { inexactSpellingMarker } from './member-list.ts'
 
-/** The most base addresses: one per family, plus four for lost subnets. */
+/** Limit on base addresses: one per family, plus four for subnets that the node has lost. */
 const basesMax = 6
 /** Limits the work that a malicious list can cause. No legitimate word is longer. */
 const wordLengthMax = 2_048
@@ -101,8 +101,8 @@ function textLines(
 }
 
 /**
- * The sort order of words. Exact words come first, so that truncation never keeps a plain word without the exact word
- * that overrides it.
+ * Returns a word's sort rank. Exact spellings come before DNS spellings. If truncation dropped only the exact spelling,
+ * the DNS spelling could match the wrong project.
  */
 function rankOf(word: string): number {
   const isExact = word.startsWith('=')

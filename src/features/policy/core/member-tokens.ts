@@ -19,7 +19,9 @@ export function projectToken({ project, namespace }: Workload): string | undefin
   return `@${[...word].slice(0, nameLengthMax).join('')}~${fnv1a(word).toString(16)}`
 }
 
-/** Returns the names by which a label admits the container, apart from that of its project. */
+/**
+ * Returns the names by which a `starling.allow` label can refer to the container. The project's name is not included.
+ */
 export function nameTokens(workload: Workload): string[] {
   const { name = '', aliases = [], project = '', namespace = '', service } = workload
   // Detect a Nomad job: its name is the project, plus a slash and a suffix for each launch. Compose names never contain
@@ -27,14 +29,17 @@ export function nameTokens(workload: Workload): string[] {
   const isJob = project !== '' && (name === project || name.startsWith(`${project}/`))
   const inside = [...(service ? [service] : []), ...aliases.slice(0, dnsNamesMax)]
   const within = (place: string) => inside.map((each) => (place ? `${each}.${place}` : each))
-  // Replace the slash with a hyphen, as DNS does, so that the launch needs no separate exact words.
+  // Replace slashes with hyphens, as the DNS name does, so that the name need not be listed in two spellings.
   const own = isJob ? project + name.slice(project.length).replaceAll('/', '-') : name
   const texts = [...(isJob ? within(own) : []), own, ...within(project)]
   const full = texts.map((text) => [text, namespace].filter(Boolean).join('.'))
   return [...new Set(full)].filter((text) => text && text.length <= nameLengthMax).map(escaped)
 }
 
-/** Returns the name by which a label refers to a word. Different words may have the same spelling. */
+/**
+ * Converts a word from the member list to the name that a label would use for it. Different words may give the same
+ * name.
+ */
 export const labelSpellingOf = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
 

@@ -23,18 +23,18 @@ import {
 } from './member-list.ts'
 import { formatProject, labelSpellingOf, matchesExactly } from './member-tokens.ts'
 
-/** Tracks whether the name in a label has exact matches. */
+/** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
 interface Spelling {
   /** The pages that have a container with exactly this name. */
   readonly places: Set<PageId>
-  /** True if an exact match exists, in which case the group excludes other spellings. */
+  /** True if such a container exists. The label then admits only exact matches, and no similar spellings. */
   isBinding: boolean
 }
 
 /** A container's use of a group. */
 export interface AddressGroupReference {
   readonly group: AddressGroup
-  /** The keys of the words that belong to the group. */
+  /** The index keys under which the group's members are found in the member lists. */
   readonly keys: readonly string[]
 }
 
@@ -58,8 +58,8 @@ export class MemberGroups {
   }
 
   /**
-   * Acquires the group of a project's containers, which excludes containers that merely share its name. `dnsWord` is
-   * the project's word in lists with only DNS spellings.
+   * Acquires the address group of a project. `word` is the project's exact name, and `dnsWord` its DNS spelling, which
+   * older agents publish instead.
    */
   useProject(word: string, dnsWord: string | undefined): AddressGroupReference {
     const group = this.groups.hold(`project ${word.slice(1)}`)
@@ -68,8 +68,8 @@ export class MemberGroups {
   }
 
   /**
-   * Acquires the group of the containers and the project with this name. Other spellings match only while there is no
-   * exact match.
+   * Acquires the address group for a name in a label. The name may refer to containers or to a project. Similar
+   * spellings match only if nothing matches exactly.
    */
   useName(name: string): AddressGroupReference {
     const group = this.groups.hold(name)

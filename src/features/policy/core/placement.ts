@@ -69,7 +69,7 @@ export class ContainerPlacement {
     this.#isOutdated ||= [...added, ...removed].some(({ name }) => this.#leasesOnPort.has(name))
   }
 
-  /** False if all these containers are known to have their ports. */
+  /** True if any of these containers may not have been matched with a bridge port yet. */
   mayLackPorts(attached: readonly AttachedLeases[]): boolean {
     if (this.#isOutdated) return true
     const { added } = difference(this.#attached, attached)

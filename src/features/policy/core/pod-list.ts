@@ -1,6 +1,6 @@
 /**
- * Publishes which Pod has each of this node's addresses, wherever the API server is wrong. kubelet reports an address
- * only once all of a Pod's containers have started, and a Pod that is long gone may still show its address.
+ * Publishes which Pod has each of this node's addresses, for the addresses on which the API server is out of date.
+ * kubelet reports a new Pod's address late, and a Pod that is gone may still show its old address.
  *
  * A line has the address, followed by the Pod's key and creation time if the address belongs to a Pod:
  *
@@ -90,7 +90,7 @@ export class PodAddressPublisher {
       if (isNeeded) this.#own.set(address, { text, sentAt: old?.sentAt })
       else if (old) this.#own.set(address, { agreedAt: this.#context.now, ...old })
     }
-    // A new line is as urgent as a stop, because it also revokes the address from its previous Pod.
+    // Publish a new line with top priority, because it also revokes the permissions of the address's previous Pod.
     this.#publish(isUrgent ? 'stop' : 'cleanup')
   }
 

@@ -100,8 +100,8 @@ export class PodPolicySource implements PolicySource {
     let isConcerned = !this.isKnown
     for (const change of event.changes) isConcerned = this.#apply(change) || isConcerned
     this.isKnown = true
-    // Changes to remote Pods can push the groups over their limit or back under it. Sizing an omitted policy is slow,
-    // so that is redone only every `recountChanges` changes.
+    // Changes to other nodes' Pods can make a policy exceed the size limit, or fit again. Checking whether an oversized
+    // policy fits again is slow, so it is done only every `recountChanges` changes.
     if (this.#oversized.size > 0) this.#changes += event.changes.length
     const isResized =
       this.groups.size > policyLimits.members.most || this.#changes >= recountChanges

@@ -30,8 +30,9 @@ interface Selecting {
 }
 
 /**
- * Decides which of the policies that select local Pods must be omitted, keeping the smallest. Returns their keys, each
- * with the limit that it exceeds. `sizeOf` returns a group's key and size.
+ * Finds the policies that must be left out because the node's rules would get too large. Smaller policies are kept
+ * first. Returns each omitted policy's key with the limit that it exceeds. `sizeOf` returns an address group's key and
+ * size.
  */
 export function findOversizedPolicies(
   policies: ReadonlyMap<string, Selecting>,

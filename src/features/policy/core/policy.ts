@@ -273,7 +273,8 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     if (this.#isPurged || this.#isLanBridge || this.isStaged) return undefined
     if (this.#needsFlags) this.#base.kernel.filterBridge()
     this.#needsFlags = false
-    // Rules for a bridge that does not filter yet would cut its isolated containers off from one another.
+    // Wait until netfilter is enabled on the bridge. Before that, the rules would cut isolated containers off from each
+    // other.
     const isReady = links && (links.bridge !== 'unfiltered' || !links.hasNetfilter)
     if (!isReady || !this.#mayEnforce) return 'undecided'
     source.fill()

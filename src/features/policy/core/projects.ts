@@ -81,8 +81,8 @@ class Projects implements PolicySource {
   }
 
   /**
-   * False until the lists are in sync or the local leases change. The stored lists may be older than the previous run's
-   * rules, so those rules are kept until then.
+   * True once new rules may be written after a restart. That is when the other nodes' lists have arrived, or when a
+   * local lease has changed. Until then the previous run's rules are more accurate than the stored lists.
    */
   get isKnown(): boolean {
     return this.#base.lists.isInSync || !this.#firstLeases
@@ -203,8 +203,8 @@ function isolationOf(
     rules.unshift({ peers, ports: 'all', by: 'its project' })
     if (!dnsProjectToken(lease)) rules.push(...earlier.rules)
   }
-  // Without a project, honour `starling.allow` even if the image has it, since the operator may have set the same
-  // value. That is safe: the container would otherwise be open, so the label can only restrict access.
+  // An image's `starling.allow` label is normally ignored, but it applies to a container without a project. That is
+  // safe, because such a container is open by default, so the label can only restrict access.
   const closing = project ? [] : imageLabels.filter(([key]) => key === 'starling.allow')
   const labels = parseLabels(
     own.some(([key]) => key === 'starling.allow') ? own : [...own, ...closing],

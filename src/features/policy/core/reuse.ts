@@ -1,7 +1,7 @@
 /**
- * Holds back a container whose address was recently reused, until other hosts have had time to learn of the release.
- * Otherwise they would give it the previous holder's permissions. There is no wait if both holders have the same
- * identity.
+ * Temporarily blocks a container whose address was recently used by another container. Until other hosts learn of the
+ * change, they would give it the previous container's permissions. There is no wait if policy treats both containers
+ * alike.
  */
 
 import type {
@@ -33,12 +33,9 @@ export class AddressReuseGuard {
   readonly #context: Context
   readonly #base: Base
   readonly #identityOf: (lease: Lease) => ContainerIsolation['identity']
-  /**
-   * The current holder of each address. After a restart it is rebuilt from the stored leases, which do not record past
-   * holders of reserved addresses.
-   */
+  /** The current holder of each address. After a restart it is rebuilt from the stored leases. */
   readonly #holders: Map<string, Holder>
-  /** The addresses of the last run's holders, until the first update. */
+  /** The addresses that were leased when the agent started. The first update clears this list. */
   readonly #restored: string[]
   readonly #released = new Map<string, Holder & { readonly releasedAtMs: number }>()
   #inSyncAt: Millis | undefined
@@ -127,7 +124,8 @@ export class AddressReuseGuard {
       return isReserved ? { identity: unknownIdentity, releasedAtMs } : undefined
     }
     if (!known && releasedAtMs + this.#spreadMs < this.#lastRunUntil()) return undefined
-    // The previous holder may itself have been held back, in which case the holder before it still matters.
+    // If the address changed hands twice in quick succession, other hosts may still associate it with the earlier of
+    // the two holders.
     const earlier =
       lease.former && !this.#hasSpread(lease.former.releasedAtMs) && lease.former.identity
     const identities = new Set([known ? known.identity : this.#identityOf(lease), earlier])
@@ -140,8 +138,8 @@ export class AddressReuseGuard {
   }
 
   /**
-   * Returns when other hosts will know of a release. Counts from no earlier than when this run joined the cluster,
-   * because the previous run may have exited before publishing it.
+   * Returns when other hosts will have learned that an address was released. After a restart, the wait begins once this
+   * node is in sync, because the previous run may not have published the release.
    */
   #spreadAt(releasedAtMs: number): Millis {
     const { now, wallMs } = this.#context

@@ -1,4 +1,6 @@
-/** Defines `starling services`, and what other commands show of services. */
+/**
+ * Defines the `starling services` command, and adds service information to `starling status` and `starling explain`.
+ */
 
 import { type CommandRunner, withAgentOptions } from '../../../cli/command-runner.ts'
 import type { FeatureCommands } from '../../../cli/feature.ts'

@@ -56,8 +56,8 @@ export const startNomad = (machine: Machine): Promise<void> =>
   machine.start('nomad', 'nomad agent -config /etc/nomad.d')
 
 /**
- * Takes a lock so that only one test file runs Nomad at a time, because Nomad creates cgroups outside the test
- * machine's. Removes those cgroups afterwards, unless they already existed and so belong to a real Nomad.
+ * Takes a lock, so that only one test file runs Nomad at a time. Nomad creates machine-wide cgroups, which are removed
+ * afterwards unless they existed before.
  */
 export async function acquireNomadLock(): Promise<void> {
   // The lock is an abstract socket, which the kernel releases when this process exits.

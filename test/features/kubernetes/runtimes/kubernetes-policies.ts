@@ -89,7 +89,7 @@ export async function assertPoliciesHold(
     }),
   ])
   await eventually(server.machine, 'starling policy', /NetworkPolicy default\/server/)
-  // Each Pod makes its requests immediately on starting. They must be blocked or succeed at the first attempt.
+  // Each Pod makes its requests as soon as it starts, so the policy must already be correct for its first packet.
   const friendly = [get(open, 1), ...targets.map((target) => get(target, 30))]
   const strange = [...targets.map((target) => get(target, 1)), get(open, 30)]
   const expected = new Map([
