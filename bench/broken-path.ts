@@ -1,7 +1,7 @@
 /** Breaks the path between two hosts of a large cluster that exchange packets, and whose agents are not connected. */
 
 import type { Container } from '../simulations/lab/container.ts'
-import { runIn } from '../simulations/lab/iproute.ts'
+import { runInNamespace } from '../simulations/lab/iproute.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { type Benchmark, type BenchmarkOptions, type Figure, figure } from './benchmark.ts'
@@ -74,7 +74,7 @@ async function measure(
   await until('the path is tested without a connection', isTested, 60_000, { pauseMs: 500 })
   const between = `ether saddr { ${macs} } ether daddr { ${macs} }`
   const chain = `chain forward { type filter hook forward priority 0; ${between} ${match} drop; }`
-  await runIn(near.switch, 'nft', `table bridge fault { ${chain}; }`)
+  await runInNamespace(near.switch, 'nft', `table bridge fault { ${chain}; }`)
   const startedAt = monotonicNow()
   await near.note(code, { timeoutMs: 60_000 })
   const takenMs = monotonicNow() - startedAt

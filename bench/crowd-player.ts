@@ -15,10 +15,10 @@ import { prefixOf } from '../simulations/literal.ts'
 import { libp2pTransport } from '../src/adapters/libp2p/transport.ts'
 import { warn } from '../src/core/codes/code.ts'
 import {
-  answerBuckets,
+  answerBucketDigests,
   answerDigestProbe,
   answerEntryRequest,
-  answerSummary,
+  answerVersionSummary,
   digestProbeMessage,
 } from '../src/core/gossip/anti-entropy-messages.ts'
 import { answerPageRequest } from '../src/core/lists/page-exchange.ts'
@@ -130,9 +130,9 @@ function answers(message: SyncMessage, index: number): SyncMessage[] {
     case 'probe':
       return [answerDigestProbe(records, message.root)]
     case 'buckets':
-      return answerBuckets(records, message.buckets)
+      return answerBucketDigests(records, message.buckets)
     case 'summary':
-      return answerSummary(records, message, 0)
+      return answerVersionSummary(records, message, 0)
     case 'delta':
       for (const { entry } of message.carried) merge(entry)
       return message.want.length > 0 ? answerEntryRequest(records, message, 0) : []

@@ -3,7 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
+import { addNamespace, runInNamespace } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { cpuMsExact, cpuMsOfEndedChildren, memoryMb } from '../simulations/lab/processes.ts'
 import { type Benchmark, type Figure, figure, type Report } from './benchmark.ts'
@@ -99,7 +99,9 @@ async function withPair(
         print(`${count} containers`)
         while (containers.running < count) await startSome(count - containers.running)
         await until('the other host knows all', async () => {
-          const map = await runIn(receiver.namespace, 'nft', ...listBackends).catch(() => '')
+          const map = await runInNamespace(receiver.namespace, 'nft', ...listBackends).catch(
+            () => '',
+          )
           return map.match(/\d : \d/g)?.length === count
         })
       },
@@ -153,7 +155,7 @@ class Containers {
     const attachment = { id, ifname: 'eth0', netns: `/run/netns/${namespace}`, args }
     await addNamespace(namespace)
     // The multicasts of a thousand new containers would keep both cores busy.
-    await runIn(
+    await runInNamespace(
       namespace,
       'sysctl',
       '-w',
@@ -169,7 +171,7 @@ class Containers {
 }
 
 async function totalsOf(sender: LabHost, receiver: LabHost): Promise<Costs> {
-  const sockets = await runIn(sender.namespace, 'ss', '-tiH', 'dst', receiver.address)
+  const sockets = await runInNamespace(sender.namespace, 'ss', '-tiH', 'dst', receiver.address)
   const sent = [...sockets.matchAll(/bytes_sent:(\d+)/g)].map(([, bytes]) => Number(bytes))
   return {
     bytes: sent.reduce((sum, bytes) => sum + bytes, 0),

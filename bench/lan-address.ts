@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { isThere } from '../setup/machine.ts'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import { Container, echoProgram } from '../simulations/lab/container.ts'
+import { Container, compileEchoProgram } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { addNamespace } from '../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
@@ -80,7 +80,7 @@ async function gapMs(
   let longestMs = 0
   const pings = await LineBasedProcess.startIn(
     client.namespace,
-    [echoProgram(), 'ping', address, '5', '1000000'],
+    [compileEchoProgram(), 'ping', address, '5', '1000000'],
     ([what]) => {
       if (what !== 'answer') return
       longestMs = lastAt > 0 ? Math.max(longestMs, monotonicNow() - lastAt) : 0

@@ -3,7 +3,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { dnsperf, startDnsAgent, startDnsmasq } from '../simulations/lab/dns.ts'
+import { dnsperf, startAgentWithDns, startDnsmasq } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
@@ -77,7 +77,7 @@ async function measureAlone(cluster: Cluster, known: number, quick: boolean) {
       ...unwatched,
       extensions: [['names', listOf(index)]],
     }))
-    const named = await rssAfter(() => startDnsAgent(host, options, program))
+    const named = await rssAfter(() => startAgentWithDns(host, options, program))
     addedMb.push(named - plain)
   }
   return { addedMb, rates: await measureRates(host, known, quick) }

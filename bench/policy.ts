@@ -2,10 +2,10 @@
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import { echoProgram } from '../simulations/lab/container.ts'
+import { compileEchoProgram } from '../simulations/lab/container.ts'
 import { FakeKubernetes } from '../simulations/lab/fake-kubernetes.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { addNamespace, runIn } from '../simulations/lab/iproute.ts'
+import { addNamespace, runInNamespace } from '../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
@@ -169,10 +169,16 @@ async function measureChanges(
   await remote.ip(`route add ${server.address} via ${host.address}`)
   let answeredAt: number[] = []
   const programs = [
-    await LineBasedProcess.startIn(server.namespace, [echoProgram(), 'serve', '0', '0', '0']),
+    await LineBasedProcess.startIn(server.namespace, [
+      compileEchoProgram(),
+      'serve',
+      '0',
+      '0',
+      '0',
+    ]),
     await LineBasedProcess.startIn(
       remote.namespace,
-      [echoProgram(), 'ping', server.address, '1', '1000000'],
+      [compileEchoProgram(), 'ping', server.address, '1', '1000000'],
       ([what]) => {
         if (what === 'answer') answeredAt.push(monotonicNow())
       },
@@ -203,7 +209,7 @@ export async function measureRates<Way extends string>(
   quick: boolean,
 ): Promise<Record<Way | 'bare', number[]>> {
   await host.stopAgent()
-  const nft = (script: string) => runIn(host.namespace, 'nft', script)
+  const nft = (script: string) => runInNamespace(host.namespace, 'nft', script)
   await nft(
     'table inet t { chain c { type filter hook forward priority 0; ct state new accept; }; }',
   )

@@ -1,7 +1,7 @@
 /** Implements `npm run bench [-- NAME ...]`: runs some or all benchmarks and prints a table or JSON. */
 
 import { parseArgs } from 'node:util'
-import { interruptSignal, runCommand } from '../simulations/lab/command.ts'
+import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { earlierVersion, inTurns } from './against.ts'
 import type { Benchmark, Report } from './benchmark.ts'
 import { program, warmUp } from './cluster.ts'
@@ -52,7 +52,7 @@ const comparable = [
   ...['allocate', 'cni', 'busy'],
 ]
 
-await runCommand(main)
+await runMainWithCleanup(main)
 
 async function main(): Promise<number> {
   const names = Object.keys(benchmarks)

@@ -7,7 +7,7 @@ import { createImageFromPrograms } from '../simulations/chaos/image.ts'
 import { compileProgram } from '../simulations/lab/compiler.ts'
 import { LabDockerd } from '../simulations/lab/dockerd.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { runIn } from '../simulations/lab/iproute.ts'
+import { runInNamespace } from '../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
 import { until } from '../simulations/lab/poll.ts'
@@ -64,7 +64,7 @@ async function measureMany({ hosts }: Cluster, count: number, quick: boolean): P
     const address = serviceAddressOf((round * 331) % count)
     const { translation } = await host.ask('Explain', { address })
     const backend = /: ([\d.]+)/.exec(translation)?.[1] ?? ''
-    const medians = await runIn(client.namespace, connects, '81', '2000', backend, address)
+    const medians = await runInNamespace(client.namespace, connects, '81', '2000', backend, address)
     for (const [at, text] of medians.split(' ').entries()) [direct, through][at]?.push(Number(text))
   }
   await server.stop()

@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CniRuntime } from '../simulations/lab/cni-runtime.ts'
-import { startDnsAgent } from '../simulations/lab/dns.ts'
+import { startAgentWithDns } from '../simulations/lab/dns.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
 import { LineBasedProcess } from '../simulations/lab/line-program.ts'
 import { monotonicNow } from '../simulations/lab/observer.ts'
@@ -36,7 +36,7 @@ async function measure(
   print(`one agent among ${size} nodes, with 200 lookups and 25 ADDs a second`)
   await using players = await startPlayers(hosts, nodes, 1)
   const settings = ['--dns-resolver', 'none', '--masquerade']
-  await startDnsAgent(host, [...(await enlist(host, nodes)), ...settings], program)
+  await startAgentWithDns(host, [...(await enlist(host, nodes)), ...settings], program)
   await host.note('claim-confirmed', { timeoutMs: 120_000 })
   await wellOff(host)
   await using requests = await startClients(host, nodes)

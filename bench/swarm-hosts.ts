@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { makeDeb } from '../packaging/debian.ts'
 import { registerCleanup } from '../simulations/lab/command.ts'
 import { startDnsmasq } from '../simulations/lab/dns.ts'
-import { eth0AddressIn, ip, pidsIn, runIn } from '../simulations/lab/iproute.ts'
+import { eth0AddressIn, ip, pidsIn, runInNamespace } from '../simulations/lab/iproute.ts'
 import type { Lab } from '../simulations/lab/topology.ts'
-import { nameserver } from '../src/core/addresses/naming.ts'
+import { clusterNameserver } from '../src/core/addresses/naming.ts'
 import { DockerHost, saveStandInImage } from '../test/runtimes/docker-host.ts'
 import { eventually } from '../test/runtimes/machine.ts'
 import { projectRoot } from '../test/tiers.ts'
@@ -51,7 +51,7 @@ export async function bootHosts(lab: Lab): Promise<Hosts> {
     await ip(`-n ${router.namespace} link set br${lan} address 02:00:00:00:00:0${lan}`)
   }
   // The switch shares the cores, and a real one would cost the hosts nothing.
-  await runIn(router.namespace, 'sysctl', '-eqw', 'net.bridge.bridge-nf-call-iptables=0')
+  await runInNamespace(router.namespace, 'sysctl', '-eqw', 'net.bridge.bridge-nf-call-iptables=0')
   // Both networks pass on the names that they do not know, and this resolver denies them all.
   const resolver = await startDnsmasq(router, routerAddress, ['--local=/#/'])
   const all: DockerHost[] = []
@@ -93,7 +93,7 @@ export const allAreWell = (host: DockerHost): Promise<unknown> =>
   eventually(host, 'starling status --cluster', /^OK /)
 
 export function runLine(network: Network, name: string): string {
-  const dns = network === 'starling' ? `--dns ${nameserver[4].text}` : ''
+  const dns = network === 'starling' ? `--dns ${clusterNameserver[4].text}` : ''
   return `docker run -d --stop-timeout 0 --network ${network} ${dns} --name ${name} nginx sleep inf`
 }
 

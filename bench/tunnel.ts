@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Container } from '../simulations/lab/container.ts'
 import type { LabHost } from '../simulations/lab/host.ts'
-import { runIn } from '../simulations/lab/iproute.ts'
+import { runInNamespace } from '../simulations/lab/iproute.ts'
 import { until } from '../simulations/lab/poll.ts'
 import { Lab } from '../simulations/lab/topology.ts'
 import { addWireguardDevice, wg } from '../simulations/lab/wireguard.ts'
@@ -85,7 +85,7 @@ async function compare(kind: Kind, { quick, print }: BenchmarkOptions): Promise<
     const ends = await addEnds(lab)
     const bare = await addEnds(lab)
     for (const { namespace } of lab.hosts)
-      if (kind.firewall) await runIn(namespace, 'nft', kind.firewall)
+      if (kind.firewall) await runInNamespace(namespace, 'nft', kind.firewall)
     const pairs = { ours: await withAgents(ends, kind), hand: await byHand(bare, kind) }
     if (kind.others) await addOthers(lab, ends, kind.others)
     const rates = { ours: [] as number[], hand: [] as number[] }
@@ -146,7 +146,7 @@ async function addOthers(lab: Lab, ends: Pair<End>, count: number): Promise<void
   }
   for (const { host } of ends)
     await until('the table is there', async () =>
-      (await runIn(host.namespace, 'nft', 'list', 'tables')).includes('starling-paths'),
+      (await runInNamespace(host.namespace, 'nft', 'list', 'tables')).includes('starling-paths'),
     )
 }
 
@@ -155,7 +155,7 @@ async function byHand(ends: Pair<End>, { connect }: Kind): Promise<Pair<Containe
   await connect(ends)
   const attach = async (at: 0 | 1): Promise<Container> => {
     const { host } = ends[at]
-    await runIn(host.namespace, 'sysctl', '-w', 'net.ipv4.ip_forward=1')
+    await runInNamespace(host.namespace, 'sysctl', '-w', 'net.ipv4.ip_forward=1')
     await host.ip('link add starling0 up type bridge')
     await host.ip(`addr add 10.99.${4 * at}.1/22 dev starling0`)
     await host.ip('link set hand up')

@@ -9,7 +9,7 @@ import { existsSync } from 'node:fs'
 import { appendFile, cp, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { registerCleanup, runCommand } from '../simulations/lab/command.ts'
+import { registerCleanup, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { run, stopProcess } from '../simulations/lab/programs.ts'
 import { BareDebian } from './deploy/bare-debian.ts'
 import { projectRoot } from './tiers.ts'
@@ -17,7 +17,7 @@ import { projectRoot } from './tiers.ts'
 const home = '/home/user'
 const sources = `${home}/starling`
 
-await runCommand(() => main(process.argv.slice(2).join(' ')))
+await runMainWithCleanup(() => main(process.argv.slice(2).join(' ')))
 
 async function main(command: string): Promise<number> {
   const { npm_node_execpath: node, npm_execpath: npm } = process.env

@@ -3,10 +3,10 @@
 import { join } from 'node:path'
 import { lacking, textOf } from '../setup/machine.ts'
 import { installRuntimes } from '../setup/runtimes.ts'
-import { interruptSignal, runCommand } from '../simulations/lab/command.ts'
+import { interruptSignal, runMainWithCleanup } from '../simulations/lab/command.ts'
 import { restoreDistOwnerOnExit } from '../simulations/lab/dist-owner.ts'
 import { keepTemporaryFilesInMemory } from '../simulations/lab/memory-directory.ts'
-import { collectCodes } from '../simulations/lab/seen-codes.ts'
+import { collectSeenMessageCodes } from '../simulations/lab/seen-codes.ts'
 import { type FileResult, runFile } from './file-run.ts'
 import { runJobsInParallel } from './lanes.ts'
 import {
@@ -19,7 +19,7 @@ import {
   testsIn,
   tierOf,
 } from './tiers.ts'
-import { untriggeredProblems } from './uncaused.ts'
+import { untriggeredProblemCodes } from './uncaused.ts'
 
 /** The time limit per test file. It is several times what the slowest file takes on two cores. */
 const limitsMs: Readonly<Record<Tier, number>> = {
@@ -31,7 +31,7 @@ const limitsMs: Readonly<Record<Tier, number>> = {
 }
 const isRoot = process.getuid?.() === 0
 
-await runCommand(() => main(process.argv.slice(2)))
+await runMainWithCleanup(() => main(process.argv.slice(2)))
 
 async function main(args: readonly string[]): Promise<number> {
   process.chdir(projectRoot)
@@ -56,11 +56,11 @@ async function main(args: readonly string[]): Promise<number> {
   // Cache compiled code, because hundreds of processes load the same sources.
   process.env.NODE_COMPILE_CACHE ??= join(projectRoot, 'node_modules/.cache/starling-test')
   if ([...tiers].some((each) => each !== 'long')) await build()
-  const seen = collectCodes()
+  const seen = collectSeenMessageCodes()
   const results = await runAll(files, flags)
   printSummary(results)
   const isWhole = tier === 'system' && named.length + flags.length === 0
-  const uncaused = isWhole ? untriggeredProblems(seen()) : []
+  const uncaused = isWhole ? untriggeredProblemCodes(seen()) : []
   for (const code of uncaused)
     console.log(`✖ no test has caused the problem ${code} on a real agent`)
   printLeft(new Set(paths.flatMap(testsIn).filter((file) => !files.has(file))))

@@ -24,7 +24,7 @@ const causedElsewhere: ReadonlyMap<string, string> = new Map([
   ['network-unwritten', "CNI's kept network"],
 ])
 
-export const untriggeredProblems = (seen: ReadonlySet<string>): string[] =>
+export const untriggeredProblemCodes = (seen: ReadonlySet<string>): string[] =>
   [...messages].flatMap(([code, message]) =>
     isProblem(message) && !seen.has(code) && !causedElsewhere.has(code) ? code : [],
   )

@@ -6,8 +6,8 @@ import { CniRuntime } from '../lab/cni-runtime.ts'
 import type { DockerCli } from '../lab/docker.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { until } from '../lab/poll.ts'
-import { childrenOf, measureProcess } from '../lab/processes.ts'
-import { addressOf, agentServiceName, namespaceHolderService } from './compose-file.ts'
+import { childrenOf, measureProcessOrZero } from '../lab/processes.ts'
+import { agentServiceName, hostLanAddress, namespaceHolderServiceName } from './compose-file.ts'
 import { ChaosContainer } from './container.ts'
 import { pool } from './pool.ts'
 
@@ -43,7 +43,7 @@ export class ChaosHost extends AgentHost {
 
   constructor({ number, docker, project, directory, state }: ChaosHostOptions) {
     const namespace = `${project}-h${number}`
-    super({ name: `host${number}`, namespace, address: addressOf(number), directory })
+    super({ name: `host${number}`, namespace, address: hostLanAddress(number), directory })
     this.number = number
     this.state = state
     this.#docker = docker
@@ -59,7 +59,7 @@ export class ChaosHost extends AgentHost {
   }
 
   get holder(): string {
-    return `${this.#project}_${namespaceHolderService(this.number)}_1`
+    return `${this.#project}_${namespaceHolderServiceName(this.number)}_1`
   }
 
   // Observations
@@ -75,7 +75,7 @@ export class ChaosHost extends AgentHost {
 
   /** Process id of the agent's kernel monitor, or 0. */
   async monitorPid(): Promise<number> {
-    return measureProcess(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
+    return measureProcessOrZero(await this.agentPid(), (pid) => childrenOf(pid)[0] ?? 0)
   }
 
   /** Returns starling's routes to other hosts, without the route for the whole pool. */

@@ -29,7 +29,7 @@ export interface AgentOverrides {
 }
 
 export const agentServiceName = (host: number): string => `agent${host}`
-export const namespaceHolderService = (host: number): string => `line${host}`
+export const namespaceHolderServiceName = (host: number): string => `line${host}`
 export const runDirectoryOf = (directory: string, host: number): string =>
   join(directory, `run${host}`)
 export const stateDirectoryOf = (directory: string, host: number): string =>
@@ -37,13 +37,13 @@ export const stateDirectoryOf = (directory: string, host: number): string =>
 /** The file in a host's /run/starling that contains its clock's offset. */
 export const clockOffsetFile = 'clock'
 /** The host's address on the shared network. */
-export const addressOf = (host: number): string => `192.168.77.${10 + host}`
+export const hostLanAddress = (host: number): string => `192.168.77.${10 + host}`
 
 /** Returns the Compose file as JSON, which is also valid YAML. */
 export function buildComposeFile(project: ChaosProject): string {
   const hosts = Array.from({ length: project.hosts }, (_, host) => host)
   const services = hosts.flatMap((host) => [
-    [namespaceHolderService(host), holder(project, host)],
+    [namespaceHolderServiceName(host), holder(project, host)],
     [agentServiceName(host), agent(project, host)],
   ])
   return JSON.stringify({
@@ -58,7 +58,7 @@ const holder = ({ holderImage }: ChaosProject, host: number) => ({
   command: ['sleep', 'infinity'],
   // Process 1 would ignore other signals.
   stop_signal: 'SIGKILL',
-  networks: { lan: { ipv4_address: addressOf(host), aliases: ['host'] } },
+  networks: { lan: { ipv4_address: hostLanAddress(host), aliases: ['host'] } },
   sysctls: { 'net.ipv4.ip_forward': 1 },
 })
 
@@ -77,7 +77,7 @@ const agent = (
   host: number,
 ) => ({
   image: changes.get(host)?.image ?? image,
-  network_mode: `service:${namespaceHolderService(host)}`,
+  network_mode: `service:${namespaceHolderServiceName(host)}`,
   environment: {
     STARLING_SEED: 'host',
     STARLING_NAME: `host${host}`,

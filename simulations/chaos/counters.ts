@@ -1,6 +1,6 @@
 /** Adds a table of nftables rules to a namespace, and counts the packets that they match. */
 
-import { runIn } from '../lab/iproute.ts'
+import { runInNamespace } from '../lab/iproute.ts'
 
 export interface NftCounters {
   /** The sum of all counters. */
@@ -17,7 +17,7 @@ export async function addCounters(
   { table, hook }: { readonly table: string; readonly hook: string },
   rules: readonly string[],
 ): Promise<NftCounters> {
-  const nft = (script: string): Promise<string> => runIn(namespace, 'nft', script)
+  const nft = (script: string): Promise<string> => runInNamespace(namespace, 'nft', script)
   const chain = `chain counted { type filter hook ${hook}; ${rules.join('; ')}; }`
   await nft(`add table ${table}\ndelete table ${table}\ntable ${table} {\n${chain}\n}\n`)
   const read = async (): Promise<number> => {

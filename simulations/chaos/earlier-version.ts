@@ -16,7 +16,7 @@ export const commitBeforeEncryption = 'b2db93e58de5dcb46d4d46638040370c0cc3d044'
 export const commitBeforePolicy = 'aa74f7de40fa4a7cace8429ca57b606483ef141f'
 
 /** The release that isolates projects by their DNS names. It has no service addresses. */
-export const commitBeforeExactProjects = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
+export const commitBeforeExactProjectNames = '2a62183060c8482eca4fb5e0bd0fdbf4d8bb6859'
 
 /** The last 0.2.0 release. Its package prevents Docker from setting the FORWARD policy. */
 export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e76'
@@ -24,7 +24,7 @@ export const commitBeforeForwardPolicy = '65f614747e29af1565bd0fbd50c1b34eb0025e
 /** All released versions, the latest first. */
 export const releasedCommits = [
   commitBeforeForwardPolicy,
-  commitBeforeExactProjects,
+  commitBeforeExactProjectNames,
   commitBeforePolicy,
   commitBeforeEncryption,
   'd371a5fe5c646280fbc74d8a26aa8ec994a1d395',

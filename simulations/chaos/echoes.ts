@@ -1,6 +1,6 @@
 /** Runs the program that sends and answers echoes in one container, and reports lost echoes and TCP problems. */
 
-import { echoProgram } from '../lab/container.ts'
+import { compileEchoProgram } from '../lab/container.ts'
 import { LineBasedProcess } from '../lab/line-program.ts'
 import type { ChaosLogLine, LossKind } from './evaluation/record.ts'
 
@@ -37,7 +37,9 @@ export class EchoClient {
   static async start(options: EchoOptions): Promise<EchoClient> {
     const { everyMs, fullMs } = options.isProbe ? probePace : pace
     const summed = Promise.withResolvers<void>()
-    const command = [echoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(String)
+    const command = [compileEchoProgram(), 'serve', options.self, everyMs, fullMs, options.mtu].map(
+      String,
+    )
     const program = await LineBasedProcess.startIn(options.namespace, command, (words) => {
       if (words[0] === 'summed') summed.resolve()
       else options.report(lineOf(words, options))

@@ -3,7 +3,7 @@
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { EchoClient } from './echoes.ts'
-import { type ChaosLogLine, unclaimedHostNumber } from './evaluation/record.ts'
+import { type ChaosLogLine, unclaimedSubnetPeerNumber } from './evaluation/record.ts'
 import { LeaseChecker } from './lease-book.ts'
 
 /** Subnets at the end of the default pool. The last unclaimed one is probed. */
@@ -42,7 +42,8 @@ export class TrafficMesh {
     const network = parsePrefix(prefix)?.text.split('/')[0]?.replace(/0$/, '9')
     report({ type: 'free', prefix })
     if (network)
-      for (const { probes } of this.#ends.values()) probes.towards(unclaimedHostNumber, network)
+      for (const { probes } of this.#ends.values())
+        probes.towards(unclaimedSubnetPeerNumber, network)
   }
 
   async #add(host: ChaosHost): Promise<void> {

@@ -22,7 +22,7 @@ export const usage = `npm run chaos -- [options]
   --help
 `
 
-export interface ChaosPlayRequest {
+export interface ChaosRunRequest {
   readonly type: 'play'
   readonly schedule: ChaosSchedule
   readonly times: number
@@ -35,7 +35,7 @@ export type ChaosRequest =
   | { readonly type: 'help' | 'list' }
   | { readonly type: 'plan'; readonly schedule: ChaosSchedule }
   | { readonly type: 'check'; readonly file: string; readonly report: string | undefined }
-  | ChaosPlayRequest
+  | ChaosRunRequest
 
 const hostsMax = 32
 const durationMaxS = 86_400

@@ -1,28 +1,28 @@
 /** Implements `npm run chaos`: plays random faults on real containers and prints the verdict. */
 
 import { createWriteStream, readFileSync, writeFileSync } from 'node:fs'
-import { interruptSignal, registerCleanup, runCommand } from '../lab/command.ts'
+import { interruptSignal, registerCleanup, runMainWithCleanup } from '../lab/command.ts'
 import { requireDocker } from '../lab/dockerd.ts'
-import { requireLabMachine } from '../lab/iproute.ts'
+import { requireRootAndIproute } from '../lab/iproute.ts'
 import { keepTemporaryFilesInMemory } from '../lab/memory-directory.ts'
 import { LabConsole } from '../lab/screen.ts'
 import { shrink } from '../shrink.ts'
 import { type ChaosResult, evaluateRun } from './evaluation/evaluate.ts'
 import { type ChaosLogLine, formatChaosLogLine, parseChaosLog } from './evaluation/record.ts'
 import { renderChaosReport } from './evaluation/report-page.ts'
-import { type ChaosPlayRequest, parseChaosArguments, usage } from './options.ts'
+import { type ChaosRunRequest, parseChaosArguments, usage } from './options.ts'
 import { faultCatalogue } from './plan/catalogue.ts'
 import { scenarios } from './plan/scenarios.ts'
 import {
   type ChaosSchedule,
   formatSchedule,
   replayArguments,
-  smallerSchedules,
+  scheduleShrinkSteps,
 } from './plan/schedule.ts'
 import { ChaosSession } from './session.ts'
 import { formatChaosResult } from './verdict-text.ts'
 
-await runCommand(() => main(process.argv.slice(2)))
+await runMainWithCleanup(() => main(process.argv.slice(2)))
 
 async function main(args: string[]): Promise<number> {
   const request = parseChaosArguments(args)
@@ -58,10 +58,10 @@ function check({ file, report }: { file: string; report: string | undefined }): 
   }
 }
 
-async function perform(request: ChaosPlayRequest): Promise<number> {
+async function perform(request: ChaosRunRequest): Promise<number> {
   const screen = new LabConsole()
   console.log(formatSchedule(request.schedule))
-  requireLabMachine()
+  requireRootAndIproute()
   await requireDocker()
   keepTemporaryFilesInMemory()
   const opening = ChaosSession.open(screen)
@@ -93,7 +93,7 @@ async function shrunk(
   withinMs: number,
 ): Promise<void> {
   const end = performance.now() + withinMs
-  const smallest = await shrink(schedule, smallerSchedules(schedule), {
+  const smallest = await shrink(schedule, scheduleShrinkSteps(schedule), {
     hasTime: () => performance.now() < end,
     fails: async (fewer) => {
       screen.title(`fewer faults: ${replayArguments(fewer)}`)

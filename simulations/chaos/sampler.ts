@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { StatusResponse } from '../../src/wire/proto/starling.ts'
 import { monotonicNow } from '../lab/observer.ts'
 import { repeatInBackground } from '../lab/poll.ts'
-import { cpuMs, descriptorCount, measureProcess, residentBytes } from '../lab/processes.ts'
+import { cpuMs, descriptorCount, measureProcessOrZero, residentBytes } from '../lab/processes.ts'
 import type { ChaosHost } from './chaos-host.ts'
 import { addCounters, type NftCounters } from './counters.ts'
 import { pool } from './pool.ts'
@@ -84,7 +84,7 @@ export class ResourceUsageSampler {
   ): Promise<{ digest: string | undefined; cpuMs: number }> {
     const status = await host.ask('Status', {}, everyMs).catch(() => undefined)
     if (status && pid !== 0) this.#reportNode(host, pid, status)
-    const usedMs = measureProcess(pid, cpuMs)
+    const usedMs = measureProcessOrZero(pid, cpuMs)
     const before = this.#cpu.get(host) ?? usedMs
     this.#cpu.set(host, usedMs)
     // A new process starts from zero.
@@ -97,8 +97,8 @@ export class ResourceUsageSampler {
     this.#receivedAtMs.set(host, atMs)
     const { node, incarnation } = status
     const claims = status.claims.map(({ prefix }) => prefix)
-    const residentMb = Math.round(measureProcess(pid, residentBytes) / 1e6)
-    const descriptors = measureProcess(pid, descriptorCount)
+    const residentMb = Math.round(measureProcessOrZero(pid, residentBytes) / 1e6)
+    const descriptors = measureProcessOrZero(pid, descriptorCount)
     const reported = JSON.stringify([
       node,
       incarnation,

@@ -8,7 +8,7 @@ import { monotonicNow } from '../lab/observer.ts'
 import type { LabConsole } from '../lab/screen.ts'
 import { FaultNotApplicable } from './faults/fault.ts'
 import { faultInjectors } from './faults/faults.ts'
-import { faultKindOf } from './plan/catalogue.ts'
+import { faultDefinitionOf } from './plan/catalogue.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from './plan/schedule.ts'
 import type { ChaosCluster, SettleResult } from './site.ts'
 
@@ -51,7 +51,7 @@ export class ScheduleRunner {
    * within their own limit.
    */
   async #settle(faults: readonly ScheduledFault[], mendedAtMs: number): Promise<SettleResult> {
-    const lingering = faults.flatMap(({ name }) => faultKindOf(name).lingering ?? [])
+    const lingering = faults.flatMap(({ name }) => faultDefinitionOf(name).lingering ?? [])
     const settled = await this.#site.settle({ except: lingering.flatMap(({ codes }) => codes) })
     if (lingering.length === 0 || settled.rightAtMs === undefined) return settled
     const endMs = mendedAtMs + Math.max(...lingering.map(({ forMs }) => forMs))
@@ -69,7 +69,7 @@ export class ScheduleRunner {
       victims.length > 3 ? `${victims.length} hosts` : victims.map(({ name }) => name).join(' ')
     // Take the time before injecting the fault, because packets may be lost from that moment on.
     const atMs = monotonicNow()
-    const kind = faultKindOf(fault.name)
+    const kind = faultDefinitionOf(fault.name)
     const forgetLeases = () => {
       if (kind.agents === 'lost') for (const each of victims) this.#site.mesh.forgetLeases(each)
     }
@@ -99,7 +99,9 @@ export class ScheduleRunner {
   /** Reattaches the containers that lost their subnet, namespace or bridge, as a container runtime would. */
   async #reattachContainers(faults: readonly ScheduledFault[]): Promise<void> {
     const numbers = new Set(
-      faults.filter(({ name }) => faultKindOf(name).takesContainer).flatMap((fault) => fault.hosts),
+      faults
+        .filter(({ name }) => faultDefinitionOf(name).takesContainer)
+        .flatMap((fault) => fault.hosts),
     )
     for (const number of numbers) {
       const host = this.#site.hosts[number]

@@ -13,7 +13,7 @@ import { collectEvents } from './events.ts'
 import { diffSnapshots, type MachineSnapshot, snapshotMachine } from './footprint.ts'
 import { buildImage, createImageFromPrograms } from './image.ts'
 import { buildOrReuseImage } from './kept-image.ts'
-import { faultKindOf } from './plan/catalogue.ts'
+import { faultDefinitionOf } from './plan/catalogue.ts'
 import { type ChaosSchedule, faultsOf } from './plan/schedule.ts'
 import { ResourceUsageSampler } from './sampler.ts'
 import { ScheduleRunner } from './schedule-runner.ts'
@@ -87,7 +87,7 @@ export class ChaosSession {
         holderImage: images.holder,
         directory: directory(),
         isEncrypted: schedule.isEncrypted === true,
-        clockLibrary: faults.some((fault) => faultKindOf(fault.name).realm === 'clock')
+        clockLibrary: faults.some((fault) => faultDefinitionOf(fault.name).realm === 'clock')
           ? findLibfaketime()
           : undefined,
       },

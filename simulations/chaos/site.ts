@@ -18,7 +18,7 @@ import {
   buildComposeFile,
   type ChaosProject,
   clockOffsetFile,
-  namespaceHolderService,
+  namespaceHolderServiceName,
   runDirectoryOf,
   stateDirectoryOf,
 } from './compose-file.ts'
@@ -111,7 +111,7 @@ export class ChaosCluster {
     }
     await this.#describe()
     const up = (...services: string[]) => this.compose('up', '--detach', '--no-build', ...services)
-    await up(...this.hosts.map(({ number }) => namespaceHolderService(number)))
+    await up(...this.hosts.map(({ number }) => namespaceHolderServiceName(number)))
     for (const host of this.hosts) await this.attach(host)
     await up()
   }

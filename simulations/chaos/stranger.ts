@@ -1,6 +1,6 @@
 /** A foreign device on the hosts' network: a network namespace on their switch. */
 
-import { addNamespace, ip, runIn } from '../lab/iproute.ts'
+import { addNamespace, ip, runInNamespace } from '../lab/iproute.ts'
 import type { ChaosCluster } from './site.ts'
 
 export class ForeignDevice {
@@ -23,7 +23,7 @@ export class ForeignDevice {
     const stranger = new ForeignDevice(namespace)
     await ip(`-n ${daemonNamespace} link add ${port} type veth peer name eth0 netns ${namespace}`)
     await ip(`-n ${daemonNamespace} link set ${port} master ${await site.switchName()} up`)
-    await runIn(namespace, 'sysctl', '-qw', 'net.ipv4.conf.eth0.arp_notify=1')
+    await runInNamespace(namespace, 'sysctl', '-qw', 'net.ipv4.conf.eth0.arp_notify=1')
     for (const address of addresses) {
       await ip(`-n ${namespace} address add ${address}/24 dev eth0`)
     }

@@ -10,12 +10,12 @@ import { keyPairFromSeed } from '../../src/wire/signature.ts'
 import type { LabHost, LogLine } from '../lab/host.ts'
 import { type IpRouteEntry, ip } from '../lab/iproute.ts'
 import { poll } from '../lab/poll.ts'
-import { measureProcess, residentBytes } from '../lab/processes.ts'
+import { measureProcessOrZero, residentBytes } from '../lab/processes.ts'
 import { RouteMonitor } from '../lab/route-monitor.ts'
 import { Lab } from '../lab/topology.ts'
 import { prefixOf } from '../literal.ts'
 import type { AttackCase, PostAttackChecks } from './cases.ts'
-import { type AttackerConfig, attackFinishedLine, decoyConnectionLine } from './facts.ts'
+import { type AttackerConfig, attackFinishedMessage, decoyContactedMessage } from './facts.ts'
 
 export interface AttackResult {
   /** Describes each failed check. */
@@ -277,8 +277,8 @@ class Arena implements PostAttackChecks {
     const { promise, resolve } = Promise.withResolvers<number>()
     const ended = () => resolve(Math.round(performance.now() - from))
     createInterface({ input: attacker.stdout }).on('line', (line) => {
-      if (line === attackFinishedLine) ended()
-      if (line === decoyConnectionLine) this.hits += 1
+      if (line === attackFinishedMessage) ended()
+      if (line === decoyContactedMessage) this.hits += 1
     })
     attacker.once('exit', ended)
     return Promise.race([promise, sleep(attackMsMax, undefined, { ref: false })])
@@ -388,4 +388,4 @@ function isPart(destination: string, held: string): boolean {
 }
 
 const residentMbOf = ({ agentPid }: LabHost): number =>
-  Math.round(measureProcess(agentPid, residentBytes) / 2 ** 20)
+  Math.round(measureProcessOrZero(agentPid, residentBytes) / 2 ** 20)

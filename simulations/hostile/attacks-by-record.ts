@@ -7,7 +7,7 @@ import type { KeyPair } from '../../src/wire/signature.ts'
 import { EntryForger, subnetFromPoolEnd } from '../insider/forge.ts'
 import { type RecordAttack, recordAttacks } from '../insider/record-attacks.ts'
 import { prefixOf } from '../literal.ts'
-import { type AttackerConfig, decoyConnectionLine } from './facts.ts'
+import { type AttackerConfig, decoyContactedMessage } from './facts.ts'
 import { credentialsFromJoinToken, HostileMember } from './member.ts'
 
 export type Attack = (facts: AttackerConfig) => Promise<void>
@@ -125,5 +125,5 @@ async function replayed(facts: AttackerConfig): Promise<void> {
 
 /** Listens on the third party's address and reports every connection. */
 function sinkPort(host: string, port: number): void {
-  createServer(() => console.log(decoyConnectionLine)).listen(port, host)
+  createServer(() => console.log(decoyContactedMessage)).listen(port, host)
 }

@@ -354,7 +354,7 @@ export const attackCases: readonly AttackCase[] = [
 ]
 
 /** Groups cases by arena, in the given order. */
-export function groupByArena(
+export function groupBySharedCluster(
   wanted: readonly AttackCase[],
 ): readonly (readonly [AttackCase, ...AttackCase[]])[] {
   const arenas = new Map<string, [AttackCase, ...AttackCase[]]>()

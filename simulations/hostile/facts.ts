@@ -20,7 +20,7 @@ export interface Victim {
 }
 
 /** Printed when the attack is done. The attacker keeps its connections until its input ends. */
-export const attackFinishedLine = 'done'
+export const attackFinishedMessage = 'done'
 
 /** Printed for each connection to the attacker's second address. */
-export const decoyConnectionLine = 'hit'
+export const decoyContactedMessage = 'hit'

@@ -1,12 +1,12 @@
 /** Implements `node simulations/hostile/run.ts --list | --case NAME | --all`, which attacks real agents in a lab. */
 
 import { parseArgs } from 'node:util'
-import { runCommand } from '../lab/command.ts'
-import { requireLabMachine } from '../lab/iproute.ts'
+import { runMainWithCleanup } from '../lab/command.ts'
+import { requireRootAndIproute } from '../lab/iproute.ts'
 import { type AttackResult, attackAgents } from './arena.ts'
-import { attackCases, groupByArena } from './cases.ts'
+import { attackCases, groupBySharedCluster } from './cases.ts'
 
-await runCommand(main)
+await runMainWithCleanup(main)
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -26,9 +26,9 @@ async function main(): Promise<number> {
     console.error('usage: node simulations/hostile/run.ts --list | --all | --case NAME ...')
     return 2
   }
-  requireLabMachine()
+  requireRootAndIproute()
   let failed = 0
-  for (const together of groupByArena(wanted)) {
+  for (const together of groupBySharedCluster(wanted)) {
     const outcomes = await attackAgents(together)
     for (const [index, outcome] of outcomes.entries()) {
       if (!holds(together[index]?.name ?? '', outcome)) failed += 1

@@ -10,7 +10,7 @@ import type { Calls, StatusResponse } from '../../src/wire/proto/starling.ts'
 import { eth0AddressIn, type IpRouteEntry, ip, routesIn } from './iproute.ts'
 import type { ObservedHost } from './observed.ts'
 import { execute, type LabProgramResult } from './programs.ts'
-import { recordSeenCode } from './seen-codes.ts'
+import { recordSeenMessageCode } from './seen-codes.ts'
 
 export type HostLocation = Pick<AgentHost, 'name' | 'namespace' | 'address' | 'directory'>
 
@@ -53,7 +53,7 @@ export class AgentHost {
     timeoutMs = this.callMs,
   ): Promise<Calls[Name][1]> {
     const answer = await this.withApi((api) => api.call(name, request as Calls[Name][0], timeoutMs))
-    if ('problems' in answer) for (const { code } of answer.problems) recordSeenCode(code)
+    if ('problems' in answer) for (const { code } of answer.problems) recordSeenMessageCode(code)
     return answer
   }
 

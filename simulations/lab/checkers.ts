@@ -71,7 +71,7 @@ function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): 
     return [
       ...difference(
         expectedRoutes(host, hosts, absent),
-        host.kernel.map(formatShownRoute),
+        host.kernel.map(formatIpRouteEntry),
         'the kernel',
       ),
       ...difference(installed, reported, 'starling routes'),
@@ -79,7 +79,7 @@ function convergence(hosts: readonly ObservedHost[], absent: AbsentHosts = {}): 
   })
 }
 
-/** Returns the routes that a host should have, in the format of `formatShownRoute`. */
+/** Returns the routes that a host should have, in the format of `formatIpRouteEntry`. */
 export function expectedRoutes(
   host: ObservedHost,
   hosts: readonly ObservedHost[],
@@ -97,7 +97,7 @@ export function expectedRoutes(
   ]
 }
 
-export const formatShownRoute = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
+export const formatIpRouteEntry = ({ dst, gateway, type, dev }: IpRouteEntry): string =>
   gateway === undefined ? `${dst} ${type ?? `dev ${dev}`}` : `${dst} via ${gateway}`
 
 function difference(expected: readonly string[], found: readonly string[], where: string) {

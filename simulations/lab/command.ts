@@ -11,7 +11,7 @@ const cleanups = new Set<() => Promise<void>>()
 export const interruptSignal: AbortSignal = interruption.signal
 
 /** Runs `main` and exits with its result. If that is 'stay', keeps running until interrupted and then exits with 0. */
-export async function runCommand(main: () => Promise<number | 'stay'>): Promise<never> {
+export async function runMainWithCleanup(main: () => Promise<number | 'stay'>): Promise<never> {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
     process.on(signal, () => interruption.abort(130))
   for (const output of [process.stdout, process.stderr])

@@ -12,7 +12,7 @@ export interface PingResult {
 }
 
 /** Compiles the echo program and returns its path. See echo.c for its usage. */
-export const echoProgram = (): string =>
+export const compileEchoProgram = (): string =>
   compileProgram(...['echo.c', 'stream.c', 'echo.h'].map((name) => new URL(name, import.meta.url)))
 
 export class Container {
@@ -29,7 +29,7 @@ export class Container {
 
   async start(): Promise<void> {
     this.#server = await LineBasedProcess.startIn(this.namespace, [
-      echoProgram(),
+      compileEchoProgram(),
       'serve',
       '0',
       '0',
@@ -58,7 +58,7 @@ export class Container {
   /** Starts a new process for each run, so that its new source port makes firewalls see a new flow. */
   async #send(to: Container | string, count: number, intervalMs: number) {
     const address = typeof to === 'string' ? to : to.address
-    const command = [echoProgram(), 'ping', address, `${intervalMs}`, `${count}`]
+    const command = [compileEchoProgram(), 'ping', address, `${intervalMs}`, `${count}`]
     const tripsMs = new Map<string | undefined, number>()
     let sent = 0
     const program = await LineBasedProcess.startIn(

@@ -8,12 +8,12 @@ import { parseArgs } from 'node:util'
 import { buildPage } from '../../packaging/page.ts'
 import { type ContainerAttacher, chooseContainerAttacher } from './attachments.ts'
 import { expectEqual } from './checkers.ts'
-import { runCommand } from './command.ts'
+import { runMainWithCleanup } from './command.ts'
 import type { Container } from './container.ts'
 import { restoreDistOwnerOnExit } from './dist-owner.ts'
 import { PortForwarder } from './forward.ts'
 import type { LabHost, LogLine } from './host.ts'
-import { ip, requireLabMachine } from './iproute.ts'
+import { ip, requireRootAndIproute } from './iproute.ts'
 import { requirePackages } from './programs.ts'
 import { RouteMonitor } from './route-monitor.ts'
 import { LabConsole } from './screen.ts'
@@ -31,11 +31,11 @@ const { values: options } = parseArgs({ options: { ui: { type: 'boolean', defaul
 const uiPort = 7_880
 const lab = new Lab({ name: process.env.LAB_NAME ?? 'starling-demo' })
 
-await runCommand(main)
+await runMainWithCleanup(main)
 
 async function main(): Promise<number | 'stay'> {
   restoreDistOwnerOnExit()
-  requireLabMachine()
+  requireRootAndIproute()
   requirePackages(['gcc', 'libc6-dev'])
   await lab.up()
   // Builds the page from the present sources.

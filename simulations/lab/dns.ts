@@ -14,7 +14,7 @@ interface Place {
 
 const inside = ({ namespace }: Place): string[] => ['ip', 'netns', 'exec', namespace]
 
-export const resolvConfOf = ({ directory }: LabHost): string => join(directory, 'resolv.conf')
+export const resolvConfPathOf = ({ directory }: LabHost): string => join(directory, 'resolv.conf')
 
 /**
  * Returns a command that mounts `file` over resolv.conf. The mount is private, because `ip netns exec` creates a mount
@@ -23,15 +23,15 @@ export const resolvConfOf = ({ directory }: LabHost): string => join(directory, 
 const mounting = (file: string): string => `mount --bind '${file}' /etc/resolv.conf`
 
 /** Starts the agent with `--dns`, and with a resolv.conf that is empty until the caller writes it. */
-export async function startDnsAgent(
+export async function startAgentWithDns(
   host: LabHost,
   options: readonly string[],
   program = executable,
 ): Promise<void> {
   const wrapper = join(host.directory, 'with-resolv-conf')
   await mkdir(host.directory, { recursive: true })
-  await writeFile(resolvConfOf(host), '', { flag: 'a' })
-  const script = `#!/bin/sh\n${mounting(resolvConfOf(host))} && exec '${program}' "$@"\n`
+  await writeFile(resolvConfPathOf(host), '', { flag: 'a' })
+  const script = `#!/bin/sh\n${mounting(resolvConfPathOf(host))} && exec '${program}' "$@"\n`
   await writeFile(wrapper, script, { mode: 0o755 })
   await host.startAgent(['--dns', ...options], wrapper)
 }

@@ -1,9 +1,9 @@
 /** Implements `npm run failures -- --hosts 16`, which repeats failures of the simulator with real hosts. */
 
 import { parseArgs } from 'node:util'
-import { parseHostCount, runCommand } from './command.ts'
+import { parseHostCount, runMainWithCleanup } from './command.ts'
 import { failureScenarios } from './failure-scenarios.ts'
-import { requireLabMachine } from './iproute.ts'
+import { requireRootAndIproute } from './iproute.ts'
 import { LabConsole } from './screen.ts'
 import { ScenarioCluster } from './stage.ts'
 import { Lab } from './topology.ts'
@@ -14,10 +14,10 @@ const frozenMs = 60_000
 
 const screen = new LabConsole()
 
-await runCommand(main)
+await runMainWithCleanup(main)
 
 async function main(): Promise<number> {
-  requireLabMachine()
+  requireRootAndIproute()
   const { values } = parseArgs({
     options: { hosts: { type: 'string', default: '16' }, scenario: { type: 'string' } },
   })

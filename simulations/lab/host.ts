@@ -11,7 +11,7 @@ import { interruptSignal } from './command.ts'
 import { Container } from './container.ts'
 import { addNamespace, ip } from './iproute.ts'
 import { isRunning, stopProcess, waitForExit } from './programs.ts'
-import { recordSeenCode } from './seen-codes.ts'
+import { recordSeenMessageCode } from './seen-codes.ts'
 import { withPrivateWireguardSockets } from './wireguard.ts'
 
 export interface LogLine {
@@ -173,7 +173,7 @@ export class LabHost extends AgentHost {
   }
 
   #add(line: LogLine): void {
-    recordSeenCode(line.code)
+    recordSeenMessageCode(line.code)
     this.lines.push(line)
     if (this.lines.length > linesMax) this.lines.shift()
     this.#news.emit('line', line)

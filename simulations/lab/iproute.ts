@@ -5,7 +5,7 @@ import { interruptSignal } from './command.ts'
 import { requirePackages, run } from './programs.ts'
 
 /** Throws an error that names what is missing. */
-export function requireLabMachine(): void {
+export function requireRootAndIproute(): void {
   if (process.getuid?.() !== 0)
     throw new Error('network namespaces need root: run this as root (sudo)')
   requirePackages(['iproute2'])
@@ -14,7 +14,7 @@ export function requireLabMachine(): void {
 /** Runs an `ip` command whose words are separated by blanks. Resolves with its output. */
 export const ip = (command: string): Promise<string> => run(['ip', ...command.split(' ')])
 
-export const runIn = (namespace: string, ...command: readonly string[]): Promise<string> =>
+export const runInNamespace = (namespace: string, ...command: readonly string[]): Promise<string> =>
   run(['ip', 'netns', 'exec', namespace, ...command])
 
 /** Returns the present IPv4 address of the host's eth0. */

@@ -9,18 +9,18 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { parseHostCount, runCommand } from './command.ts'
-import { requireLabMachine } from './iproute.ts'
+import { parseHostCount, runMainWithCleanup } from './command.ts'
+import { requireRootAndIproute } from './iproute.ts'
 import { LabConsole } from './screen.ts'
 import { Lab } from './topology.ts'
 
 const name = 'starling-lab'
 const executable = new URL('../../src/starling.ts', import.meta.url).pathname
 
-await runCommand(main)
+await runMainWithCleanup(main)
 
 async function main(): Promise<number | 'stay'> {
-  requireLabMachine()
+  requireRootAndIproute()
   const { values, positionals } = parseArgs({
     allowPositionals: true,
     options: { hosts: { type: 'string', default: '3' } },

@@ -41,7 +41,10 @@ export function residentBytes(pid: number): number {
 export const descriptorCount = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length
 
 /** Calls `read` for the process. Returns 0 if the process does not exist, for example because it has just exited. */
-export function measureProcess(pid: number | undefined, read: (pid: number) => number): number {
+export function measureProcessOrZero(
+  pid: number | undefined,
+  read: (pid: number) => number,
+): number {
   try {
     return pid ? read(pid) : 0
   } catch {

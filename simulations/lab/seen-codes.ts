@@ -7,14 +7,14 @@ import { join } from 'node:path'
 const seen = new Set<string>()
 
 /** Starts collecting codes from child processes. The returned function reads the codes seen so far. */
-export function collectCodes(): () => ReadonlySet<string> {
+export function collectSeenMessageCodes(): () => ReadonlySet<string> {
   const file = join(mkdtempSync(join(tmpdir(), 'starling-codes-')), 'seen')
   appendFileSync(file, '')
   process.env.LAB_SEEN_CODES = file
   return () => new Set(readFileSync(file, 'utf8').split('\n'))
 }
 
-export function recordSeenCode(code: string | undefined): void {
+export function recordSeenMessageCode(code: string | undefined): void {
   const file = process.env.LAB_SEEN_CODES
   if (!file || !code || seen.has(code)) return
   seen.add(code)

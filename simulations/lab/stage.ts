@@ -5,7 +5,7 @@
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { expectedRoutes, formatShownRoute, inspectCluster } from './checkers.ts'
+import { expectedRoutes, formatIpRouteEntry, inspectCluster } from './checkers.ts'
 import type { Container } from './container.ts'
 import type { LabHost } from './host.ts'
 import { ip } from './iproute.ts'
@@ -189,7 +189,7 @@ export class ScenarioCluster {
     if (last.length < hosts.length) return []
     const kernels = await Promise.all(hosts.map((host) => host.routes()))
     return last.flatMap((host, index) => {
-      const found = new Set(kernels[index]?.map(formatShownRoute))
+      const found = new Set(kernels[index]?.map(formatIpRouteEntry))
       return expectedRoutes(host, last, absent).flatMap((route) =>
         found.has(route) ? [] : `${host.name}: the kernel lacks ${route}`,
       )

@@ -2,7 +2,7 @@
 
 import { mkdir } from 'node:fs/promises'
 import type { AgentHost } from './agent-host.ts'
-import { runIn } from './iproute.ts'
+import { runInNamespace } from './iproute.ts'
 
 type Host = Pick<AgentHost, 'namespace' | 'directory'>
 
@@ -18,7 +18,12 @@ export const withPrivateWireguardSockets = ({ directory }: Host): string[] => [
 /** Runs `wg` on the host. `words` holds the arguments, separated by spaces. */
 export const wg = async (host: Host, words: string): Promise<string> =>
   (
-    await runIn(host.namespace, ...withPrivateWireguardSockets(host), 'wg', ...words.split(' '))
+    await runInNamespace(
+      host.namespace,
+      ...withPrivateWireguardSockets(host),
+      'wg',
+      ...words.split(' '),
+    )
   ).trim()
 
 /** Creates a WireGuard device independently of any agent, so that it outlives even the agent's container. */
@@ -27,5 +32,12 @@ export async function addWireguardDevice(host: Host, name: string): Promise<void
   // Start wireguard-go in its own session, as the agent does. The scheduler groups processes by session, so this
   // affects throughput.
   const script = 'ip link add "$0" type wireguard || setsid --wait wireguard-go "$0"'
-  await runIn(host.namespace, ...withPrivateWireguardSockets(host), 'sh', '-c', script, name)
+  await runInNamespace(
+    host.namespace,
+    ...withPrivateWireguardSockets(host),
+    'sh',
+    '-c',
+    script,
+    name,
+  )
 }

@@ -5,11 +5,11 @@ import { toDnsNames } from '../../src/core/addresses/naming.ts'
 import type { CommandResult } from '../../src/core/effect.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { SimulatedHost } from './host.ts'
-import { GrantChecker } from './lease-checkers.ts'
+import { DuplicateLeaseChecker } from './lease-checkers.ts'
 import type { Violation } from './observed.ts'
 
 export class SimulatedAllocations {
-  readonly grants = new GrantChecker()
+  readonly grants = new DuplicateLeaseChecker()
   /** The pending commands, identified by host name and command id. */
   readonly #open = new Set<string>()
   #containers = 0

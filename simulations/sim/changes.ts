@@ -7,7 +7,7 @@ import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { portNames } from './host-ports.ts'
-import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
 /**
  * The time allowed for detecting a duplicate identity. A cloned host looks for the original at startup, and then every
@@ -21,7 +21,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'agents that are all killed at once come back with their subnets, and no route flaps',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: massRestart,
   },
   {
@@ -29,7 +29,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'agents of a later version and of this one agree while hosts are upgraded one by one',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: rollingUpgrade,
   },
   {
@@ -37,7 +37,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'hosts whose addresses change keep their subnets, and all routes follow them',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: addressChanges,
   },
   {
@@ -45,7 +45,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'hosts that are heard and do not hear, or hear and are not heard, are heard again',
     nodesMin: 4,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: oneWay,
   },
   {
@@ -54,7 +54,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
       'agents that die before or after any of their first writes come back with what they had',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: crashAtEveryWrite,
   },
   {
@@ -70,7 +70,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'a copy of a host stays up without taking anything from it, and is told of',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: copiedIdentity,
   },
   {
@@ -78,7 +78,7 @@ export const hostChangeScenarios: readonly Scenario[] = [
     promise: 'traffic goes on while any port of an agent fails, hangs or is slow',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: portsFail,
   },
 ]

@@ -2,9 +2,9 @@
 
 import {
   type ClaimRankingRules,
-  type ClaimStanding,
   compareClaims,
   type OwnedClaim,
+  type ResolvedClaim,
 } from '../../src/core/claims/ownership.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { addressesIn } from '../../src/core/ip/address-list.ts'
@@ -20,7 +20,7 @@ import { formatRouteKey } from './route-table.ts'
 import { bestRouteTarget, routeLeadsToHost } from './underlay.ts'
 
 /** Checks that connected nodes have the same digest and agree on the winning claims. */
-export function checkAgreement({ hosts }: ConnectedGroup): Violation[] {
+export function checkNodesAgree({ hosts }: ConnectedGroup): Violation[] {
   const [first, ...others] = hosts.map((host) => ({ host, view: host.view() }))
   if (!first) return []
   const expected = winnersOf(first.view)
@@ -138,7 +138,7 @@ const isStrangers = ({ isStrange, standings }: ConnectedGroup, prefix: Prefix): 
   !standings.some(({ standing, claim }) => standing === 'winner' && overlaps(claim.prefix, prefix))
 
 /** Checks that routes which starling does not own (alien routes) are unchanged. */
-export function checkAlienRoutes(hosts: readonly HostSnapshot[]): Violation[] {
+export function checkForeignRoutesUnchanged(hosts: readonly HostSnapshot[]): Violation[] {
   return hosts.flatMap((host) => {
     const found = new Map(
       host.routes
@@ -373,7 +373,7 @@ function isLocal(prefix: Prefix, aliens: readonly KernelRoute[], pools: readonly
 function isFull(
   pool: Pool,
   hosts: readonly HostSnapshot[],
-  standings: readonly ClaimStanding[],
+  standings: readonly ResolvedClaim[],
 ): boolean {
   const count = subnetCount(pool)
   if (count > 65_536n) return false

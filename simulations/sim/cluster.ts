@@ -24,7 +24,7 @@ import { sum } from './phase.ts'
 import { InvariantMonitor } from './referee.ts'
 import { formatRouteKey } from './route-table.ts'
 import { type ClusterSample, type TimelineMark, takeClusterSample } from './sampling.ts'
-import { leasesOf, ownEntry, ownRecord, storedEntriesOf } from './stored.ts'
+import { leasesOf, storedEntriesOf, storedOwnEntryOf, storedOwnRecordOf } from './stored.ts'
 import { SimulatedWorld } from './world.ts'
 
 export interface SimulatedClusterOptions {
@@ -193,7 +193,7 @@ export class SimulatedCluster {
    * disk.
    */
   isReachable(host: SimulatedHost): boolean {
-    const hash = ownEntry(host)?.hash
+    const hash = storedOwnEntryOf(host)?.hash
     return this.hosts.some(
       (other) =>
         other !== host && other.store.load().known.some(({ entry }) => entry.hash === hash),
@@ -463,7 +463,7 @@ export class SimulatedCluster {
 
   /** Returns the host's latest published record. */
   ownEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
-    return ownEntry(host)
+    return storedOwnEntryOf(host)
   }
 
   expect(condition: boolean, what: string, host = 'all'): void {
@@ -472,7 +472,7 @@ export class SimulatedCluster {
 
   /** Returns the host's confirmed subnet as text. */
   subnetOf(host: SimulatedHost): string | undefined {
-    return ownRecord(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
+    return storedOwnRecordOf(host)?.claims.find(({ state }) => state === 'confirmed')?.prefix.text
   }
 
   #boot(host: SimulatedHost): void {

@@ -4,8 +4,8 @@
  */
 
 import type { SimulatedCluster } from './cluster.ts'
-import { NoteCounts } from './note-counts.ts'
-import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import { LogEventCounts } from './note-counts.ts'
+import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 
 const retentionMs = 60_000
 /** How many nodes join and leave in each repetition of the scenario. */
@@ -18,7 +18,7 @@ export const enduranceScenarios: readonly Scenario[] = [
     promise: 'after many joins and leaves of ever new nodes nothing is left but the survivors',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { tombstoneMs: retentionMs },
     play: comeAndGo,
   },
@@ -27,7 +27,7 @@ export const enduranceScenarios: readonly Scenario[] = [
     promise: 'where signs of life are lost like datagrams nobody is taken for dead',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: poorLine,
   },
   {
@@ -36,7 +36,7 @@ export const enduranceScenarios: readonly Scenario[] = [
       'a host that is back after every word of its end was forgotten takes nothing from anybody',
     nodesMin: 5,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { reclaimMs: 60_000, tenureMs: 20_000, tombstoneMs: retentionMs },
     play: forgotten,
   },
@@ -85,7 +85,7 @@ function poorLine(swarm: SimulatedCluster, times: number): void {
   swarm.start(swarm.hosts, 500)
   swarm.settle('before')
   swarm.world.runFor(10_000)
-  const counts = new NoteCounts(['node-down', 'missed-by-others'])
+  const counts = new LogEventCounts(['node-down', 'missed-by-others'])
   swarm.onNote = (note) => counts.count(note)
   swarm.network.strain = { lossRate: 0.01, until: swarm.world.now + calmMs * times }
   swarm.world.runFor(calmMs * times)

@@ -3,7 +3,7 @@
 import { addressOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
 /** The time limit for all kernels to converge after a change, in virtual time. */
 const soonMs = 10_000
@@ -19,7 +19,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
       'routes to hosts without power are unreachable within seconds, and lead there again once they are back',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: hostsDie,
   },
   {
@@ -27,7 +27,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
     promise: 'agents that stand still for a minute cost no route, and miss nobody themselves',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: freeze,
   },
   {
@@ -35,7 +35,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
     promise: 'a host that is set up anew, again and again, leaves one subnet taken',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { displacedMs: 5_000, tenureMs: 10_000 },
     play: setUpAnew,
   },
@@ -44,7 +44,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
     promise: 'hosts that are set up anew after they had lost their address are found, the seed too',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { displacedMs: 5_000, tenureMs: 10_000 },
     play: setUpAnewWithoutAddress,
   },
@@ -54,7 +54,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
       'the subnet of a host that is gone for long is free, and its former holder takes another one',
     nodesMin: 5,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { reclaimMs: 60_000, tenureMs: 20_000 },
     play: goneForLong,
   },
@@ -63,7 +63,7 @@ export const hostFailureScenarios: readonly Scenario[] = [
     promise: 'containers keep the addresses that they had on both sides of a partition',
     nodesMin: 4,
     seeds: (nodes) => [0, nodes >> 1],
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: leasesOutlive,
   },
 ]

@@ -33,10 +33,10 @@ import type {
 import { type NeighbourProxyConfig, noNeighbourProxy } from '../../src/core/kernel/route.ts'
 import { formatIpRoute } from '../../src/core/kernel/route-text.ts'
 import type { PrefixActivity } from '../../src/core/kernel/tables/activity.ts'
-import type { OwnTables } from '../../src/core/kernel/tables/tables.ts'
+import type { OwnNftTableStates } from '../../src/core/kernel/tables/tables.ts'
 import type { Uplink } from '../../src/core/kernel/uplink.ts'
 import { tunnelDeviceName } from '../../src/core/text/device-names.ts'
-import type { KernelEvent, KernelScope } from '../../src/ports/kernel.ts'
+import type { KernelEvent, KernelRouteScope } from '../../src/ports/kernel.ts'
 import { formatRouteKey, formatTableRouteKey, RouteTable } from './route-table.ts'
 import type { UnderlayConditions } from './underlay.ts'
 import { linkMtu } from './underlay.ts'
@@ -46,7 +46,7 @@ interface Interface extends Link {
 }
 
 export interface FakeKernelOptions {
-  readonly scope: KernelScope
+  readonly scope: KernelRouteScope
   /** Addresses of the uplink, which is interface 2. */
   readonly addresses: readonly Omit<HostAddress, 'ifindex'>[]
   /** Schedules the delivery of notifications. */
@@ -57,7 +57,7 @@ export const uplinkIndex = 2
 const secondLink = 'eth1'
 
 export class FakeKernel {
-  readonly #scope: KernelScope
+  readonly #scope: KernelRouteScope
   readonly #later: (deliver: () => void) => void
   /** All routes, keyed by table, prefix and metric, in insertion order. */
   readonly #routes = new RouteTable()
@@ -68,7 +68,7 @@ export class FakeKernel {
   /** The simulated contents of the nftables table that tracks traffic activity. */
   activity: PrefixActivity = { sent: [], heard: [] }
   conditions: UnderlayConditions = {}
-  firewall: OwnTables & Partial<Pick<DesiredResources, 'opening'>> = {}
+  firewall: OwnNftTableStates & Partial<Pick<DesiredResources, 'opening'>> = {}
   /** The addresses of running containers, each behind its own port of the bridge. */
   #containers: readonly Address[] = []
   #forwards = false
@@ -141,7 +141,7 @@ export class FakeKernel {
     return changes.map((change) => {
       const [outcome, error] = this.#attempt(change)
       if (outcome === 'done') this.#writes += 1
-      if (outcome === 'done' && isTestRoute(change.key)) this.testWrites += 1
+      if (outcome === 'done' && isPathTestRoute(change.key)) this.testWrites += 1
       return { change, outcome, ...(error && { error }) }
     })
   }
@@ -553,8 +553,10 @@ const linkOf = ({ kind: _, ...link }: Interface): Link => link
  * True for a temporary route of a path test: a host route to one of a subnet's first two addresses. If `subnetSize` is
  * smaller than the real subnets, there can be false positives.
  */
-export const isTestRoute = ({ prefix: { first, last } }: RouteKey, subnetSize = 256n): boolean =>
-  first === last && first % subnetSize < 2n
+export const isPathTestRoute = (
+  { prefix: { first, last } }: RouteKey,
+  subnetSize = 256n,
+): boolean => first === last && first % subnetSize < 2n
 
 const sameHolding = (a: Omit<HostAddress, 'ifindex'>, b: Omit<HostAddress, 'ifindex'>): boolean =>
   a.address.text === b.address.text && a.length === b.length

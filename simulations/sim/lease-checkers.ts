@@ -88,7 +88,7 @@ export function checkContainerNames({ hosts, records, isGone }: ConnectedGroup):
 const answersMin = 128
 
 /** Checks that a host never grants an address again before it has been released, even after a crash. */
-export class GrantChecker {
+export class DuplicateLeaseChecker {
   /** The id of the attachment that was granted each address, keyed by host and address. */
   readonly #reported = new Map<string, string>()
 

@@ -1,8 +1,8 @@
 /** Everything that nodes have published. The checkers derive their expectations from it. */
 
 import {
-  type ClaimStanding,
   type OwnedClaim,
+  type ResolvedClaim,
   resolveClaims,
 } from '../../src/core/claims/ownership.ts'
 import { WitnessReportIndex } from '../../src/core/claims/tenure.ts'
@@ -15,7 +15,7 @@ export class PublicationLedger {
   readonly #fences = new Map<string, { prefix: Prefix; fence: number }>()
   readonly #witnesses = new WitnessReportIndex()
   readonly #past = new Map<string, OwnedClaim>()
-  #standings: readonly ClaimStanding[] | undefined
+  #standings: readonly ResolvedClaim[] | undefined
   readonly #isOut: (body: EntryBody) => boolean
 
   /** `isOut` returns true for entries to ignore, such as those with a revoked certificate. */
@@ -96,7 +96,7 @@ export class PublicationLedger {
   }
 
   /** All current claims and whether each wins, recomputed from scratch after every change. */
-  get standings(): readonly ClaimStanding[] {
+  get standings(): readonly ResolvedClaim[] {
     this.#standings ??= resolveClaims(this.#counting.flatMap(claimsOf), {
       fenceOf: (prefix) => this.fenceOf(prefix),
       // A simulated cluster has one pool.

@@ -2,7 +2,7 @@
 
 import type { Note } from '../../src/core/note.ts'
 
-export class NoteCounts {
+export class LogEventCounts {
   readonly #counts: Map<Note['code'], number>
 
   constructor(codes: readonly Note['code'][]) {

@@ -1,7 +1,7 @@
 /** Types for the observed state of a simulated cluster and for violations. */
 
 import type { Lease } from '../../src/core/addresses/lease.ts'
-import type { ClaimStanding } from '../../src/core/claims/ownership.ts'
+import type { ResolvedClaim } from '../../src/core/claims/ownership.ts'
 import type { CoreConfig } from '../../src/core/config.ts'
 import type { Address } from '../../src/core/ip/address.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
@@ -47,7 +47,7 @@ export interface HostSnapshot {
 export interface ConnectedGroup {
   readonly hosts: readonly HostSnapshot[]
   /** All current claims published within the group, in order of precedence. */
-  readonly standings: readonly ClaimStanding[]
+  readonly standings: readonly ResolvedClaim[]
   /** The latest records of all nodes that have not left or been evicted. */
   readonly records: readonly NodeRecord[]
   /** Nodes whose containers still use addresses in a subnet that the node has lost. */

@@ -3,7 +3,11 @@
 import type { AdmissionConfig } from '../../src/core/config.ts'
 import type { Prefix } from '../../src/core/ip/prefix.ts'
 import type { NodeId } from '../../src/core/records/record.ts'
-import { credentialReader, signCertificate, signRevocation } from '../../src/wire/credential.ts'
+import {
+  createCredentialVerifier,
+  signCertificate,
+  signRevocation,
+} from '../../src/wire/credential.ts'
 import { keyPairFromSeed } from '../../src/wire/signature.ts'
 
 export class SimulatedOperator {
@@ -22,7 +26,7 @@ export class SimulatedOperator {
 
   /** Returns the configuration with which an agent accepts this operator. */
   admission(certificate: Uint8Array): AdmissionConfig {
-    const read = credentialReader([this.#keys.publicKey])
+    const read = createCredentialVerifier([this.#keys.publicKey])
     return { mode: 'signed', read, listen: [], certificate }
   }
 

@@ -25,7 +25,7 @@ export interface WorkCounters {
   readonly kernelWrites: number
 }
 
-export class PhaseInProgress {
+export class PhaseRecorder {
   readonly #startedAt: Millis
   readonly #before: WorkCounters
   #firstClaimAt: Millis | undefined

@@ -15,12 +15,12 @@ import { SimulatedAllocations } from './allocations.ts'
 import {
   type ActivityCounters,
   AuthenticityChecker,
-  checkAgreement,
-  checkAlienRoutes,
   checkAllHaveClaims,
   checkConnectionLimit,
   checkEncryptedDelivery,
+  checkForeignRoutesUnchanged,
   checkNoActivity,
+  checkNodesAgree,
   checkNoRemovalBeforeSync,
   checkNoSubnetTheft,
   checkRouteConvergence,
@@ -33,15 +33,15 @@ import { FloodDetector } from './floods.ts'
 import type { HostObserver, SimulatedHost } from './host.ts'
 import type { PortName } from './host-ports.ts'
 import type { CompromisedMember } from './insider.ts'
-import { isTestRoute, uplinkIndex } from './kernel.ts'
+import { isPathTestRoute, uplinkIndex } from './kernel.ts'
 import { checkContainerNames, checkLeasesReachable } from './lease-checkers.ts'
 import type { PublicationLedger } from './ledger.ts'
 import { PartitionLedgers } from './ledgers.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { ConnectedGroup, HostSnapshot, Violation } from './observed.ts'
 import type { SimulatedOperator } from './operator.ts'
-import { PhaseInProgress, type PhaseMeasurements, sum, type WorkCounters } from './phase.ts'
-import { leasesOf, ownRecord } from './stored.ts'
+import { type PhaseMeasurements, PhaseRecorder, sum, type WorkCounters } from './phase.ts'
+import { leasesOf, storedOwnRecordOf } from './stored.ts'
 import type { TrafficEndpoint } from './traffic.ts'
 import { canExchangePackets, checkTraffic } from './traffic.ts'
 import { targetHostAddress } from './underlay.ts'
@@ -98,7 +98,7 @@ export class InvariantMonitor implements HostObserver {
   readonly phases: PhaseMeasurements[] = []
   readonly #swarm: InvariantMonitorDeps
   readonly #operator: SimulatedOperator | undefined
-  #phase: PhaseInProgress
+  #phase: PhaseRecorder
 
   constructor(swarm: InvariantMonitorDeps, operator: SimulatedOperator | undefined) {
     this.#swarm = swarm
@@ -160,7 +160,7 @@ export class InvariantMonitor implements HostObserver {
   keepTraffic(play: () => void): void {
     for (const host of this.#swarm.hosts) {
       const { name, kernel, wireguard } = host
-      for (const { prefix: subnet } of ownRecord(host)?.claims ?? []) {
+      for (const { prefix: subnet } of storedOwnRecordOf(host)?.claims ?? []) {
         this.#flowing.set(host, {
           name,
           kernel,
@@ -178,7 +178,7 @@ export class InvariantMonitor implements HostObserver {
   endure(name: string, forMs: Millis): void {
     const held = new Map<NodeId, Prefix>()
     for (const host of this.#swarm.running) {
-      const [claim] = ownRecord(host)?.claims ?? []
+      const [claim] = storedOwnRecordOf(host)?.claims ?? []
       if (claim) held.set(host.config.self, claim.prefix)
     }
     const end = this.#swarm.world.now + forMs
@@ -262,7 +262,7 @@ export class InvariantMonitor implements HostObserver {
     if (cut.length > 0) throw new ScenarioAborted('traffic')
     if (port !== 'routes') return
     this.#phase.applied(this.#swarm.world.now)
-    this.violations.push(...checkAlienRoutes([this.#observe(host)]))
+    this.violations.push(...checkForeignRoutesUnchanged([this.#observe(host)]))
   }
 
   replied(host: SimulatedHost, id: number, result: CommandResult): void {
@@ -311,14 +311,14 @@ export class InvariantMonitor implements HostObserver {
     const idle = [...this.wanted].filter((host) => !host.isRunning)
     return [
       ...idle.map(({ name }) => ({ checker: 'running', host: name, what: 'no agent runs' })),
-      ...checkAlienRoutes(this.#swarm.running.map((host) => this.#observe(host))),
+      ...checkForeignRoutesUnchanged(this.#swarm.running.map((host) => this.#observe(host))),
       ...this.allocations.grants.kept(this.#swarm.running.map((host) => this.#observe(host))),
       ...this.islands().flatMap((island) =>
         [
           checkAllHaveClaims,
           checkUniqueClaims,
           checkRouteConvergence,
-          checkAgreement,
+          checkNodesAgree,
           checkLeasesReachable,
           checkContainerNames,
           checkEncryptedDelivery,
@@ -361,13 +361,13 @@ export class InvariantMonitor implements HostObserver {
       host.config.pools.some(
         ({ prefix: { family }, subnetLength }) =>
           family === route.prefix.family &&
-          isTestRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
+          isPathTestRoute(route, 1n << BigInt(addressBits(family) - subnetLength)),
       )
     return {
       name: host.name,
       id: host.config.self,
       config: host.config,
-      own: ownRecord(host),
+      own: storedOwnRecordOf(host),
       routes: host.kernel.routes.filter(
         (route) =>
           !(route.owned && (isReserved(route) || (this.#swarm.isRough && isOfTest(route)))),
@@ -389,7 +389,7 @@ export class InvariantMonitor implements HostObserver {
   }
 
   #behindWireguard(host: SimulatedHost, to: Address): NodeId | undefined {
-    const subnet = ownRecord(host)?.claims[0]?.prefix
+    const subnet = storedOwnRecordOf(host)?.claims[0]?.prefix
     const kernel = subnet && host.wireguard.carry({ from: gatewayOf(subnet), to }, 'look')
     return this.#swarm.hosts.find((other) => other.kernel === kernel)?.config.self
   }
@@ -398,7 +398,7 @@ export class InvariantMonitor implements HostObserver {
   #carries(host: SimulatedHost, { target }: KernelRoute): boolean {
     const far = targetHostAddress(target)
     const [a, b] = [host, far && this.#swarm.hostAt(far)].map((end) => {
-      const subnet = end && ownRecord(end)?.claims[0]?.prefix
+      const subnet = end && storedOwnRecordOf(end)?.claims[0]?.prefix
       return subnet && { kernel: end.kernel, address: address(subnet.family, subnet.last - 1n) }
     })
     return a !== undefined && b !== undefined && canExchangePackets(a, b)
@@ -413,8 +413,8 @@ export class InvariantMonitor implements HostObserver {
     }
   }
 
-  #newPhase(): PhaseInProgress {
-    return new PhaseInProgress(this.work(), this.#swarm.world.now)
+  #newPhase(): PhaseRecorder {
+    return new PhaseRecorder(this.work(), this.#swarm.world.now)
   }
 
   work(): WorkCounters {

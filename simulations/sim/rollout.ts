@@ -13,7 +13,7 @@ import { enableEncryption } from './make-host.ts'
 import type { Random } from './random.ts'
 import type { Scenario } from './scenario.ts'
 import { startWireguardKeepalives } from './sites.ts'
-import { reportExpiryMs, type StormHooks, stormScenario } from './storm.ts'
+import { type FaultStormHooks, failureReportExpiryMs, faultStormScenario } from './storm.ts'
 
 /** The operator updates all hosts within this time, in random order. */
 const rolloutMs = 60_000
@@ -22,7 +22,7 @@ const checkMs = 250
 const thiefMs = 12_000
 
 export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<number>): Scenario => ({
-  ...stormScenario(seed, only, (swarm) => new Rollout(swarm)),
+  ...faultStormScenario(seed, only, (swarm) => new Rollout(swarm)),
   name: 'rollout',
   promise:
     'in a storm, keys change, a stolen host stays out, and staged encryption never falls back',
@@ -30,7 +30,7 @@ export const rolloutUnderFaultsScenario = (seed: number, only?: ReadonlySet<numb
   ...(only && { chosenBy: `--scenario rollout --only ${[...only].join()}` }),
 })
 
-class Rollout implements StormHooks {
+class Rollout implements FaultStormHooks {
   readonly #swarm: SimulatedCluster
   readonly #random: Random
   /** The lines that `starling key rotate` has printed, oldest first. */
@@ -95,7 +95,7 @@ class Rollout implements StormHooks {
       const gone = nodes.map(({ record }) => record.origin).filter((node) => !present.has(node))
       for (const node of [...absent, ...gone]) host.command({ type: 'evict', node })
     }
-    swarm.world.runFor(reportExpiryMs)
+    swarm.world.runFor(failureReportExpiryMs)
     this.#expectOneKey()
     for (const { name, agent } of swarm.hosts)
       swarm.expect(agent?.view().own.wireguard?.isRequired === true, 'it allows plaintext', name)

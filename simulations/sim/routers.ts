@@ -3,7 +3,7 @@
 import { fullMeshMax } from '../../src/core/records/peers.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import type { SimulatedHost } from './host.ts'
-import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 
 const lans = 3
 
@@ -13,7 +13,7 @@ export const routerScenarios: readonly Scenario[] = [
     promise: 'hosts of three LANs route to each other, move between them, and outlast the router',
     nodesMin: 6,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: acrossRouters,
   },
   {
@@ -22,7 +22,7 @@ export const routerScenarios: readonly Scenario[] = [
       'a host whose network changes finds its paths to all others, and idle probes do not grow with the cluster',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: changingUnderlay,
   },
 ]

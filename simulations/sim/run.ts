@@ -12,12 +12,12 @@ import { scenarios } from './scenarios.ts'
 import { scenarioFromSchedule } from './scheduled.ts'
 import {
   type FaultStormCase,
+  fullFaultStormCase,
   runFaultStorm,
   shrinkFaultStorm,
-  unshrunkStormCase,
 } from './shrink.ts'
 import { type SimulationOptions, simulate } from './simulate.ts'
-import { formatRandomFault, pickRandomFaults, stormScenario } from './storm.ts'
+import { faultStormScenario, formatRandomFault, pickRandomFaults } from './storm.ts'
 
 const usage = `npm run sim -- [options]
 
@@ -37,7 +37,7 @@ const usage = `npm run sim -- [options]
   --help
 
 scenarios:
-${[...scenarios, stormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
+${[...scenarios, faultStormScenario(1), rolloutUnderFaultsScenario(1)].map(({ name, promise }) => `  ${name.padEnd(29)}${promise}`).join('\n')}
 `
 
 const nodesMax = 4_096
@@ -92,7 +92,7 @@ async function playSwarm(count: number, { seed: from }: SimulationOptions): Prom
   let failed = 0
   for (let seed = from; seed < from + count; seed += 1) {
     const nodes = stormSizes[seed % stormSizes.length] ?? 8
-    const whole = unshrunkStormCase(seed, nodes)
+    const whole = fullFaultStormCase(seed, nodes)
     const outcome = runFaultStorm(whole)
     if (outcome.violations.length === 0) continue
     failed += 1
@@ -179,7 +179,7 @@ function scenarioNamed(
 ): Scenario | undefined {
   if (scenario === 'rollout') return rolloutUnderFaultsScenario(Number(seed), only)
   return scenario === 'storm'
-    ? stormScenario(Number(seed), only)
+    ? faultStormScenario(Number(seed), only)
     : scenarios.find(({ name }) => name === scenario)
 }
 

@@ -23,7 +23,10 @@ export interface Scenario {
   readonly play: (swarm: SimulatedCluster, times: number) => void
 }
 
-export const widePool = (): Pool => ({ prefix: prefixOf('172.16.0.0/12'), subnetLength: 22 })
+export const defaultScenarioPool = (): Pool => ({
+  prefix: prefixOf('172.16.0.0/12'),
+  subnetLength: 22,
+})
 
 export const firstHostAsSeed = (): readonly number[] => [0]
 

@@ -13,8 +13,8 @@ import { enduranceScenarios } from './endurance.ts'
 import { hostFailureScenarios } from './failures.ts'
 import type { SimulatedHost } from './host.ts'
 import { routerScenarios } from './routers.ts'
-import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
-import { siteScenarios } from './sites.ts'
+import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
+import { natSiteScenarios } from './sites.ts'
 
 /** Returns a pool with fewer subnets than hosts: the largest power of two below their number. */
 const narrow = (nodes: number): Pool => {
@@ -28,7 +28,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'all start at once and end with distinct subnets',
     nodesMin: 1,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: coldStart,
   },
   {
@@ -36,7 +36,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'two halves that never met, with the same subnets confirmed, are joined',
     nodesMin: 4,
     seeds: (nodes) => [0, nodes >> 1],
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: joinTwoHalves,
   },
   {
@@ -44,7 +44,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'both sides of a partition go on, take newcomers, and agree again',
     nodesMin: 6,
     seeds: () => [0, 1],
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: partitionAndHeal,
   },
   {
@@ -52,7 +52,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'agents killed at any moment come back with their subnet, and no route flaps',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: crashRestart,
   },
   {
@@ -60,7 +60,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'a leave frees the subnet for the next who joins',
     nodesMin: 4,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: leaveAndRejoin,
   },
   {
@@ -76,7 +76,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'alien routes stay as they are, and are claimed by nobody',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: aliens,
   },
   {
@@ -84,7 +84,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'what an evicted node held is freed, and never returns to it',
     nodesMin: 4,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: evict,
   },
   {
@@ -92,7 +92,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'a member that says whatever it wants takes nothing from anybody',
     nodesMin: 5,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     timing: { tenureMs: 20_000 },
     play: insider,
   },
@@ -101,7 +101,7 @@ export const scenarios: readonly Scenario[] = [
     promise: 'writes that fail, drift, flapping links and lost notifications are repaired',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     // Resync often, because failed writes are retried at a resync.
     timing: { resyncMs: 20_000 },
     play: kernelFaults,
@@ -110,7 +110,7 @@ export const scenarios: readonly Scenario[] = [
   ...hostChangeScenarios,
   ...enduranceScenarios,
   ...routerScenarios,
-  ...siteScenarios,
+  ...natSiteScenarios,
 ]
 
 function coldStart(swarm: SimulatedCluster): void {

@@ -3,14 +3,14 @@
  */
 
 import type { Millis } from '../../src/core/step/rng.ts'
-import { type FaultName, faultKindOf } from '../chaos/plan/catalogue.ts'
+import { type FaultName, faultDefinitionOf } from '../chaos/plan/catalogue.ts'
 import { areSeparatedInRing } from '../chaos/plan/ring.ts'
 import type { ChaosSchedule, FaultRound, ScheduledFault } from '../chaos/plan/schedule.ts'
 import { prefixOf } from '../literal.ts'
 import type { SimulatedCluster } from './cluster.ts'
 import { faults, noRepair, startStoppedHosts } from './faults.ts'
 import type { SimulatedHost } from './host.ts'
-import { firstHostAsSeed, ownedRoutesOf, type Scenario, widePool } from './scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed, ownedRoutesOf, type Scenario } from './scenario.ts'
 
 export const scenarioFromSchedule = (schedule: ChaosSchedule, file: string): Scenario => ({
   name: 'schedule',
@@ -18,7 +18,7 @@ export const scenarioFromSchedule = (schedule: ChaosSchedule, file: string): Sce
   promise: 'what containers went through is all right again, here as well',
   nodesMin: 3,
   seeds: firstHostAsSeed,
-  pool: widePool,
+  pool: defaultScenarioPool,
   // The same timing that the chaos runs use for real agents.
   timing: { displacedMs: 3_000, tenureMs: 3_000 },
   play: (swarm) => play(swarm, schedule),
@@ -181,7 +181,7 @@ function play(swarm: SimulatedCluster, { rounds }: ChaosSchedule): void {
     playRound(swarm, round, absentees)
     const boundMs = Math.max(
       rightMs,
-      ...round.faults.map(({ name }) => faultKindOf(name).rightWithinMs),
+      ...round.faults.map(({ name }) => faultDefinitionOf(name).rightWithinMs),
     )
     swarm.settle(`round ${round.number}`, boundMs)
     swarm.referee.rest(5_000)

@@ -2,7 +2,7 @@
 
 import { shrink } from '../shrink.ts'
 import { type SimulationResult, simulate } from './simulate.ts'
-import { pickRandomFaults, stormScenario } from './storm.ts'
+import { faultStormScenario, pickRandomFaults } from './storm.ts'
 
 export interface FaultStormCase {
   readonly seed: number
@@ -14,7 +14,7 @@ export interface FaultStormCase {
 /** Limit on the number of simulations. */
 const triesMax = 60
 
-export const unshrunkStormCase = (seed: number, nodes: number): FaultStormCase => ({
+export const fullFaultStormCase = (seed: number, nodes: number): FaultStormCase => ({
   seed,
   nodes,
   only: pickRandomFaults(seed).map((_, place) => place),
@@ -25,7 +25,7 @@ export const runFaultStorm = (
   onTrace?: (line: string) => void,
 ): SimulationResult =>
   simulate({
-    scenario: stormScenario(seed, new Set(only)),
+    scenario: faultStormScenario(seed, new Set(only)),
     nodes,
     seed,
     ...(onTrace && { onTrace }),

@@ -8,7 +8,7 @@ import type { SimulatedHost } from './host.ts'
 import type { FakeKernel } from './kernel.ts'
 import { locationBehindNat } from './location.ts'
 import { enableEncryption, uplinkAddressesOf } from './make-host.ts'
-import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
 import { checkNoPlaintext } from './traffic.ts'
 import { wireguardDeviceName } from './wireguard.ts'
 
@@ -19,7 +19,7 @@ const keepaliveMs = 25_000
  * Makes all hosts require encryption and spreads them over sites. The first `open` hosts have no NAT and, except for
  * the seed, a global IPv6 address. The rest are behind NAT, at sites that all use the same private addresses.
  */
-export function spreadOverSites(swarm: SimulatedCluster, open: number): void {
+export function spreadOverNatSites(swarm: SimulatedCluster, open: number): void {
   encryptAll(swarm)
   for (const [index, host] of swarm.hosts.slice(1, open).entries())
     swarm.place(host, [...uplinkAddressesOf(index, 5).slice(0, 1), addressOf(`2a00:1:${index}::1`)])
@@ -73,7 +73,7 @@ export function forbidPlaintext(swarm: SimulatedCluster): void {
   swarm.checkKernel = (host) => checkNoPlaintext(host, { known: [], own: [], ...seen.get(host) })
 }
 
-export const siteFaults = {
+export const natSiteFaults = {
   'deleted-device': (swarm, hosts) =>
     breakDevices(swarm, hosts, (kernel) => kernel.removeLink(wireguardDeviceName)),
   'downed-device': (swarm, hosts) =>
@@ -132,14 +132,14 @@ function restartWith(
   startStoppedHosts(swarm, [host])
 }
 
-export const siteScenarios: readonly Scenario[] = [
+export const natSiteScenarios: readonly Scenario[] = [
   {
     name: 'nat-sites',
     promise:
       'sites with equal addresses reach each other, change relays within 15 s, and evict no living host',
     nodesMin: 6,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: natSites,
   },
   {
@@ -148,7 +148,7 @@ export const siteScenarios: readonly Scenario[] = [
       'a cluster goes from off to on to required and back, and each step interrupts traffic for less than 2 s',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: rollingEncryption,
   },
 ]
@@ -158,7 +158,7 @@ function natSites(swarm: SimulatedCluster): void {
   const forbid = (...codes: readonly Note['code'][]) => {
     swarm.onNote = (note) => swarm.expect(!codes.includes(note.code), JSON.stringify(note))
   }
-  spreadOverSites(swarm, 2)
+  spreadOverNatSites(swarm, 2)
   forbid('node-down', 'missed-by-others', 'encrypted-path-silent')
   swarm.start(hosts, 500)
   swarm.settle('three sites', 30_000)
@@ -192,7 +192,7 @@ function natSites(swarm: SimulatedCluster): void {
     swarm.referee.rest(30_000)
   }
 
-  siteFaults['deleted-device'](swarm, hosts.slice(-1))()
+  natSiteFaults['deleted-device'](swarm, hosts.slice(-1))()
   swarm.settle('a deleted device', 30_000)
 }
 

@@ -4,12 +4,13 @@ import type { Lease } from '../../src/core/addresses/lease.ts'
 import { type Entry, isRecord, type NodeRecord } from '../../src/core/records/record.ts'
 import type { SimulatedHost } from './host.ts'
 
-export function ownEntry(host: SimulatedHost): Entry<NodeRecord> | undefined {
+export function storedOwnEntryOf(host: SimulatedHost): Entry<NodeRecord> | undefined {
   const { entry } = host.store.load().own
   return entry && isRecord(entry) ? entry : undefined
 }
 
-export const ownRecord = (host: SimulatedHost): NodeRecord | undefined => ownEntry(host)?.body
+export const storedOwnRecordOf = (host: SimulatedHost): NodeRecord | undefined =>
+  storedOwnEntryOf(host)?.body
 
 /** Returns everything on a host's disk. */
 export function storedEntriesOf({ store }: SimulatedHost): Entry[] {

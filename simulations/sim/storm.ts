@@ -9,12 +9,17 @@ import { faults } from './faults.ts'
 import { compareWithFreshCluster } from './fresh-cluster.ts'
 import type { SimulatedHost } from './host.ts'
 import { Random } from './random.ts'
-import { firstHostAsSeed, type Scenario, widePool } from './scenario.ts'
-import { forbidPlaintext, placeBehindOneRouter, siteFaults, spreadOverSites } from './sites.ts'
+import { defaultScenarioPool, firstHostAsSeed, type Scenario } from './scenario.ts'
+import {
+  forbidPlaintext,
+  natSiteFaults,
+  placeBehindOneRouter,
+  spreadOverNatSites,
+} from './sites.ts'
 import { hostMoveFaults, networkFaults } from './travels.ts'
 import { randomUnderlayConditions } from './underlay.ts'
 
-const allFaults = { ...faults, ...siteFaults, ...networkFaults, ...hostMoveFaults }
+const allFaults = { ...faults, ...natSiteFaults, ...networkFaults, ...hostMoveFaults }
 
 /** One scheduled fault. It is independent of the cluster size and of the other faults, so a storm can be shrunk. */
 export interface RandomFault {
@@ -31,14 +36,14 @@ const faultMsMax = 30_000
 /** The time limit for converging after the last fault is repaired. */
 const mendedMs = 60_000
 /** The time within which nodes withdraw their reports about nodes that have left or been evicted. */
-export const reportExpiryMs = 180_000
+export const failureReportExpiryMs = 180_000
 
 /** Faults of an agent, its disk or its helper programs. None of them may interrupt traffic. */
 const harmless =
   /^(crash|freeze|slow-|hung-|full-|failing-|clock-|mass-|overrun|upgrade|restored-|containers)/
 
 /** True if this seed's storm has all hosts require encryption, with most of them behind NAT. */
-export const hasSites = (seed: number): boolean => seed % 13 >= 10
+export const stormUsesNat = (seed: number): boolean => seed % 13 >= 10
 
 /**
  * Draws a storm's faults from its seed. Network faults are drawn separately, because there are so few kinds that they
@@ -56,9 +61,9 @@ export function pickRandomFaults(seed: number): RandomFault[] {
       share: random.next() ** 2,
     })).sort(byTime)
   }
-  return hasSites(seed)
+  return stormUsesNat(seed)
     ? [
-        ...draw({ ...faults, ...siteFaults }, 1 + random.below(12)),
+        ...draw({ ...faults, ...natSiteFaults }, 1 + random.below(12)),
         ...draw({ ...networkFaults, ...hostMoveFaults }, 1 + random.below(4)),
       ]
     : [...draw(faults, 1 + random.below(12)), ...draw(networkFaults, random.below(3))]
@@ -67,7 +72,7 @@ export function pickRandomFaults(seed: number): RandomFault[] {
 const byTime = (a: RandomFault, b: RandomFault): number => a.atMs - b.atMs
 
 /** Hooks for what the operator does in each phase of a storm. The object is created before the hosts start. */
-export interface StormHooks {
+export interface FaultStormHooks {
   duringHarmlessFaults(): void
   duringAllFaults(): void
   afterFaults(): void
@@ -76,16 +81,16 @@ export interface StormHooks {
 }
 
 /** Creates the storm scenario for a seed. `only` restricts it to the faults with these indexes. */
-export const stormScenario = (
+export const faultStormScenario = (
   seed: number,
   only?: ReadonlySet<number>,
-  storyOf?: (swarm: SimulatedCluster) => StormHooks,
+  storyOf?: (swarm: SimulatedCluster) => FaultStormHooks,
 ): Scenario => ({
   name: 'storm',
   promise: 'whatever happens together, all is right once it is over',
   nodesMin: 3,
   seeds: firstHostAsSeed,
-  pool: widePool,
+  pool: defaultScenarioPool,
   isSigned: seed % 4 === 1,
   ...(only && { chosenBy: `--scenario storm --only ${[...only].join()}` }),
   timing: {
@@ -96,12 +101,12 @@ export const stormScenario = (
     ...(seed % 3 === 0 && { tenureMs: 3_000, reclaimMs: 6_000, tombstoneMs: 18_000 }),
   },
   play: (swarm) => {
-    if (hasSites(seed) && seed % 5 === 1) placeBehindOneRouter(swarm)
-    else if (hasSites(seed)) spreadOverSites(swarm, 13 - (seed % 13))
+    if (stormUsesNat(seed) && seed % 5 === 1) placeBehindOneRouter(swarm)
+    else if (stormUsesNat(seed)) spreadOverNatSites(swarm, 13 - (seed % 13))
     else if (seed % 7 < 2) roughen(swarm)
     play(
       swarm,
-      hasSites(seed) ? 1 : 1 + ((seed % 5) % 3),
+      stormUsesNat(seed) ? 1 : 1 + ((seed % 5) % 3),
       pickRandomFaults(seed)
         .filter((_, place) => only === undefined || only.has(place))
         .sort(byTime),
@@ -127,7 +132,7 @@ function play(
   swarm: SimulatedCluster,
   lans: number,
   drawn: readonly RandomFault[],
-  story?: StormHooks,
+  story?: FaultStormHooks,
 ): void {
   const { world } = swarm
   for (const [index, host] of swarm.hosts.entries()) {
@@ -156,7 +161,7 @@ function play(
   world.after(mendedMs / 2, () => evictRevived(swarm))
   swarm.settle('after the storm', mendedMs)
   // Allow time for replaced nodes to be evicted, and for the reports about them to be withdrawn.
-  world.runFor(reportExpiryMs)
+  world.runFor(failureReportExpiryMs)
   story?.atEnd()
   swarm.settle('calm', mendedMs)
   swarm.referee.keepTraffic(() => swarm.referee.stayQuiet('calm'))

@@ -10,7 +10,7 @@ import {
   type FeatureProtoDefinition,
   serviceMethod,
 } from './service.ts'
-import { provesNoListener, tryConnect } from './socket.ts'
+import { isNoListenerError, tryConnect } from './socket.ts'
 
 export interface ApiClient {
   call<Name extends keyof Calls>(
@@ -50,7 +50,7 @@ export async function connectApi(
   // Try a plain connection first: it fails faster than grpc does, and with a more precise error.
   const error = await tryConnect(socket)
   if (error)
-    throw new ApiError('unreachable', unreachableText(error, socket), provesNoListener(error))
+    throw new ApiError('unreachable', unreachableText(error, socket), isNoListenerError(error))
   const service = buildOperatorService(protos)
   const client = new grpc.Client(`unix:${socket}`, grpc.credentials.createInsecure(), {
     // An answer about a thousand nodes takes about 0.5 MB.

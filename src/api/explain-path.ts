@@ -14,7 +14,7 @@ import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
  * Asks a node's agent, possibly the local agent, to inspect its host's part of the path in both directions. Rejects
  * with a `CallRefusedError`.
  */
-export type QueryHost = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
+export type InspectFlowOnHost = (node: NodeRecord, ends: InspectedFlow) => Promise<InspectResponse>
 
 /** How many targets of a translated address are traced. Each target costs a rate-limited query to its host. */
 const targetsMax = 4
@@ -26,7 +26,7 @@ const targetsMax = 4
 export async function explainPath(
   view: AgentView,
   ends: InspectedFlow,
-  ask: QueryHost,
+  ask: InspectFlowOnHost,
 ): Promise<ExplainPathResponse> {
   const translation = view.translationOf?.(ends.to)
   if (!translation) return follow(view, ends, ask)
@@ -47,7 +47,7 @@ export async function explainPath(
 async function follow(
   view: AgentView,
   ends: InspectedFlow,
-  ask: QueryHost,
+  ask: InspectFlowOnHost,
 ): Promise<ExplainPathResponse> {
   const { from, to } = ends
   const near = findAddressOwner(view, from)

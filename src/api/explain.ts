@@ -20,7 +20,7 @@ import { claimMessage, peerMessage, routeMessage } from './views.ts'
 /**
  * Queries the node that owns an address's subnet for the lease. Rejects with a message that can be shown to the user.
  */
-export type QueryLease = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
+export type FetchLeaseFromNode = (node: NodeRecord, address: Address) => Promise<ExplainResponse>
 
 type Holding = Pick<ExplainResponse, 'state' | 'lease' | 'last' | 'released' | 'unanswered'>
 
@@ -28,7 +28,7 @@ export async function explainAddress(
   operator: AgentControl,
   address: Address,
   /** Undefined if the call was forwarded by another agent. In that case, neither peers nor the kernel are queried. */
-  asks: { readonly askLease: QueryLease; readonly inspection: HostInspector } | undefined,
+  asks: { readonly askLease: FetchLeaseFromNode; readonly inspection: HostInspector } | undefined,
 ): Promise<ExplainResponse> {
   const links = await readLinkNames()
   const view = { ...operator.view() }
@@ -77,7 +77,7 @@ interface HoldingRequest {
   readonly address: Address
   readonly winner: ClaimView | undefined
   readonly keeper: NodeId | undefined
-  readonly askLease: QueryLease | undefined
+  readonly askLease: FetchLeaseFromNode | undefined
 }
 
 async function findLeaseState(

@@ -10,8 +10,8 @@ import { type HostInspector, type InspectedFlow, transportProtocols } from '../p
 import type { PeerRpc } from '../ports/peer-rpc.ts'
 import type * as api from '../wire/proto/starling.ts'
 import { createRateLimiter } from './call-limits.ts'
-import { explainAddress, type QueryLease } from './explain.ts'
-import { type QueryHost, sanitizeSteps } from './explain-path.ts'
+import { explainAddress, type FetchLeaseFromNode } from './explain.ts'
+import { type InspectFlowOnHost, sanitizeSteps } from './explain-path.ts'
 import { CallRefusedError, toCallRefusedError } from './grpc-handlers.ts'
 import { inspectHost } from './inspect.ts'
 import { parseRequestAddress } from './leases.ts'
@@ -27,15 +27,15 @@ import {
 
 const operatorService = buildOperatorService([])
 
-export const createLeaseQuery =
-  (remote: PeerRpc): QueryLease =>
+export const createLeaseFetcher =
+  (remote: PeerRpc): FetchLeaseFromNode =>
   async (node, { text: address }) => {
     const call = { service: operatorService, method: 'Explain', request: { address } }
     return (await forwardCall(remote, node, call)) as api.ExplainResponse
   }
 
-export const createHostQuery =
-  (remote: PeerRpc): QueryHost =>
+export const createFlowInspector =
+  (remote: PeerRpc): InspectFlowOnHost =>
   async (node, { from, to, port }) => {
     const request: api.ExplainPathRequest = {
       from: from.text,

@@ -16,9 +16,9 @@ import { createRateLimiter, type LongRunningCalls } from './call-limits.ts'
 import { queryClusterHealth } from './cluster-health.ts'
 import { explainAddress } from './explain.ts'
 import { explainNode, explainPrefix } from './explain-node.ts'
-import { explainPath, type QueryHost } from './explain-path.ts'
+import { explainPath, type InspectFlowOnHost } from './explain-path.ts'
 import type { FeatureApi } from './feature.ts'
-import { createHostQuery, createLeaseQuery, parseFlow } from './forward.ts'
+import { createFlowInspector, createLeaseFetcher, parseFlow } from './forward.ts'
 import {
   type CallHandlers,
   CallRefusedError,
@@ -150,10 +150,10 @@ const credentialsMax = 64
 const explainRateLimit = { burst: 8, perSecond: 4, waiting: 8 } as const
 
 function explainHandlers({ operator, remote, inspection, clock }: HandlerDeps) {
-  const askLease = createLeaseQuery(remote)
-  const askHost = createHostQuery(remote)
+  const askLease = createLeaseFetcher(remote)
+  const askHost = createFlowInspector(remote)
   const turn = createRateLimiter(explainRateLimit, clock)
-  const ask: QueryHost = (node, ends) => {
+  const ask: InspectFlowOnHost = (node, ends) => {
     const view = operator.view()
     return node.origin === view.self ? inspectHost(view, inspection, ends) : askHost(node, ends)
   }

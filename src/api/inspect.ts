@@ -17,7 +17,7 @@ import {
 import { findAddressOwner, routeTo } from '../core/paths/explain/owner.ts'
 import type { TraceStep } from '../core/paths/explain/step.ts'
 import {
-  type ContainerReply,
+  type ContainerProbeResult,
   type HostPacketFacts,
   tracePacketOnHost,
 } from '../core/paths/explain/trace-host.ts'
@@ -133,7 +133,7 @@ async function probeReply(
   view: AgentView,
   inspection: HostInspector,
   { from, to }: Ends,
-): Promise<ContainerReply | undefined> {
+): Promise<ContainerProbeResult | undefined> {
   const subnet = view.ipam.subnets.find(({ prefix }) => prefix.family === to.family)?.prefix
   const far = findAddressOwner(view, to)?.claims.find(({ prefix }) =>
     containsAddress(prefix, to),

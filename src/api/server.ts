@@ -8,7 +8,7 @@ import baseFiles from '../wire/proto/files.json' with { type: 'json' }
 import type { ExplainResponse } from '../wire/proto/starling.ts'
 import { LongRunningCalls } from './call-limits.ts'
 import { explainAddress } from './explain.ts'
-import { createLeaseQuery, serveForwardedCalls } from './forward.ts'
+import { createLeaseFetcher, serveForwardedCalls } from './forward.ts'
 import { toGrpcHandlers } from './grpc-handlers.ts'
 import { type HandlerDeps, operatorHandlers } from './handlers.ts'
 import { healthHandlers } from './health.ts'
@@ -59,7 +59,7 @@ type Offer = readonly [
 export async function serveApi(options: ApiOptions): Promise<AgentApiServer> {
   const { operator, remote, inspection, clock, socket, services = [] } = options
   serveForwardedCalls(remote, services, options)
-  const askLease = createLeaseQuery(remote)
+  const askLease = createLeaseFetcher(remote)
   const lasting = new LongRunningCalls()
   // The read-only socket has its own limit, so that its waits and watches cannot lock out callers on the main socket.
   const readersLasting = new LongRunningCalls()

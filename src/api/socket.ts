@@ -69,13 +69,13 @@ export async function removeStaleSocket(path: string): Promise<void> {
 }
 
 export const hasListener = async (path: string): Promise<boolean> =>
-  !provesNoListener(await tryConnect(path))
+  !isNoListenerError(await tryConnect(path))
 
 /**
  * Whether a connection error proves that no server is listening. Other errors may come from a live server that is
  * frozen or has a full backlog.
  */
-export const provesNoListener = (error: unknown): boolean =>
+export const isNoListenerError = (error: unknown): boolean =>
   ['ECONNREFUSED', 'ENOENT'].includes(errorCodeOf(error))
 
 export async function tryConnect(path: string): Promise<Error | undefined> {

@@ -12,7 +12,7 @@ import {
 import { type Prefix, parsePrefix } from '../core/ip/prefix.ts'
 import { toPrintable } from '../core/text/printable.ts'
 import {
-  credentialReader,
+  createCredentialVerifier,
   formatCredential,
   formatOperatorKey,
   formatToken,
@@ -197,7 +197,7 @@ export async function showCredentials(file: string, options: Offline): Promise<n
   const lines = await linesIn(file)
   if (lines.length === 0) return reportFailure(options, 'malformed', `${file} is empty`)
   const shown: Shown[] = []
-  const read = credentialReader([])
+  const read = createCredentialVerifier([])
   for (const line of lines) {
     if (line.startsWith('#')) continue
     const made = parseToken(line)

@@ -32,12 +32,12 @@ export interface FeatureCommands {
    * Resolves a name to a virtual address, such as a service's. A match takes precedence over a container with the same
    * name.
    */
-  findTranslated?(search: NameSearch): Promise<NameSearchResult | undefined>
+  findTranslated?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
   /**
    * Resolves a container name for `starling explain`. Returns undefined if the feature has neither a match nor an error
    * to report.
    */
-  findContainer?(search: NameSearch): Promise<NameSearchResult | undefined>
+  findContainer?(search: NameSearchRequest): Promise<NameSearchResult | undefined>
 }
 
 export interface CommandRunner {
@@ -52,7 +52,7 @@ export interface CommandRunner {
 
 type Perform = (...given: never[]) => number | Promise<number>
 
-export interface NameSearch {
+export interface NameSearchRequest {
   readonly agent: ApiClient
   readonly status: StatusResponse
   readonly name: string

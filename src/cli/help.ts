@@ -16,7 +16,7 @@ import { isVisibleCommand } from './completion/grammar.ts'
 import { colourize, wrapText } from './layout.ts'
 import { exitCode } from './session.ts'
 
-export const codeNames = ({ messages, failures }: MessageCatalogue): string[] =>
+export const allMessageCodes = ({ messages, failures }: MessageCatalogue): string[] =>
   [...new Set([...messages.keys(), ...failures.keys()])].sort()
 
 export function help(
@@ -60,7 +60,7 @@ function unknown(program: Command, topic: readonly string[], catalogue: MessageC
   const requested = topic.join(' ')
   console.error(`starling: there is no command and no code ${toPrintable(requested)}`)
   const commands = program.commands.filter(isVisibleCommand).map((each) => each.name())
-  const near = closestName(requested, [...commands, ...codeNames(catalogue)])
+  const near = closestName(requested, [...commands, ...allMessageCodes(catalogue)])
   if (near !== undefined) console.error(`(Did you mean ${near}?)`)
   return exitCode.usage
 }

@@ -4,7 +4,10 @@
  */
 
 import { ProgramError } from '../adapters/firewall/program.ts'
-import { ForwardPolicyRules, markEarlierVersion } from '../adapters/firewall/transit/transit.ts'
+import {
+  ForwardPolicyRules,
+  recordForwardingEnabledByOldVersion,
+} from '../adapters/firewall/transit/transit.ts'
 import { readIdentity } from '../adapters/store/identity.ts'
 import { readStoredState } from '../adapters/store/store.ts'
 import { loadConfig } from '../config/config.ts'
@@ -12,9 +15,9 @@ import type { Config } from '../config/derived.ts'
 import { schemaOf } from '../config/schema.ts'
 import { clusterPrefixes } from '../core/host/transit.ts'
 import { contains } from '../core/ip/prefix.ts'
-import type { TransitPolicy } from '../core/kernel/resources.ts'
+import type { ForwardPolicyState } from '../core/kernel/resources.ts'
 import { recordIn } from '../core/records/record.ts'
-import { firewallName, wireguardDevice } from '../core/text/device-names.ts'
+import { firewallTableName, wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { CliFeatures } from './feature.ts'
 import { CommandError, exitCode } from './session.ts'
 import { readServiceEnvironment } from './up/service.ts'
@@ -25,7 +28,7 @@ export async function limitForwarding(
   occasion: Occasion,
   { features }: { readonly features: CliFeatures },
 ): Promise<number> {
-  if (occasion === 'after-upgrade') markEarlierVersion()
+  if (occasion === 'after-upgrade') recordForwardingEnabledByOldVersion()
   const schema = schemaOf(features)
   const ofService = loadConfig({
     schema,
@@ -38,7 +41,7 @@ export async function limitForwarding(
     throw new CommandError('usage', 'the settings cannot be read: starling config says why')
   const transit = await storedTransit(loaded.config)
   const rules = new ForwardPolicyRules({
-    name: firewallName(loaded.config.protocol),
+    name: firewallTableName(loaded.config.protocol),
     isGuess: !ofService.ok || !transit.traffic,
     expectsDocker: occasion === 'before-docker',
   })
@@ -53,7 +56,7 @@ export async function limitForwarding(
 }
 
 /** Reconstructs which traffic the agent would forward, from the state that its last run stored. */
-async function storedTransit(config: Config): Promise<TransitPolicy> {
+async function storedTransit(config: Config): Promise<ForwardPolicyState> {
   const { stateDir, bridge, protocol, encryption, firewall } = config
   const stored = await readIdentity(stateDir)
     .then((identity) => identity && readStoredState(stateDir, identity.id))
@@ -70,7 +73,7 @@ async function storedTransit(config: Config): Promise<TransitPolicy> {
     switchedOn: [],
     traffic: record && {
       bridge,
-      relay: encryption?.isRelay ? wireguardDevice(protocol) : undefined,
+      relay: encryption?.isRelay ? wireguardDeviceNameFor(protocol) : undefined,
       opens: firewall?.opens === true,
       subnets: record.claims.map(({ prefix }) => prefix),
       announced: record.extras,

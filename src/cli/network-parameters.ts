@@ -49,13 +49,17 @@ export async function withNetworkParameters(
 }
 
 /** A property of an existing network, with its actual and its required value. */
-export type NetworkProperty = readonly [what: string, has: string | undefined, wanted: string]
+export type NetworkPropertyComparison = readonly [
+  what: string,
+  has: string | undefined,
+  wanted: string,
+]
 
 /** Validates an existing network. Throws a CommandError that names the first property with a wrong value. */
 export function checkNetwork(
   runtime: string,
   { name }: NetworkParameters,
-  properties: readonly NetworkProperty[],
+  properties: readonly NetworkPropertyComparison[],
 ): void {
   const [what, has, wanted] = properties.find(([, has = '', wanted]) => has !== wanted) ?? []
   if (what === undefined) return

@@ -50,7 +50,7 @@ export async function findSettingsFile(
 ): Promise<SettingsFile> {
   const schema = schemaOf(features)
   const refusal = (cause: string, fix: string) =>
-    notInFileError(cause, more ? `${fix}; ${more}` : fix)
+    settingNotInFileError(cause, more ? `${fix}; ${more}` : fix)
   const [running, service] = await Promise.all([runningSettings(socket), readServiceEnvironment()])
   const served = service?.[configFileVariable] && resolve(service[configFileVariable])
   const named = normalizeEnvironment(process.env)[configFileVariable]
@@ -110,7 +110,7 @@ export async function findSettingsFile(
   return { schema, path, running, isServed, load, refuseOverridden }
 }
 
-export const notInFileError = (cause: string, fix: string): CommandError =>
+export const settingNotInFileError = (cause: string, fix: string): CommandError =>
   new CommandError('not-in-file', `nothing was changed, because ${cause}: ${fix}`)
 
 async function runningSettings(socket: string): Promise<readonly SettingMessage[] | undefined> {
@@ -144,7 +144,7 @@ export async function withSettingsLock<T>(socket: string, change: () => Promise<
 }
 
 /** The temporary file for an atomic write. Its name is fixed, so that crashes cannot accumulate copies of a key. */
-export const draftPathOf = (path: string): string => `${path}.draft`
+export const draftFilePathOf = (path: string): string => `${path}.draft`
 
 /**
  * Replaces a file atomically, with the mode and owner of `model`. If `path` is a symbolic link, replaces its target.
@@ -157,7 +157,7 @@ export async function rewriteFile(
   try {
     const target = existsSync(path) ? await realpath(path) : path
     const { mode, uid, gid } = await stat(model)
-    await replaceFile(target, contents, mode & 0o777, draftPathOf(target), { uid, gid })
+    await replaceFile(target, contents, mode & 0o777, draftFilePathOf(target), { uid, gid })
   } catch (thrown) {
     const fix = process.getuid?.() === 0 ? 'check its disk and directory' : 'run it as root'
     throw new CommandError('unwritable', `cannot write ${path} (${errorCodeOf(thrown)}): ${fix}`)

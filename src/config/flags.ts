@@ -77,7 +77,7 @@ export function readFlags(
  * Extracts a flag that is not a setting, with its value. `value` is undefined if the flag is absent, and empty if the
  * flag has no value.
  */
-export function takeOption(
+export function extractOption(
   args: readonly string[],
   flag: string,
 ): { value: string | undefined; rest: string[] } {

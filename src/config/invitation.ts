@@ -9,7 +9,7 @@ import { unquote } from '../wire/files/text.ts'
 import type { SettingsSchema } from './schema.ts'
 import type { RawSettingValues } from './source.ts'
 
-export const essentialSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
+export const mustMatchSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
   keysWhere(({ shared }) => shared === 'essential')
 
 export const sharedSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
@@ -19,7 +19,7 @@ export const sharedSettingKeys = ({ keysWhere }: SettingsSchema): string[] =>
  * The invitation's entry for unfinished key rotations. A new host needs them to reach the hosts that still use the old
  * key.
  */
-export const keyChangesKey = 'keyChanges'
+export const keyChangesFieldName = 'keyChanges'
 
 const start = 'starling-invitation:'
 
@@ -63,7 +63,7 @@ const isShared = (data: unknown, keys: readonly string[]): data is Record<string
   data?.constructor === Object &&
   Object.entries(data).every(
     ([key, values]) =>
-      (key === 'seed' || key === keyChangesKey || keys.includes(key)) &&
+      (key === 'seed' || key === keyChangesFieldName || keys.includes(key)) &&
       Array.isArray(values) &&
       values.every((value) => typeof value === 'string'),
   )

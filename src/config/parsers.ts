@@ -160,9 +160,9 @@ export const boundedPrefixParser =
   }
 
 /** A reserved address range with its original string, since ranges have no canonical notation. */
-export type ReserveSetting = ReservedRange & { readonly text: string }
+export type ReservedRangeSetting = ReservedRange & { readonly text: string }
 
-export const reservedRangeParser: SettingParser<ReserveSetting> = (written) => {
+export const reservedRangeParser: SettingParser<ReservedRangeSetting> = (written) => {
   const reserve = parseReservedRange(written)
   return reserve
     ? { value: { ...reserve, text: written } }

@@ -8,7 +8,12 @@ import { buildOwnHealthReport } from './health.ts'
 import { overlaps } from './ip/prefix.ts'
 import type { Uplink } from './kernel/uplink.ts'
 import { type AgentComponents, type AgentConfig, createAgentComponents } from './parts.ts'
-import { hasUnderlayChanged, isListChange, type NodeId, recordIn } from './records/record.ts'
+import {
+  hasUnderlayChanged,
+  haveOnlyListsChanged,
+  type NodeId,
+  recordIn,
+} from './records/record.ts'
 import { affectsSubnetChoice, type RecordChange } from './records/record-map.ts'
 import {
   type AgentPartName,
@@ -186,7 +191,7 @@ export class Agent {
     cluster.changed(change)
     cache.changed(change)
     if (before === after) return
-    comparison.changed(isListChange(change) ? 'lists' : 'more')
+    comparison.changed(haveOnlyListsChanged(change) ? 'lists' : 'more')
     this.#parts.lists.changed(change)
     rotation.changed(change)
     liveness.changed(change)

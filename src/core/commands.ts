@@ -7,7 +7,7 @@ import type { KeyRotation } from './admission/key-rotation.ts'
 import type { TrustStore } from './admission/trust.ts'
 import type { SubnetClaimant } from './claims/claimant.ts'
 import type { ClusterState } from './claims/cluster.ts'
-import { findExtraPrefixFault, formatPrefixOwner, isPrefixAccepted } from './claims/extras.ts'
+import { formatPrefixOwner, isPrefixAccepted, validateExtraPrefix } from './claims/extras.ts'
 import { describeRouteRefusal } from './codes/refusal.ts'
 import { type CommandResult, refusalResult, successResult } from './effect.ts'
 import type { Command } from './event.ts'
@@ -193,7 +193,7 @@ export class CommandHandler {
   #announce(prefix: Prefix): CommandResult {
     const { cluster, trust, publisher } = this.#deps
     const { config } = this.#context
-    const fault = findExtraPrefixFault(prefix, config.self, config, cluster)
+    const fault = validateExtraPrefix(prefix, config.self, config, cluster)
     if (fault) {
       const by = formatPrefixOwner(fault, (node) => cluster.records.record(node)?.name)
       return refusalResult(

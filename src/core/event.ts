@@ -8,7 +8,7 @@ import type {
   LeaseRequest,
 } from './addresses/lease.ts'
 import type { Keyring } from './admission/keyring.ts'
-import type { ReportedFacts } from './codes/code.ts'
+import type { ReportedProblemFields } from './codes/code.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { ResourceOutcome } from './kernel/resources.ts'
@@ -188,8 +188,8 @@ export interface DiscoveredHost {
 }
 
 /** A problem that an adapter found. `active: false` clears the problem with the same code and subject. */
-export interface ProblemReport extends ReportedFacts {
-  readonly code: Extract<Problem, ReportedFacts>['code']
+export interface ProblemReport extends ReportedProblemFields {
+  readonly code: Extract<Problem, ReportedProblemFields>['code']
   readonly active: boolean
   /** The subject was discovered on the LAN, not configured. */
   readonly heard?: true

@@ -16,7 +16,7 @@ import type { StoredState } from './effect.ts'
 import type { Base, DisabledFeatureCheck, FeaturePartFactory } from './feature-part.ts'
 import { AntiEntropy } from './gossip/anti-entropy.ts'
 import { HealthSurvey, type HealthSurveyDeps } from './gossip/health-survey.ts'
-import { IdentityGuard } from './gossip/identity.ts'
+import { DuplicateIdentityGuard } from './gossip/identity.ts'
 import { ClusterJoiner } from './gossip/joining.ts'
 import { LeaveAnnouncer } from './gossip/leave-announcer.ts'
 import { PeerOverlay } from './gossip/overlay.ts'
@@ -169,7 +169,7 @@ export function createAgentComponents(
     { ...membership, reports },
     order.entered,
   )
-  const identity = new IdentityGuard(context, { ...known, publisher, joining }, former)
+  const identity = new DuplicateIdentityGuard(context, { ...known, publisher, joining }, former)
   const sponsor = new JoinSponsor(context, { ...membership, claimant })
   const overlay = new PeerOverlay(context, { ...membership, joining })
   const gossip = {

@@ -4,7 +4,7 @@ import type { Attachment, Lease, ReleasedAddress } from './addresses/lease.ts'
 import type { AdmissionMode } from './admission/credential.ts'
 import type { PrecedenceRule } from './claims/ownership.ts'
 import type { RouteRefusal } from './codes/refusal.ts'
-import type { RouteBypass } from './host/usage.ts'
+import type { RouteBypassReason } from './host/usage.ts'
 import type { Address } from './ip/address.ts'
 import type { Prefix } from './ip/prefix.ts'
 import type { EncapsulationReason, KernelRoute, RouteTarget } from './kernel/route.ts'
@@ -48,7 +48,7 @@ export interface AgentView {
   readonly convergence: ConvergenceStatus
   readonly ipam: IpamView
   /** Leases in subnets that this node has lost. */
-  readonly kept: readonly KeptLeaseView[]
+  readonly kept: readonly LostSubnetLeaseView[]
   /** Returns why a feature is preventing containers from starting, or undefined. */
   readonly unready?: () => string | undefined
   /** Returns where a feature redirects packets for this address, or undefined if none does. */
@@ -70,7 +70,7 @@ export interface DiscoveryView {
   readonly heard: number
 }
 
-export interface KeptLeaseView {
+export interface LostSubnetLeaseView {
   readonly lease: Lease
   /** If another node's container has won this address, that node. Empty if the address remains ours. */
   readonly lostTo: string
@@ -143,7 +143,7 @@ export interface RouteView {
   readonly path?: PathView | undefined
   readonly offLink?: OffLinkNextHop | undefined
   /** Why packets do not take the route, if it is shadowed or dead. */
-  readonly shadow: RouteBypass | undefined
+  readonly shadow: RouteBypassReason | undefined
   /** The kernel's error, if writing the route failed. */
   readonly error: string
 }

@@ -34,7 +34,7 @@ import type { EffectiveSetting, LoadedConfig } from '../config/source.ts'
 import { Agent } from '../core/agent.ts'
 import type { OwnNodeState } from '../core/effect.ts'
 import type { Event, ProblemReport } from '../core/event.ts'
-import { firewallName } from '../core/text/device-names.ts'
+import { firewallTableName } from '../core/text/device-names.ts'
 import type { Discovery } from '../ports/discovery.ts'
 import { addDuration, emptyHistogram } from '../ports/durations.ts'
 import { errorMessageOf } from '../ports/errors.ts'
@@ -163,7 +163,7 @@ class Daemon {
     this.#kernel = new NetlinkKernel({ ...netlink, wireguardKey: deps.wireguardKey?.privateKey })
     this.#firewall = createFirewall({
       ownTables: deps.features.ownTables,
-      name: firewallName(config.protocol),
+      name: firewallTableName(config.protocol),
       clock: systemClock,
       listen: (handlers) => new NftablesListener(handlers),
     })

@@ -9,9 +9,9 @@ import type { Agent } from '../core/agent.ts'
 import type { AdmissionConfig } from '../core/config.ts'
 import type { StoredState } from '../core/effect.ts'
 import { mainTable } from '../core/kernel/route.ts'
-import { baseTables } from '../core/kernel/tables/tables.ts'
+import { baseNftTables } from '../core/kernel/tables/tables.ts'
 import type { AgentConfig } from '../core/parts.ts'
-import { wireguardDevice } from '../core/text/device-names.ts'
+import { wireguardDeviceNameFor } from '../core/text/device-names.ts'
 import type { Discovery, DiscoveryOptions } from '../ports/discovery.ts'
 import { systemClock } from '../ports/system-clock.ts'
 import type { TrafficCounters } from '../ports/traffic.ts'
@@ -114,8 +114,8 @@ export function coreConfig(deps: CoreDeps): AgentConfig {
     seeded: config.seeds.length > 0 || snapshot.known.some(({ remainMs }) => remainMs > 0),
     parts: features.parts,
     offChecks: features.offChecks,
-    tables: features.ownTables.filter((table) => !baseTables.includes(table)),
-    wireguardDevice: wireguardDevice(config.protocol),
+    tables: features.ownTables.filter((table) => !baseNftTables.includes(table)),
+    wireguardDevice: wireguardDeviceNameFor(config.protocol),
     refusesUnclaimed: config.refuseUnclaimed,
   }
 }

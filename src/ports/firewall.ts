@@ -1,7 +1,7 @@
 /** Manages starling's table and rule in the host's firewall. */
 
 import type { FirewallRequest, ResourceOutcome } from '../core/kernel/resources.ts'
-import type { OwnTables } from '../core/kernel/tables/tables.ts'
+import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'
 import type { AsyncResult } from './async-result.ts'
 
 export interface Firewall {
@@ -15,6 +15,6 @@ export interface Firewall {
    * causes a single call.
    */
   watch(changed: () => void): void
-  tables(): OwnTables
+  tables(): OwnNftTableStates
   stop(): Promise<void>
 }

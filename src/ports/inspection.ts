@@ -1,10 +1,10 @@
 /** Finds out how this host would treat a packet. Changes nothing, and does not block the agent. */
 
 import type { Address, Family } from '../core/ip/address.ts'
-import type { OwnTables } from '../core/kernel/tables/tables.ts'
+import type { OwnNftTableStates } from '../core/kernel/tables/tables.ts'
 import type {
   FirewallVerdict,
-  InputLookup,
+  InboundRouteResult,
   NeighbourState,
   Packet,
   RouteLookup,
@@ -25,7 +25,7 @@ export interface HostInspector {
     from: Address
     to: Address
     ifindex: number
-  }): Promise<InputLookup | undefined>
+  }): Promise<InboundRouteResult | undefined>
   /** Returns a neighbour's reachability. May probe the neighbour, which takes up to 3 s. */
   neighbour(address: Address, ifindex: number): Promise<NeighbourState>
   /** True if `to` accepts or actively refuses a connection from the local address `from`. Takes up to 1 s. */
@@ -33,7 +33,7 @@ export interface HostInspector {
   forwarding(family: Family, link: string): Promise<'on' | 'off' | 'unknown'>
   firewall(packet: Packet): Promise<FirewallVerdict>
   /** The state of starling's own nftables tables. Absent if only the kernel is inspected. */
-  tables?(): OwnTables
+  tables?(): OwnNftTableStates
   readonly evaluators?: readonly FlowEvaluator[]
 }
 

@@ -31,7 +31,7 @@ export type KernelEvent = Extract<
   { type: 'kernel-changed' | 'kernel-overrun' | 'problem-reported' }
 >
 
-export interface KernelScope {
+export interface KernelRouteScope {
   /** The routing table for owned routes. 254 is main. */
   readonly table: number
   /** The route protocol number that marks our routes. No other route is ever changed. */

@@ -19,13 +19,13 @@ import {
   type NodeFailureState,
   type NodeId,
   type NodeRecord,
+  type PrefixWitnessReport,
   type RecordVersion,
   recordLimits,
   type StagedSetting,
   type Tombstone,
   tombstoneOf,
   versionLimits,
-  type WitnessReport,
 } from '../core/records/record.ts'
 import { decodePathOffers, packPathOffers } from './offers.ts'
 import { pack, unpack } from './packing.ts'
@@ -143,7 +143,7 @@ const packedRecord = (record: NodeRecord) => ({
 
 const packedHead = ({ name, root, added, removed }: ListHead) => [name, root, added, removed]
 
-const packedWitnessed = ({ prefix, holder }: WitnessReport) => [prefix.text, holder]
+const packedWitnessed = ({ prefix, holder }: PrefixWitnessReport) => [prefix.text, holder]
 
 const packedObserved = ({ node, incarnation, observer, state }: FailureReport) => [
   node,
@@ -329,7 +329,7 @@ function claimFrom(value: unknown, parsed: AddressParseCache): Claim {
 }
 
 /** Decodes `witnessed`, which is omitted if no prefix is contested. */
-function allWitnessedFrom(value: unknown, parsed: AddressParseCache): WitnessReport[] {
+function allWitnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport[] {
   const all = expectList(value ?? [], recordLimits.witnessed, 'witnessed', (each) =>
     witnessedFrom(each, parsed),
   )
@@ -337,7 +337,7 @@ function allWitnessedFrom(value: unknown, parsed: AddressParseCache): WitnessRep
   return prefixes.size === all.length ? all : throwMalformed('two holders of one prefix')
 }
 
-function witnessedFrom(value: unknown, parsed: AddressParseCache): WitnessReport {
+function witnessedFrom(value: unknown, parsed: AddressParseCache): PrefixWitnessReport {
   const [packedPrefix, holder] = expectTuple(value, 2, 'a witnessed prefix')
   return {
     prefix: parsed.prefix(packedPrefix, 'a witnessed prefix'),

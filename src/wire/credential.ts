@@ -4,8 +4,8 @@ import { sign } from 'node:crypto'
 import {
   type Certificate,
   type Credential,
-  type CredentialFault,
   credentialLimits,
+  type InvalidCredentialReason,
   type ReadCredential,
   type Revocation,
 } from '../core/admission/credential.ts'
@@ -73,10 +73,10 @@ export function certifyWithToken(token: JoinToken, node: NodeId, name: string): 
  * Creates a caching verifier for credentials. It accepts those signed by one of the `operators` (32-byte public keys),
  * or by any key if the list is empty.
  */
-export function credentialReader(operators: readonly Uint8Array[]): ReadCredential {
+export function createCredentialVerifier(operators: readonly Uint8Array[]): ReadCredential {
   const isOperator = (key: Uint8Array): boolean =>
     operators.length === 0 || operators.some((each) => Buffer.compare(each, key) === 0)
-  const known = new Map<string, Credential | CredentialFault>()
+  const known = new Map<string, Credential | InvalidCredentialReason>()
   return (packed) => {
     if (packed.length > credentialLimits.bytes) return 'malformed'
     const hash = hashEnvelope(packed)
@@ -98,7 +98,7 @@ function read(
   packed: Uint8Array,
   hash: string,
   isOperator: (key: Uint8Array) => boolean,
-): Credential | CredentialFault {
+): Credential | InvalidCredentialReason {
   try {
     const { payload, publicKey } = opened(packed)
     const fields = expectTuple(unpack(payload), 10, 'a credential')

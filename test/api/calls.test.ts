@@ -11,7 +11,7 @@ import { type EventStream, streamNotes } from '../../src/api/watchers.ts'
 import type { Note } from '../../src/core/note.ts'
 import { describeBaseNote } from '../../src/messages/catalogue.ts'
 import type { EventMessage } from '../../src/wire/proto/starling.ts'
-import { type FakeAgent, healthyView, startFakeAgent, troubledView } from '../cli/fake-agent.ts'
+import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from '../cli/fake-agent.ts'
 
 let agent: FakeAgent
 let client: ApiClient
@@ -37,7 +37,7 @@ describe('a waiting status', () => {
   })
 
   test('is answered when an event says that the agent has converged', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     agent.result = () => {
       // The first probe shows that the wait has begun.
       agent.view = healthyView()
@@ -51,7 +51,7 @@ describe('a waiting status', () => {
   })
 
   test('is answered without an event once a probe has made the digests equal', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     agent.result = () => {
       if (agent.commands.length === 2) agent.view = healthyView()
       return { ok: true, message: '' }
@@ -66,14 +66,14 @@ describe('a waiting status', () => {
   })
 
   test('is answered at its timeout in any case', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const state = await client.call('Status', { wait: true, timeoutMs: 50 }, 5_000)
     assert.equal(state.convergence.converged, false)
     assert.equal(agent.watching(), 0)
   })
 
   test('is dropped when its caller goes away', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const impatient = new grpc.Client(`unix:${agent.socket}`, grpc.credentials.createInsecure())
     const { requestSerialize, responseDeserialize } = serviceMethod(
       buildOperatorService([]),
@@ -95,7 +95,7 @@ describe('a waiting status', () => {
   })
 
   test('leaves room for others: too many at once are refused', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const many = await Promise.allSettled(
       Array.from({ length: 70 }, () =>
         client.call('Status', { wait: true, timeoutMs: 2_000 }, 10_000),

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { explainPath } from '../../src/api/explain-path.ts'
-import { createHostQuery, serveForwardedCalls } from '../../src/api/forward.ts'
+import { createFlowInspector, serveForwardedCalls } from '../../src/api/forward.ts'
 import { buildOperatorService, serviceMethod } from '../../src/api/service.ts'
 import type { AgentControl } from '../../src/ports/agent-control.ts'
 import type { Clock } from '../../src/ports/clock.ts'
@@ -39,12 +39,12 @@ function otherAgent() {
     },
   }
   serveForwardedCalls(remote, [], { operator, inspection: fakeInspection, clock })
-  return { ask: createHostQuery(remote), waiting }
+  return { ask: createFlowInspector(remote), waiting }
 }
 
 /** Answers every question with the same bytes. */
 const askWho = (answer: Uint8Array) =>
-  createHostQuery({ call: async () => answer, answerCalls: () => undefined })
+  createFlowInspector({ call: async () => answer, answerCalls: () => undefined })
 
 const record = healthyView().own
 const way = { from, to }

@@ -7,17 +7,17 @@ import { join } from 'node:path'
 import { after, before, describe, it } from 'node:test'
 import { loadOperatorKey } from '../../src/cli/operator-key.ts'
 import {
-  credentialReader,
+  createCredentialVerifier,
   parseCredentials,
   parseOperatorKey,
   parseToken,
 } from '../../src/wire/credential.ts'
-import { nodeOf } from '../core/fixtures.ts'
+import { testNode } from '../core/fixtures.ts'
 import { textEncodings } from '../wire/files/text-encodings.ts'
 import { type FakeAgent, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 
-const node = nodeOf(1).id
+const node = testNode(1).id
 const directory = mkdtempSync(join(tmpdir(), 'starling-admin-'))
 const office = join(directory, 'office')
 let operatorKey: Uint8Array
@@ -47,7 +47,7 @@ async function sign(...words: readonly string[]): Promise<string> {
 function readOne(written: string) {
   const [bytes] = parseCredentials(written) ?? []
   assert.ok(bytes)
-  const credential = credentialReader([operatorKey])(bytes)
+  const credential = createCredentialVerifier([operatorKey])(bytes)
   assert.ok(typeof credential === 'object', String(credential))
   return credential
 }

@@ -7,7 +7,7 @@ import { createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, before, describe, test } from 'node:test'
-import { type FakeAgent, healthyView, startFakeAgent, troubledView } from './fake-agent.ts'
+import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from './fake-agent.ts'
 import { runCliProcess, startCli } from './run.ts'
 
 let agent: FakeAgent
@@ -36,7 +36,7 @@ describe('status', () => {
   })
 
   test('begins with what is wrong and what to do, most serious first, and exits with 1', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const { code, out } = await cli('status')
     assert.equal(code, 1)
     const lines = out.split('\n')
@@ -97,7 +97,7 @@ describe('status', () => {
   })
 
   test('with --wait exits with 0 once converged, whatever the problems', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     agent.result = () => {
       agent.view = {
         ...healthyView(),
@@ -111,7 +111,7 @@ describe('status', () => {
   })
 
   test('with --wait exits with 1 at the timeout, and still prints the state', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const { code, out } = await cli('status', '--wait', '--timeout', '0.1')
     assert.equal(code, 1)
     assert.match(out, /NOT CONVERGED/)
@@ -133,7 +133,7 @@ describe('status', () => {
 
 describe('lists', () => {
   test("routes shows the wanted route beside the kernel's, and the state in words", async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const { code, out } = await cli('routes')
     assert.equal(code, 0)
     const [head = '', ...rows] = out.split('\n')
@@ -155,7 +155,7 @@ describe('lists', () => {
   })
 
   test('peers shows who is connected, who agrees, who misses whom, and full ids', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const { out } = await cli('peers')
     assert.match(out, /^b +connected, differs +172\.16\.4\.0\/22 +10\.0\.1\.71:7871 +12D3KooWB2+$/m)
     assert.match(out, /^c +host down [1-9]\d s \(b, d\)/m)

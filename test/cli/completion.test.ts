@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { createProgram } from '../../src/cli/cli.ts'
 import { fetchCompletions } from '../../src/cli/completion/complete.ts'
 import { completionScript } from '../../src/cli/completion/completion.ts'
-import type { AgentCompletionKind } from '../../src/cli/completion/grammar.ts'
+import type { DynamicCompletionKind } from '../../src/cli/completion/grammar.ts'
 import { features } from '../../src/features/features.ts'
 import { type FakeAgent, healthyView, prefixOf, startFakeAgent } from './fake-agent.ts'
 import { runCliProcess as start } from './run.ts'
@@ -95,7 +95,7 @@ describe('starling complete', () => {
   })
   after(() => agent.stop())
 
-  const words = (what: AgentCompletionKind, line = ['starling', '--socket', agent.socket]) =>
+  const words = (what: DynamicCompletionKind, line = ['starling', '--socket', agent.socket]) =>
     fetchCompletions(what, line, 20_000)
 
   test('prints names and prefixes, but nothing that a shell would execute', async () => {

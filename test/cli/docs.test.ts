@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { buildOwnHealthReport } from '../../src/core/health.ts'
 import { clusterKeyOf, encodeKeyChange } from '../../src/wire/cluster-key.ts'
-import { nodeOf } from '../core/fixtures.ts'
+import { testNode } from '../core/fixtures.ts'
 import {
   failureShape,
   invalidConfigShape,
@@ -26,7 +26,7 @@ import {
   namesView,
   servicesView,
   startFakeAgent,
-  troubledView,
+  viewWithProblems,
 } from './fake-agent.ts'
 import { type FakeEngine, startFakeEngine } from './fake-engine.ts'
 import { runCliProcess, startCli } from './run.ts'
@@ -36,7 +36,7 @@ const directory = mkdtempSync(join(tmpdir(), 'starling-docs-'))
 let agent: FakeAgent
 let engine: FakeEngine
 before(async () => {
-  const view = troubledView()
+  const view = viewWithProblems()
   const wireguard = {
     port: 7873,
     publicKey: 'a',
@@ -75,7 +75,7 @@ test('every command has a section, and every section is a command', async () => 
 })
 
 /** This id belongs to no other node of the tests. */
-const nodeId = nodeOf(1).id
+const nodeId = testNode(1).id
 const operator = ['--dir', join(directory, 'operator')]
 const credential = join(directory, 'paper')
 const places = ['--bin-dir', directory, '--conf-dir', directory]

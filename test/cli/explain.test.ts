@@ -11,7 +11,7 @@ import {
   nodeB,
   nodeC,
   startFakeAgent,
-  troubledView,
+  viewWithProblems,
 } from './fake-agent.ts'
 import { runCliProcess } from './run.ts'
 
@@ -47,7 +47,7 @@ describe('explain', { concurrency: false }, () => {
   })
 
   test('of a prefix shows overlapping claims and announcements, and the routes', async () => {
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     const { code, out } = await explain('172.16.8.0/21')
     assert.equal(code, 0)
     assert.match(out, /^claimed +172\.16\.8\.0\/22 of c, confirmed/m)

@@ -387,7 +387,7 @@ export function healthyView(): AgentView {
 }
 
 /** Returns a view with one example of everything that can be wrong with routes, claims and peers. */
-export function troubledView(): AgentView {
+export function viewWithProblems(): AgentView {
   const healthy = healthyView()
   const extra = { prefix: prefixOf('10.9.0.0/16'), metric: 0 }
   const via = { type: 'via', nextHop: addressOf('10.0.1.72'), ifindex: 1 } as const

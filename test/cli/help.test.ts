@@ -7,7 +7,7 @@ import { createProgram } from '../../src/cli/cli.ts'
 import { grammarOf } from '../../src/cli/completion/grammar.ts'
 import { parseExamples } from '../../src/cli/examples.ts'
 import { loadFeatureCommands } from '../../src/cli/feature.ts'
-import { codeNames, help } from '../../src/cli/help.ts'
+import { allMessageCodes, help } from '../../src/cli/help.ts'
 import { addSettingsHelp } from '../../src/cli/settings-help.ts'
 import { flagNameOf } from '../../src/config/names.ts'
 import { features } from '../../src/features/features.ts'
@@ -100,7 +100,7 @@ describe('the help of commands', async () => {
 
 describe('starling help CODE', () => {
   test('says what every code means and what to do', () => {
-    for (const name of codeNames(catalogue)) {
+    for (const name of allMessageCodes(catalogue)) {
       const text = helpOf(name)
       for (const { meaning } of [messages.get(name), failures.get(name)].filter(
         (each) => each !== undefined,
@@ -120,7 +120,7 @@ describe('starling help CODE', () => {
     const anchors = anchorsIn(
       await readFile(new URL('../../docs/reference/codes.md', import.meta.url), 'utf8'),
     )
-    for (const name of codeNames(catalogue)) {
+    for (const name of allMessageCodes(catalogue)) {
       const [, anchor] = /docs\/reference\/codes\.md#(\S+)/.exec(helpOf(name)) ?? []
       assert.equal(anchor, anchors.has(name) ? name : undefined, name)
     }

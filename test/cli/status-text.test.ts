@@ -7,7 +7,7 @@ import { formatStatus } from '../../src/cli/status-text.ts'
 import type { Problem } from '../../src/core/note.ts'
 import type { AgentView } from '../../src/core/view.ts'
 import { catalogue } from '../product.ts'
-import { healthyView, nodeC, sampleLimitations, troubledView } from './fake-agent.ts'
+import { healthyView, nodeC, sampleLimitations, viewWithProblems } from './fake-agent.ts'
 
 const linesOf = async (view: AgentView) =>
   formatStatus(
@@ -38,7 +38,7 @@ describe('the status of', () => {
   })
 
   test('a node that disagrees names at most three others, and marks the unknown', async () => {
-    const view = troubledView()
+    const view = viewWithProblems()
     const [self, b] = view.nodes
     assert.ok(self && b)
     const other = (name: string, digestEqual: boolean | undefined) => ({
@@ -56,7 +56,7 @@ describe('the status of', () => {
   })
 
   test('a kernel that differs shows at most five routes, wanted beside actual', async () => {
-    const text = await textOf(troubledView())
+    const text = await textOf(viewWithProblems())
     assert.match(
       text,
       /^ {2}route {4}172\.16\.8\.0\/22: wanted via 10\.0\.1\.72 dev eth0, the kernel has nothing$/m,

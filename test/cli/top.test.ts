@@ -5,7 +5,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { after, before, describe, type TestContext, test } from 'node:test'
-import { type FakeAgent, healthyView, startFakeAgent, troubledView } from './fake-agent.ts'
+import { type FakeAgent, healthyView, startFakeAgent, viewWithProblems } from './fake-agent.ts'
 import { executable, runCliProcess } from './run.ts'
 
 const entered = '\x1b[?1049h'
@@ -68,7 +68,7 @@ describe('top', { concurrency: false }, () => {
     const screen = new Screen(agent.socket, t)
     await screen.shows('2 of 2 routes are in the kernel')
     assert.ok(screen.shown.includes(entered))
-    agent.view = troubledView()
+    agent.view = viewWithProblems()
     agent.note({ code: 'route-drifted', prefix: '172.16.4.0/22', by: 'removed', more: 0 })
     await screen.shows('another process removed route 172.16.4.0/22')
     await screen.shows('NOT CONVERGED')

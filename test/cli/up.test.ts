@@ -7,7 +7,12 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, it } from 'node:test'
 import { peerMessage } from '../../src/api/views.ts'
 import { replaceDeadSeeds } from '../../src/cli/up/invitation.ts'
-import { commandToSet, planSettings, type UpPlan, type UpRequest } from '../../src/cli/up/plan.ts'
+import {
+  commandToChangeSetting,
+  planSettings,
+  type UpPlan,
+  type UpRequest,
+} from '../../src/cli/up/plan.ts'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
 import type { RawSettingValues } from '../../src/config/source.ts'
 import { parsePrefix } from '../../src/core/ip/prefix.ts'
@@ -232,7 +237,11 @@ describe('the settings', () => {
   for (const args of [[], ['--encrypt', 'off']]) {
     it(`can be changed with the printed command after up ${args.join(' ')}`, async () => {
       const serviceEnv = { STARLING_CONFIG: join(directory, "the host's.yaml") }
-      const command = commandToSet(applied({ invitation, args, serviceEnv }), 'encrypt', 'required')
+      const command = commandToChangeSetting(
+        applied({ invitation, args, serviceEnv }),
+        'encrypt',
+        'required',
+      )
       const { code, err } = await runCliProcess(command.split(' ').slice(1), {
         ...places(),
         ...serviceEnv,

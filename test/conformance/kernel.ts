@@ -54,7 +54,7 @@ export interface ConformanceHost {
   stop(): Promise<void>
 }
 
-export function kernelConformance(name: string, make: () => Promise<ConformanceHost>): void {
+export function testKernelConformance(name: string, make: () => Promise<ConformanceHost>): void {
   describe(`kernel conformance: ${name}`, () => {
     let host: ConformanceHost
     let log: EventLog

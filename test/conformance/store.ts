@@ -21,14 +21,14 @@ export interface StoreFixture {
   close(): Promise<void>
 }
 
-export const selfKeys: KeyPair = keysOf(1)
+export const selfKeys: KeyPair = testKeyPair(1)
 
-export function keysOf(index: number): KeyPair {
+export function testKeyPair(index: number): KeyPair {
   return keyPairFromSeed(new Uint8Array(32).fill(index & 255).fill(index >> 8, 0, 1))
 }
 
 /** Registers the conformance tests. `open` must return an empty store for the node with `selfKeys`. */
-export function storeConformance(name: string, open: () => Promise<StoreFixture>): void {
+export function testStoreConformance(name: string, open: () => Promise<StoreFixture>): void {
   const within = (check: (bench: StoreFixture) => Promise<void>) => async () => {
     const bench = await open()
     try {
@@ -51,8 +51,8 @@ export function storeConformance(name: string, open: () => Promise<StoreFixture>
     it(
       'still has after a crash what it reported as durable',
       within(async ({ store, crash }) => {
-        await store.persistOwn(ownState(7))
-        assert.deepEqual(await ownAfter(crash), plainOwn(ownState(7)))
+        await store.persistOwn(sampleOwnState(7))
+        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(7)))
       }),
     )
 
@@ -60,12 +60,12 @@ export function storeConformance(name: string, open: () => Promise<StoreFixture>
       'keeps the lists of each node, and forgets those of a node that has none',
       within(async ({ store, crash }) => {
         const listsOf = (index: number, line: string): StoredLists => ({
-          node: keysOf(index).id,
+          node: testKeyPair(index).id,
           lists: [['names', replaceLines(emptyList, [line, 'größe 1'], hashText)]],
         })
         for (const index of [2, 3]) await store.persistLists(listsOf(index, 'old line'))
         await store.persistLists(listsOf(2, 'new line'))
-        await store.persistLists({ node: keysOf(3).id, lists: [] })
+        await store.persistLists({ node: testKeyPair(3).id, lists: [] })
         const { lists } = await (await crash()).load()
         assert.deepEqual(lists, [listsOf(2, 'new line')])
       }),
@@ -98,25 +98,25 @@ export function storeConformance(name: string, open: () => Promise<StoreFixture>
       'ends with the newest of many own states written at once, and answers every writer',
       within(async ({ store, crash }) => {
         await Promise.all(
-          Array.from({ length: 50 }, (_, index) => store.persistOwn(ownState(index))),
+          Array.from({ length: 50 }, (_, index) => store.persistOwn(sampleOwnState(index))),
         )
-        assert.deepEqual(await ownAfter(crash), plainOwn(ownState(49)))
+        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(49)))
       }),
     )
 
     it(
       'keeps the newest of several own states',
       within(async ({ store, crash }) => {
-        for (let index = 0; index < 5; index += 1) await store.persistOwn(ownState(index))
-        assert.deepEqual(await ownAfter(crash), plainOwn(ownState(4)))
+        for (let index = 0; index < 5; index += 1) await store.persistOwn(sampleOwnState(index))
+        assert.deepEqual(await ownAfter(crash), plainOwn(sampleOwnState(4)))
       }),
     )
 
     it(
       'has the old or the new own state after a crash during a write, never another',
       within(async ({ store, crash }) => {
-        await store.persistOwn(ownState(1))
-        const write = store.persistOwn(ownState(2))
+        await store.persistOwn(sampleOwnState(1))
+        const write = store.persistOwn(sampleOwnState(2))
         const after = await crash()
         await Promise.allSettled([write])
         const { incarnation } = (await after.load()).own
@@ -150,7 +150,7 @@ export function storeConformance(name: string, open: () => Promise<StoreFixture>
     it(
       'keeps own state and known entries apart',
       within(async ({ store, crash }) => {
-        await Promise.all([store.persistKnown(knownEntries), store.persistOwn(ownState(9))])
+        await Promise.all([store.persistKnown(knownEntries), store.persistOwn(sampleOwnState(9))])
         assert.equal((await (await crash()).load()).own.incarnation, 9)
       }),
     )
@@ -173,7 +173,7 @@ const plainEntry = (entry: Entry): Entry => ({ ...entry, envelope: new Uint8Arra
 
 const hashes = (known: readonly EntryWithTtl[]): string[] => known.map(({ entry }) => entry.hash)
 
-export function ownState(incarnation: number): OwnNodeState {
+export function sampleOwnState(incarnation: number): OwnNodeState {
   const gateway = parseAddress('172.16.4.1')
   assert.ok(gateway)
   return {
@@ -224,9 +224,9 @@ function tombstone(keys: KeyPair): Entry<Tombstone> {
 }
 
 const knownEntries: readonly EntryWithTtl[] = [
-  { entry: signedRecordOf(keysOf(2), 1), remainMs: Number.POSITIVE_INFINITY },
-  { entry: tombstone(keysOf(3)), remainMs: 86_400_000 },
-  { entry: tombstone(keysOf(4)), remainMs: 0 },
+  { entry: signedRecordOf(testKeyPair(2), 1), remainMs: Number.POSITIVE_INFINITY },
+  { entry: tombstone(testKeyPair(3)), remainMs: 86_400_000 },
+  { entry: tombstone(testKeyPair(4)), remainMs: 0 },
 ]
 
 function prefix(text: string): Prefix {

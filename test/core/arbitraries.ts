@@ -5,7 +5,7 @@ import { type Prefix, prefix } from '../../src/core/ip/prefix.ts'
 import type { Claim, Entry, NodeRecord, Tombstone } from '../../src/core/records/record.ts'
 import { tombstoneOf } from '../../src/core/records/record.ts'
 import { fc } from '../seed.ts'
-import { defaultPool, findNodeFixture, nodeOf, prefixOf, recordOf } from './fixtures.ts'
+import { defaultPool, findNodeFixture, prefixOf, recordOf, testNode } from './fixtures.ts'
 
 /**
  * Like `fc.record`, but never generates null-prototype objects, which would not deep-equal decoded values or literals.
@@ -61,7 +61,7 @@ export const anyClaim: fc.Arbitrary<Claim> = plainObjectArbitrary({
   confirmedAtMs: fc.constantFrom(1, 2, 1_700_000_000_001, 1_700_000_000_002),
 }).map((claim) => (claim.state === 'tentative' ? { ...claim, confirmedAtMs: 0 } : claim))
 
-const origin = fc.integer({ min: 1, max: 8 }).map(nodeOf)
+const origin = fc.integer({ min: 1, max: 8 }).map(testNode)
 const version = plainObjectArbitrary({
   incarnation: fc.integer({ min: 1, max: 3 }),
   seqno: fc.integer({ min: 1, max: 3 }),

@@ -51,7 +51,7 @@ export interface NodeFixture {
 
 const fixtures = new Map<number, NodeFixture>()
 
-export function nodeOf(number: number): NodeFixture {
+export function testNode(number: number): NodeFixture {
   const known = fixtures.get(number)
   if (known) return known
   const seed = new Uint8Array(32)
@@ -70,7 +70,7 @@ export function nodeOf(number: number): NodeFixture {
 
 /** Returns nodes 1 to `count`, sorted by id. */
 export const nodesInOrder = (count: number): NodeFixture[] =>
-  Array.from({ length: count }, (_, index) => nodeOf(index + 1)).sort((a, b) =>
+  Array.from({ length: count }, (_, index) => testNode(index + 1)).sort((a, b) =>
     a.id < b.id ? -1 : 1,
   )
 

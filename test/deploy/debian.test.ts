@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { makeDeb } from '../../packaging/debian.ts'
 import { manifestOf } from '../../packaging/manifest.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { ip, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { encodeInvitation } from '../../src/config/invitation.ts'
@@ -32,7 +32,7 @@ describe('the Debian package', () => {
   let host: LabHost
 
   before(async () => {
-    requireLabMachine()
+    requireRootAndIproute()
     await lab.up()
     seed = await lab.addHost()
     host = await lab.addHost()

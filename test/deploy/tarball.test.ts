@@ -8,7 +8,7 @@ import { ownPlatform, platformNamed } from '../../packaging/native.ts'
 import { nodeFor } from '../../packaging/node.ts'
 import { makeTarball } from '../../packaging/tarball.ts'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import { RouteMonitor } from '../../simulations/lab/route-monitor.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { version } from '../../src/config/version.ts'
@@ -34,7 +34,7 @@ describe('the tarball', () => {
   let machine: BootedSystem
 
   before(async () => {
-    requireLabMachine()
+    requireRootAndIproute()
     await lab.up()
     host = await lab.addHost()
     const packages = ['libstdc++6', 'systemd', 'nftables', 'iptables', 'iproute2']

@@ -6,7 +6,7 @@ import { createProgram } from '../../src/cli/cli.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands } from '../cli/command-line.ts'
 import { failureShape, invalidConfigShape, jsonOutputShapes } from './answers.ts'
-import { assertGenerated } from './generated.ts'
+import { assertGeneratedSectionIsCurrent } from './generated.ts'
 import { fieldsIn, type JsonField, type JsonShape } from './shape.ts'
 
 const all: readonly JsonShape[] = [
@@ -16,7 +16,10 @@ const all: readonly JsonShape[] = [
 ]
 
 test('docs/reference/api.md equals what starling.proto and the types generate', () => {
-  assertGenerated(new URL('../../docs/reference/api.md', import.meta.url), `\n${reference()}\n`)
+  assertGeneratedSectionIsCurrent(
+    new URL('../../docs/reference/api.md', import.meta.url),
+    `\n${reference()}\n`,
+  )
 })
 
 test('every command with --json has a table, and no other', async () => {

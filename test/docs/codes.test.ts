@@ -5,10 +5,13 @@ import { test } from 'node:test'
 import type { EventDefinition, ProblemDefinition } from '../../src/core/codes/code.ts'
 import { fieldNamesOf, isProblem, logLevelsOf } from '../../src/messages/catalogue.ts'
 import { failures, topics } from '../product.ts'
-import { assertGenerated } from './generated.ts'
+import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 test('docs/reference/codes.md equals what the messages generate', () => {
-  assertGenerated(new URL('../../docs/reference/codes.md', import.meta.url), `\n${reference()}\n`)
+  assertGeneratedSectionIsCurrent(
+    new URL('../../docs/reference/codes.md', import.meta.url),
+    `\n${reference()}\n`,
+  )
 })
 
 const reference = (): string =>

@@ -5,7 +5,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { test } from 'node:test'
 import { createProgram } from '../../src/cli/cli.ts'
-import { codeNames } from '../../src/cli/help.ts'
+import { allMessageCodes } from '../../src/cli/help.ts'
 import { features } from '../../src/features/features.ts'
 import { leafCommands, parseSubcommand } from '../cli/command-line.ts'
 import { catalogue } from '../product.ts'
@@ -66,7 +66,7 @@ async function faultOf(line: string): Promise<string> {
     await parseSubcommand(line.replace(/[[\]]|\.\.\./g, ''))
     const [, topic = ''] = /^starling help ([a-z][a-z -]*[a-z])/.exec(line) ?? []
     const isKnown =
-      topic === '' || codeNames(catalogue).includes(topic) || names.has(`starling ${topic}`)
+      topic === '' || allMessageCodes(catalogue).includes(topic) || names.has(`starling ${topic}`)
     return isKnown ? '' : `${line}: there is no such topic`
   } catch (error) {
     return `${line}: ${String(error)}`

@@ -6,12 +6,12 @@ import { test } from 'node:test'
 import { defaultValuesOf } from '../../src/config/field.ts'
 import { environmentVariableOf, flagNameOf } from '../../src/config/names.ts'
 import { schema } from '../product.ts'
-import { assertGenerated } from './generated.ts'
+import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 const path = new URL('../../docs/reference/configuration.md', import.meta.url)
 
 test('docs/reference/configuration.md equals what the table of settings generates', () => {
-  assertGenerated(path, `\n${reference()}\n`)
+  assertGeneratedSectionIsCurrent(path, `\n${reference()}\n`)
 })
 
 test('docs/reference/configuration.md names every setting in its three spellings', () => {

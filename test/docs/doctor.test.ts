@@ -4,14 +4,14 @@ import { test } from 'node:test'
 import { allChecks, checkGroups } from '../../src/cli/doctor/checks.ts'
 import { loadFeatureChecks } from '../../src/cli/feature.ts'
 import { features } from '../../src/features/features.ts'
-import { assertGenerated } from './generated.ts'
+import { assertGeneratedSectionIsCurrent } from './generated.ts'
 
 const checks = allChecks(await loadFeatureChecks(features))
 
 const path = new URL('../../docs/reference/doctor.md', import.meta.url)
 
 test('docs/reference/doctor.md equals what the table of checks generates', () => {
-  assertGenerated(path, tables())
+  assertGeneratedSectionIsCurrent(path, tables())
 })
 
 function tables(): string {

@@ -7,15 +7,15 @@ import { readFileSync, writeFileSync } from 'node:fs'
  * Asserts that the text between `<!-- generated… -->` and `<!-- end… -->` equals `made`. `mark` is the suffix that
  * identifies the pair of markers.
  */
-export function assertGenerated(path: URL, made: string, mark = ''): void {
+export function assertGeneratedSectionIsCurrent(path: URL, made: string, mark = ''): void {
   const text = readFileSync(path, 'utf8')
   const start = text.indexOf('\n', text.indexOf(`<!-- generated${mark}`)) + 1
   const end = text.indexOf(`<!-- end${mark} -->`)
   assert.ok(start > 0 && end >= start, `${path.pathname} has no place for it`)
-  assertPage(path, `${text.slice(0, start)}${made}${text.slice(end)}`)
+  assertGeneratedPageIsCurrent(path, `${text.slice(0, start)}${made}${text.slice(end)}`)
 }
 
-export function assertPage(path: URL, wanted: string): void {
+export function assertGeneratedPageIsCurrent(path: URL, wanted: string): void {
   if (process.env.UPDATE_DOCS) writeFileSync(path, wanted)
   else assert.equal(readFileSync(path, 'utf8'), wanted, 'the page is old: npm run docs')
 }

@@ -3,8 +3,12 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 import { attackAgents } from '../../simulations/hostile/arena.ts'
-import { type AttackCase, attackCases, groupByArena } from '../../simulations/hostile/cases.ts'
-import { requireLabMachine } from '../../simulations/lab/iproute.ts'
+import {
+  type AttackCase,
+  attackCases,
+  groupBySharedCluster,
+} from '../../simulations/hostile/cases.ts'
+import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 /**
  * Registers a test for each attack that the given part of the agent (`fixes`) defends against. Other attacks that run
@@ -12,9 +16,11 @@ import { requireLabMachine } from '../../simulations/lab/iproute.ts'
  */
 export function testAttacks(fixes: AttackCase['fixes']): void {
   suite(`an attacker, and the ${fixes}`, () => {
-    requireLabMachine()
+    requireRootAndIproute()
 
-    for (const together of groupByArena(attackCases).filter(([first]) => first.fixes === fixes)) {
+    for (const together of groupBySharedCluster(attackCases).filter(
+      ([first]) => first.fixes === fixes,
+    )) {
       // The first test runs all attacks that share this cluster. Each test then reports the result of its own attack.
       let outcomes: ReturnType<typeof attackAgents> | undefined
       for (const [index, one] of together.entries()) {

@@ -7,7 +7,7 @@ import { readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { namespacesWithPrefix, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { namespacesWithPrefix, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import { until } from './lab.ts'
 
 /** Each with the start of the names that it creates. demo.test.ts has the demo, of which only one can run. */
@@ -20,7 +20,7 @@ const commands = [
 
 for (const [name, command] of commands) {
   test(`${command} leaves nothing behind if its output is closed`, async (t) => {
-    requireLabMachine()
+    requireRootAndIproute()
     const child = spawn(process.execPath, command.split(' '), {
       cwd: join(import.meta.dirname, '../..'),
     })

@@ -5,13 +5,13 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { namespacesWithPrefix, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { namespacesWithPrefix, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 
 const script = new URL('../../simulations/lab/demo.ts', import.meta.url).pathname
 const remains = () => namespacesWithPrefix('starling-demo-')
 
 test('the demo shows everything, even after a run that was killed, and cleans up', async () => {
-  requireLabMachine()
+  requireRootAndIproute()
   const killed = start()
   await lineWith(killed, 'is ours')
   killed.kill('SIGKILL')
@@ -27,7 +27,7 @@ test('the demo shows everything, even after a run that was killed, and cleans up
 })
 
 test('with --ui its page stays open until Ctrl-C', async (t) => {
-  requireLabMachine()
+  requireRootAndIproute()
   const demo = start('--ui')
   t.after(() => demo.kill('SIGINT'))
   await lineWith(demo, 'All of it was seen.')
@@ -41,7 +41,7 @@ test('with --ui its page stays open until Ctrl-C', async (t) => {
 })
 
 test('Ctrl-C ends the demo and removes everything that it created', async () => {
-  requireLabMachine()
+  requireRootAndIproute()
   const demo = start()
   await lineWith(demo, 'is ours')
   demo.kill('SIGINT')
@@ -52,7 +52,7 @@ test('Ctrl-C ends the demo and removes everything that it created', async () => 
 
 for (const last of ['Three hosts', 'is ours']) {
   test(`a pipe that is closed after "${last}", as by head, ends the demo, which cleans up`, async () => {
-    requireLabMachine()
+    requireRootAndIproute()
     const demo = start()
     await lineWith(demo, last)
     demo.stdout?.destroy()

@@ -4,7 +4,7 @@
 
 import { after, before, describe, it } from 'node:test'
 import { failureScenarios } from '../../simulations/lab/failure-scenarios.ts'
-import { requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import { ScenarioCluster } from '../../simulations/lab/stage.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 
@@ -13,7 +13,7 @@ describe('four hosts with failures', () => {
   let stage: ScenarioCluster | undefined
 
   before(async () => {
-    requireLabMachine()
+    requireRootAndIproute()
     await lab.up()
     stage = await ScenarioCluster.set(lab, 4)
   })

@@ -11,7 +11,7 @@ export async function addServer(lab: Lab, number: number): Promise<LabHost> {
   return host
 }
 
-export async function addSite(
+export async function addNatSite(
   lab: Lab,
   number: number,
   size: number,

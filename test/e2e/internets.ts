@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { addServer, addSite } from './internet.ts'
+import { addNatSite, addServer } from './internet.ts'
 import { shell, until } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import { addContainerTo, canPing, transferBulkData, waitUntilAllHealthy } from './pair.ts'
@@ -14,7 +14,7 @@ import {
   encryptedRoutePattern,
   requireEncryptionFlags,
   type UnderlayScenario,
-  type UnderlayScene,
+  type UnderlayTestContext,
 } from './underlays.ts'
 
 const seed = '198.18.1.2'
@@ -24,13 +24,13 @@ const routerOf = ({ name }: Lab, number: number) => ({ namespace: `${name}-route
 
 async function serverAndHome(lab: Lab): Promise<void> {
   await addServer(lab, 1)
-  await addSite(lab, 2, 1)
+  await addNatSite(lab, 2, 1)
 }
 
 /** Builds a server and a site whose last host is on a guest network, which the router isolates. */
 async function guestNetwork(lab: Lab): Promise<void> {
   await addServer(lab, 1)
-  const [, guest] = (await addSite(lab, 2, 2)) as [LabHost, LabHost]
+  const [, guest] = (await addNatSite(lab, 2, 2)) as [LabHost, LabHost]
   await shell(
     routerOf(lab, 2),
     `set -e; ip link set ${guest.port} nomaster; ip addr add 192.168.2.1/24 dev ${guest.port}
@@ -56,7 +56,7 @@ async function twoFamilies(lab: Lab): Promise<void> {
       [ ${number} = 1 ] || ip -4 addr flush eth0`,
     )
   }
-  await addSite(lab, 3, 1)
+  await addNatSite(lab, 3, 1)
   await nameSeed(lab, seed, '2001:2:1::2')
 }
 
@@ -92,13 +92,13 @@ async function privateNetwork(lab: Lab): Promise<void> {
 
 /** Builds two sites behind NAT. The first site's router forwards starling's ports to its host. */
 async function serverAtHome(lab: Lab): Promise<void> {
-  await addSite(lab, 1, 1, '192.168.7')
+  await addNatSite(lab, 1, 1, '192.168.7')
   for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
     await shell(
       routerOf(lab, 1),
       `iptables -t nat -A PREROUTING -i eth0 -p ${port} -j DNAT --to 192.168.7.10`,
     )
-  await addSite(lab, 2, 1)
+  await addNatSite(lab, 2, 1)
   await nameSeed(lab, seed)
 }
 
@@ -112,7 +112,7 @@ async function nameSeed({ hosts }: Lab, ...addresses: readonly string[]): Promis
 /**
  * Diverts all of a host's traffic to its router, as another VPN's exit node would, and checks that no plaintext leaks.
  */
-async function startExitNode({ lab, near, far }: UnderlayScene): Promise<void> {
+async function startExitNode({ lab, near, far }: UnderlayTestContext): Promise<void> {
   await using captured = await startMarkerCapture(lab)
   await using talk = await startMarkerTraffic(near, far)
   await talk.waitForEchoes()

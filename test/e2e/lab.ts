@@ -5,7 +5,7 @@ import { cp, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { LabHost } from '../../simulations/lab/host.ts'
-import { requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import { until as pollUntil } from '../../simulations/lab/poll.ts'
 import { Lab } from '../../simulations/lab/topology.ts'
 import { ApiError } from '../../src/api/client.ts'
@@ -26,7 +26,7 @@ export async function withLab(
   options: { lan?: string } = {},
 ): Promise<void> {
   // Fails the test if the machine cannot run a lab.
-  requireLabMachine()
+  requireRootAndIproute()
   const lab = new Lab({ name: `starling-${name}`, ...options })
   try {
     await lab.up()
@@ -143,7 +143,7 @@ export async function fetchProblems(host: LabHost): Promise<Map<string, string>>
 }
 
 /** Makes a copy of the built program that reports version `other`, and returns its path. */
-export async function programOfVersion(lab: Lab, other: string): Promise<string> {
+export async function copyProgramWithVersion(lab: Lab, other: string): Promise<string> {
   const place = join(lab.directory, `version-${other}`)
   const files = ['dist', 'node_modules'].map((name) => join(import.meta.dirname, '../..', name))
   const [dist = '', modules = ''] = files

@@ -9,7 +9,7 @@ import { release } from 'node:os'
 import { basename } from 'node:path'
 import { test } from 'node:test'
 import { LabHost } from '../../simulations/lab/host.ts'
-import { addNamespace, ip, runIn } from '../../simulations/lab/iproute.ts'
+import { addNamespace, ip, runInNamespace } from '../../simulations/lab/iproute.ts'
 import { run } from '../../simulations/lab/programs.ts'
 import type { ReportLine } from '../../src/cli/doctor/check.ts'
 import { parseMissingModules } from '../../src/core/text/kernel-modules.ts'
@@ -82,7 +82,7 @@ test('status and doctor name each module that the kernel lacks', async (t) => {
   await rename('/usr/bin/wireguard-go', '/usr/bin/wireguard-go.away')
 
   await addNamespace('router')
-  await runIn('router', 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
+  await runInNamespace('router', 'sysctl', '-qw', 'net.ipv4.ip_forward=1')
   const h1 = await addHost(1)
   const h2 = await addHost(2)
   t.after(() => Promise.all([h1.end(), h2.end()]))

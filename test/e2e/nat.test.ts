@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import type { LabHost } from '../../simulations/lab/host.ts'
 import { ip } from '../../simulations/lab/iproute.ts'
 import type { Lab } from '../../simulations/lab/topology.ts'
-import { addServer, addSite } from './internet.ts'
+import { addNatSite, addServer } from './internet.ts'
 import { shell, statusOf, until, withLab } from './lab.ts'
 import { startMarkerCapture, startMarkerTraffic } from './markers.ts'
 import {
@@ -61,9 +61,9 @@ describe('behind NAT', () => {
   test('all containers reach each other, nobody is reported down, and the relay changes within 15 s', (t) =>
     withLab('nat-sites', async (lab) => {
       const servers = [await addServer(lab, 1), await addServer(lab, 2)]
-      await addSite(lab, 3, 2)
-      await addSite(lab, 4, 1)
-      await addSite(lab, 5, 1, '10.0.0')
+      await addNatSite(lab, 3, 2)
+      await addNatSite(lab, 4, 1)
+      await addNatSite(lab, 5, 1, '10.0.0')
       await using captured = await startMarkerCapture(lab)
       for (const host of lab.hosts) await host.startAgent(encrypted)
       await waitUntilAllHealthy(lab)
@@ -99,7 +99,7 @@ describe('behind NAT', () => {
     test('status leads from a refusing server with FORWARD policy drop to a working relay', () =>
       withLab('nat-advice', async (lab) => {
         const server = await addServer(lab, 1)
-        const hidden = [...(await addSite(lab, 2, 1)), ...(await addSite(lab, 3, 1))]
+        const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
         await shell(
           server,
           'iptables -P FORWARD DROP; iptables -A FORWARD -i starling0 -j ACCEPT; iptables -A FORWARD -o starling0 -j ACCEPT',
@@ -124,8 +124,8 @@ describe('behind NAT', () => {
     test('a host beside a server with forwarded ports learns that it is hidden, as does one that joins through a neighbour', () =>
       withLab('nat-forwarded', async (lab) => {
         const [server, beside, remote, follower] = [
-          ...(await addSite(lab, 1, 2)),
-          ...(await addSite(lab, 2, 2)),
+          ...(await addNatSite(lab, 1, 2)),
+          ...(await addNatSite(lab, 2, 2)),
         ] as [LabHost, LabHost, LabHost, LabHost]
         for (const port of ['tcp --dport 7871', 'udp --dport 7873'])
           await shell(
@@ -148,8 +148,8 @@ describe('behind NAT', () => {
       withLab('nat-plain', async (lab) => {
         const server = await addServer(lab, 1)
         const [home, neighbour, twin] = [
-          ...(await addSite(lab, 2, 2)),
-          ...(await addSite(lab, 3, 1)),
+          ...(await addNatSite(lab, 2, 2)),
+          ...(await addNatSite(lab, 3, 1)),
         ] as [LabHost, LabHost, LabHost]
         for (const host of lab.hosts)
           await host.startAgent(['--seed', '198.18.1.2', '--displaced-after', '1s'])

@@ -13,7 +13,7 @@ import {
   releasedCommits,
 } from '../../simulations/chaos/earlier-version.ts'
 import type { Container } from '../../simulations/lab/container.ts'
-import { dig, startDnsAgent } from '../../simulations/lab/dns.ts'
+import { dig, startAgentWithDns } from '../../simulations/lab/dns.ts'
 import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import {
   addressesLeasedTo,
@@ -149,7 +149,10 @@ test('the latest release and this version answer for the same names, and replace
     const first = await lab.addHost()
     const second = await lab.addHost()
     const options = ['--seed', first.address]
-    await Promise.all([startDnsAgent(first, options, released), startDnsAgent(second, options)])
+    await Promise.all([
+      startAgentWithDns(first, options, released),
+      startAgentWithDns(second, options),
+    ])
     const expected = new Map<string, readonly string[]>()
     for (const [index, host] of (await waitUntilReady(lab.hosts)).entries()) {
       await host.ask('AllocateLease', { id: 'c1', name: `db${index}` })
@@ -170,7 +173,7 @@ test('the latest release and this version answer for the same names, and replace
       [second, released],
     ] as const) {
       await host.stopAgent('SIGKILL')
-      await startDnsAgent(host, options, program)
+      await startAgentWithDns(host, options, program)
       await resolved()
     }
   }))
@@ -211,7 +214,7 @@ for (const commit of releasedCommits.slice(releasedCommits.indexOf(commitBeforeE
       const second = await lab.addHost()
       const options = ['--seed', seed.address]
       await seed.startAgent(options, released)
-      await startDnsAgent(first, options)
+      await startAgentWithDns(first, options)
       await waitUntilReady([seed, first])
       await first.ask('AllocateLease', { id: 'c1', name: 'db' })
       // The name is published before this prefix, or with it.
@@ -220,7 +223,7 @@ for (const commit of releasedCommits.slice(releasedCommits.indexOf(commitBeforeE
         (await routeDestinations(seed)).includes('10.1.0.0/16'),
       )
       await first.stopAgent()
-      await startDnsAgent(second, options)
+      await startAgentWithDns(second, options)
       await second.note('in-sync')
       assert.deepEqual(
         JSON.parse((await second.cli('names', '--json')).stdout).names.map(

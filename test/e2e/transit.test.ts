@@ -8,10 +8,10 @@ import { executable, type LabHost } from '../../simulations/lab/host.ts'
 import {
   addNeighbours,
   addressesBehindHost,
-  pings,
+  canPingAddress,
   reachableTargets,
 } from '../runtimes/neighbourhood.ts'
-import { addServer, addSite } from './internet.ts'
+import { addNatSite, addServer } from './internet.ts'
 import { isHealthy, shell, until, waitUntilReady, withLab } from './lab.ts'
 import {
   addContainerTo,
@@ -83,7 +83,7 @@ test("the cluster's packets pass the policy without openForward, and the operato
 test('a relay passes the policy without openForward', () =>
   withLab('transit-relay', async (lab) => {
     const server = await addServer(lab, 1)
-    const hidden = [...(await addSite(lab, 2, 1)), ...(await addSite(lab, 3, 1))]
+    const hidden = [...(await addNatSite(lab, 2, 1)), ...(await addNatSite(lab, 3, 1))]
     await shell(server, addDocker)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts)
@@ -119,7 +119,7 @@ test('a bridge that carries the LAN is opened only for containers', () =>
       `ip address add ${container}/22 dev eth0; ip route change default via ${host.address} src ${container}`,
     )
     await until('an address of the pool gets through', () =>
-      pings(neighbour, addressesBehindHost.office),
+      canPingAddress(neighbour, addressesBehindHost.office),
     )
   }))
 

@@ -22,10 +22,10 @@ import {
 } from './pair.ts'
 import {
   dropByDefault,
+  dropSpoofedSourcesScript,
   dropTenthOfUdp,
   oneToOneNat,
   removeIpv6Script,
-  sourceCheckScript,
   type UnderlayScenario,
   type UnderlayScripts,
   underlayScenarios,
@@ -124,7 +124,7 @@ async function followAdvice(
 test('traffic falls back to the tunnel, stays there through restarts, and returns without a loss', (t) =>
   withLab('fallback', async (lab) => {
     const [near, far] = await startPair(lab, { lan: 1 })
-    await run(lab, { network: sourceCheckScript() })
+    await run(lab, { network: dropSpoofedSourcesScript() })
     const from = performance.now()
     for (const { host } of [near, far]) await host.note('path-changed')
     await waitUntilAllHealthy(lab)

@@ -31,7 +31,7 @@ export interface UnderlayScenario extends UnderlayScripts {
    * A disruption to apply once traffic flows. If it replaces the far host's container, it resolves with that host and
    * its new container.
    */
-  readonly event?: (scene: UnderlayScene) => Promise<HostWithContainer> | Promise<void>
+  readonly event?: (scene: UnderlayTestContext) => Promise<HostWithContainer> | Promise<void>
   /**
    * The advice expected from `starling status`. The first capture group is a command to run or flags to restart with.
    * If omitted, the status must be OK.
@@ -52,7 +52,7 @@ export interface UnderlayScenario extends UnderlayScripts {
   readonly calls?: 'host' | 'service'
 }
 
-export interface UnderlayScene {
+export interface UnderlayTestContext {
   readonly lab: Lab
   readonly near: HostWithContainer
   readonly far: HostWithContainer
@@ -63,7 +63,7 @@ export interface UnderlayScene {
 const filter = (table: string, hook: string, ...rules: string[]): string =>
   `nft 'table ${table} { chain ${hook}-hook { type filter hook ${hook} priority 0; ${rules.join('; ')}; }; }'`
 
-export const sourceCheckScript = (port = 'p-*'): string =>
+export const dropSpoofedSourcesScript = (port = 'p-*'): string =>
   filter(
     'bridge check',
     'prerouting',
@@ -73,7 +73,7 @@ export const sourceCheckScript = (port = 'p-*'): string =>
 
 const drop = (what: string): string => filter('bridge block', 'postrouting', `${what} drop`)
 export const dropTenthOfUdp = drop('meta l4proto udp numgen random mod 10 0')
-const checkBothEnds = `${sourceCheckScript()}; ${drop('ip daddr 172.16.0.0/12')}`
+const checkBothEnds = `${dropSpoofedSourcesScript()}; ${drop('ip daddr 172.16.0.0/12')}`
 const strict = 'sysctl -qw net.ipv4.conf.all.rp_filter=1'
 const narrow = 'ip link set br1 mtu 1400; ip link set br2 mtu 1400'
 const noFragments = `${narrow}; ${drop('ip frag-off & 0x3fff != 0')}`
@@ -114,21 +114,21 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a switch that checks sources',
     lan: 1,
-    network: sourceCheckScript(),
+    network: dropSpoofedSourcesScript(),
     route: wrapped('10.1.0.72'),
     calls: 'host',
   },
   {
     name: 'a source check on one port, strict rp_filter and input policy drop',
     lan: 1,
-    network: sourceCheckScript('p-h2'),
+    network: dropSpoofedSourcesScript('p-h2'),
     hosts: `${strict}; ${dropByDefault('input')}`,
     route: wrapped('10.1.0.72'),
   },
   {
     name: 'a source check with tunnel: never',
     lan: 1,
-    network: sourceCheckScript(),
+    network: dropSpoofedSourcesScript(),
     options: ['--tunnel', 'never'],
     advice: /\[path-silent\].* set (--tunnel cross-subnet)/,
     route: wrapped('10.1.0.72'),
@@ -136,7 +136,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'a source check and a closed tunnel port',
     lan: 1,
-    network: `${sourceCheckScript()}; ${drop('udp dport 4790')}`,
+    network: `${dropSpoofedSourcesScript()}; ${drop('udp dport 4790')}`,
     advice: /\[path-silent\].* let UDP port 4790 pass/,
     mend: { network: 'nft delete table bridge block' },
     route: /encap/,
@@ -284,7 +284,7 @@ export const underlayScenarios: readonly UnderlayScenario[] = [
   {
     name: 'encryption on one LAN, with a source check and strict rp_filter',
     lan: 1,
-    network: sourceCheckScript(),
+    network: dropSpoofedSourcesScript(),
     hosts: strict,
     options: requireEncryptionFlags,
     route: encryptedRoutePattern(),

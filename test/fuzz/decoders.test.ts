@@ -28,13 +28,13 @@ import {
   certificateFromToken,
   readTestCredential,
   revocationOf,
-  tokenOf,
+  testJoinToken,
 } from '../core/admission/operator.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../core/fixtures.ts'
+import { addressOf, claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../core/fixtures.ts'
 import { fuzz, ignoringErrors } from './fuzz.ts'
 import { type FuzzRandom, mutateBytes, mutateValue } from './mutate.ts'
 
-const author = nodeOf(1)
+const author = testNode(1)
 const bodies: readonly EntryBody[] = [
   recordOf(author, {
     claims: [claimOf('172.16.4.0/22'), claimOf('fd00:0:0:4::/64', { state: 'tentative' })],
@@ -63,11 +63,11 @@ const bodies: readonly EntryBody[] = [
       isRequired: true,
       isRelay: true,
       isUserspace: false,
-      relays: [nodeOf(2).id],
+      relays: [testNode(2).id],
     },
   }),
   tombstoneOf(recordOf(author, { claims: [claimOf('172.16.4.0/22')] })),
-  tombstoneOf(recordOf(nodeOf(2), { claims: [claimOf('172.16.8.0/22')] }), author.id),
+  tombstoneOf(recordOf(testNode(2), { claims: [claimOf('172.16.8.0/22')] }), author.id),
 ]
 const entries = bodies.map((body) => author.seal(body))
 const carried = entries.map((entry) => ({
@@ -97,7 +97,7 @@ const messages = [
     candidate: 'wireguard',
     test: 1,
     mtu: 1_420,
-    relayed: { from: author.id, to: nodeOf(2).id },
+    relayed: { from: author.id, to: testNode(2).id },
   }),
   encodeMessage({ type: 'trust', digest: root, asks: true }),
   encodeMessage({ type: 'papers', credentials: [certificateFor(author)] }),
@@ -139,10 +139,10 @@ const reader: BodyDecodingContext = {
 const credentials = [
   certificateFor(author),
   revocationOf(author),
-  certificateFromToken(tokenOf(1), author),
+  certificateFromToken(testJoinToken(1), author),
 ]
 const credentialsText = Buffer.from(
-  `${formatCredential(certificateFor(author))}\n${formatToken(tokenOf(1))}`,
+  `${formatCredential(certificateFor(author))}\n${formatToken(testJoinToken(1))}`,
 )
 
 /** Half of the inputs are changed values, packed. The other half are packed values with changed bytes. */

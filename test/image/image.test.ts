@@ -17,7 +17,7 @@ import { buildImage } from '../../simulations/chaos/image.ts'
 import { waitUntilSettled } from '../../simulations/chaos/settle.ts'
 import type { DockerCli } from '../../simulations/lab/docker.ts'
 import { Dockerd, removeDockerd, requireDocker } from '../../simulations/lab/dockerd.ts'
-import { ip, requireLabMachine } from '../../simulations/lab/iproute.ts'
+import { ip, requireRootAndIproute } from '../../simulations/lab/iproute.ts'
 import type { ObservedHost } from '../../simulations/lab/observed.ts'
 import { execute, type LabProgramResult, run } from '../../simulations/lab/programs.ts'
 import { prefixOf } from '../../simulations/literal.ts'
@@ -39,7 +39,7 @@ describe('the image', () => {
 
   before(async () => {
     // Both fail the tests if the machine cannot run them.
-    requireLabMachine()
+    requireRootAndIproute()
     await requireDocker()
     // Must come before the footprint, so that the remains of a killed run do not count as part of the machine.
     await removeDockerd(name)

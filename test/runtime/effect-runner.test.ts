@@ -11,9 +11,9 @@ import type { Kernel } from '../../src/ports/kernel.ts'
 import type { LeaseStore, Store } from '../../src/ports/store.ts'
 import type { Transport } from '../../src/ports/transport.ts'
 import { EffectRunner } from '../../src/runtime/effect-runner.ts'
-import { addressOf, nodeOf, prefixOf, recordOf } from '../core/fixtures.ts'
+import { addressOf, prefixOf, recordOf, testNode } from '../core/fixtures.ts'
 
-const node = nodeOf(1)
+const node = testNode(1)
 const entry = node.seal(recordOf(node))
 
 const ownAt = (incarnation: number): OwnNodeState => ({

@@ -10,7 +10,7 @@ import { projectRoot } from '../tiers.ts'
 import { DockerHost, saveStandInImage } from './docker-host.ts'
 import { guideCodeBlock } from './guide.ts'
 import { eventually } from './machine.ts'
-import { assertAllAnswered } from './pings.ts'
+import { assertNoPingLost } from './pings.ts'
 
 const inApi = (host: DockerHost, script: string): Promise<string> =>
   host.sh(`docker exec store-api-1 sh -c '${script}'`)
@@ -80,7 +80,7 @@ test('a running cluster changes with one command on each host', (t) =>
     const [first = '', second = '', third = ''] = await onAll(addressOf)
     await eventually(h1, 'starling services api.store', /(\n {2}ready .*){3}$/)
     const withoutLoss = (addresses: readonly string[], act: () => Promise<unknown>) =>
-      assertAllAnswered((script) => inApi(h1, script), addresses, act)
+      assertNoPingLost((script) => inApi(h1, script), addresses, act)
 
     await t.test('isolation waits for the last host, and the project loses nothing', async () => {
       const command = guideCodeBlock('docs/guides/policy.md', 'Switch it on in a running cluster')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeInvitation, parseInvitation } from '../../src/config/invitation.ts'
-import { addServer, addSite } from '../e2e/internet.ts'
+import { addNatSite, addServer } from '../e2e/internet.ts'
 import { until, withLab } from '../e2e/lab.ts'
 import { plaintextMarker, startMarkerCapture } from '../e2e/markers.ts'
 import { schema } from '../product.ts'
@@ -12,7 +12,7 @@ import { guideCodeBlock } from './guide.ts'
 import { saveImages, webImage } from './images.ts'
 import { eventually, Machine } from './machine.ts'
 import { assertConnected, containerIpv4Address, startAgentWithPrintedCommand } from './pair.ts'
-import { assertAllAnswered } from './pings.ts'
+import { assertNoPingLost } from './pings.ts'
 
 const found = guideCodeBlock('docs/guides/encryption.md', 'Encryption and NAT')
 const runWeb = guideCodeBlock('README.md', 'Install and run', 1, { nginx: webImage })
@@ -22,7 +22,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
   withLab('encrypt', async (lab) => {
     const images = await saveImages(lab, {})
     await addServer(lab, 1)
-    for (const site of [2, 3]) await addSite(lab, site, 1)
+    for (const site of [2, 3]) await addNatSite(lab, site, 1)
     const machines = await Promise.all(lab.hosts.map((host) => Machine.on(host)))
     const [server, home, twin] = machines as [Machine, Machine, Machine]
     await using _power = {
@@ -51,7 +51,7 @@ test('starling up --encrypt connects containers behind NAT, and the internet see
       // Without this setting, the agent and its invitation must take the length from the host's state.
       await server.sh(`sed -i '/^prefixLength:/,+1d' /etc/starling/starling.yaml`)
       const inWeb = (script: string) => home.sh(`${exec} sh -c '${script}'`)
-      await assertAllAnswered(inWeb, [await containerIpv4Address(server, exec)], async () => {
+      await assertNoPingLost(inWeb, [await containerIpv4Address(server, exec)], async () => {
         for (const machine of [server, home]) await widenPool(machine)
       })
       await home.sh(runWeb.replace('--name web', '--name later'))

@@ -12,7 +12,7 @@ export const fetchHostnameCommand = (name: string): string =>
  * starts `db` and resolves with its host name. `exec` is the command prefix for the client container on `machine`,
  * which polls throughout.
  */
-export async function assertFoundSoon(
+export async function assertNameResolvesQuickly(
   machine: Machine,
   exec: string,
   start: () => Promise<string>,

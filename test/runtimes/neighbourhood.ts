@@ -44,7 +44,10 @@ export async function addNeighbours(
   return { neighbour, office }
 }
 
-export const pings = (from: Pick<LabHost, 'namespace'>, address: string): Promise<boolean> =>
+export const canPingAddress = (
+  from: Pick<LabHost, 'namespace'>,
+  address: string,
+): Promise<boolean> =>
   shell(from, `busybox ping -c 1 -W 1 ${address}`).then(
     () => true,
     () => false,
@@ -55,6 +58,8 @@ export async function reachableTargets(
   from: Pick<LabHost, 'namespace'>,
   targets: Readonly<Record<string, string>>,
 ): Promise<string[]> {
-  const answers = await Promise.all(Object.values(targets).map((address) => pings(from, address)))
+  const answers = await Promise.all(
+    Object.values(targets).map((address) => canPingAddress(from, address)),
+  )
   return Object.keys(targets).filter((_, index) => answers[index])
 }

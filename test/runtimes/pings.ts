@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 
 /** Pings each address 50 times a second, from before `act` until after it. `sh` runs a script in the container. */
-export async function assertAllAnswered(
+export async function assertNoPingLost(
   sh: (script: string) => Promise<string>,
   addresses: readonly string[],
   act: () => Promise<unknown>,

@@ -20,8 +20,8 @@ import { eventually } from './machine.ts'
 import {
   addNeighbours,
   addressesBehindHost,
+  canPingAddress,
   networkBehindHost,
-  pings,
   reachableTargets,
 } from './neighbourhood.ts'
 
@@ -55,7 +55,11 @@ test('a host with Docker routes for strangers only as it would without starling'
     await h1.host.ip(`route add default via ${h2.address}`)
     const reboot = async () => {
       await h1.boot()
-      await until('the private container runs', () => pings(h1.host, strangers.private), 60_000)
+      await until(
+        'the private container runs',
+        () => canPingAddress(h1.host, strangers.private),
+        60_000,
+      )
     }
     await h1.boot()
     await h1.sh(`tar c busybox | docker import - busybox
@@ -100,9 +104,11 @@ test('a host with Docker routes for strangers only as it would without starling'
         '{{range .NetworkSettings.Networks}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}'
       const web = (await h1.sh(`docker inspect -f '${format}' web`)).split(' ')
       for (const address of [...web, addressesBehindHost.plant])
-        await until(`h2's container reaches ${address}`, () => pings(far.container, address))
+        await until(`h2's container reaches ${address}`, () =>
+          canPingAddress(far.container, address),
+        )
       await until('h2 itself reaches the announced network', () =>
-        pings(h2, addressesBehindHost.plant),
+        canPingAddress(h2, addressesBehindHost.plant),
       )
       await h1.sh('docker rm -f web')
     }
@@ -125,7 +131,7 @@ test('a host with Docker routes for strangers only as it would without starling'
         await h1.sh(
           guideCodeBlock('docs/guides/firewall.md', 'Let a LAN reach all containers', 0, words),
         )
-        await until('the neighbour reaches the container', () => pings(nas, ofH2.remote))
+        await until('the neighbour reaches the container', () => canPingAddress(nas, ofH2.remote))
         await assertClosed()
       },
     )
@@ -135,10 +141,10 @@ test('a host with Docker routes for strangers only as it would without starling'
       await h1.boot()
       await eventually(h1, 'starling doctor || true', /no firewall limits it/)
       await h1.sh('systemctl stop starling; systemctl enable --now docker.socket docker')
-      await until('the private container runs', () => pings(h1.host, strangers.private))
+      await until('the private container runs', () => canPingAddress(h1.host, strangers.private))
       await assertClosed(ofH2)
       await until('the announced network is reached', () =>
-        pings(far.container, addressesBehindHost.plant),
+        canPingAddress(far.container, addressesBehindHost.plant),
       )
     })
 

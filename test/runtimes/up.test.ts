@@ -6,7 +6,7 @@ import { startDockerd } from './dockerd.ts'
 import { guideCodeBlock } from './guide.ts'
 import { webImage } from './images.ts'
 import { eventually, type Machine } from './machine.ts'
-import { assertFoundSoon, fetchHostnameCommand } from './names.ts'
+import { assertNameResolvesQuickly, fetchHostnameCommand } from './names.ts'
 import {
   assertConnected,
   containerIpv4Address,
@@ -107,7 +107,7 @@ test('starling up connects the containers of two hosts', (t) =>
       await second.sh(`podman exec web ${fetchHostnameCommand('sql')} | grep .`)
       await first.sh('podman rm -f db')
       const start = async () => (await second.sh(db)).slice(0, 12)
-      t.diagnostic(`after ${await assertFoundSoon(first, 'podman exec web', start)} ms`)
+      t.diagnostic(`after ${await assertNameResolvesQuickly(first, 'podman exec web', start)} ms`)
       await first.sh(names('Docker', 0, { 'IMAGE getent hosts': `${webImage} ping -c 1` }))
       await second.sh('podman rm -f db')
     })
@@ -134,7 +134,7 @@ test('starling up connects the containers of two hosts', (t) =>
           await second.sh(`${shop}; ${db}`)
           return second.sh('docker ps -q --filter name=shop-db')
         }
-        t.diagnostic(`after ${await assertFoundSoon(first, inWeb, start)} ms`)
+        t.diagnostic(`after ${await assertNameResolvesQuickly(first, inWeb, start)} ms`)
         assert.equal(
           await first.sh(`docker exec blog_web_1 ${fetchHostnameCommand('db')}`),
           await idOf(first, blog),

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
 import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { widePool } from '../../simulations/sim/scenario.ts'
+import { defaultScenarioPool } from '../../simulations/sim/scenario.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { address } from '../../src/core/ip/address.ts'
 import { ringNeighbours } from '../../src/core/records/ring.ts'
@@ -13,7 +13,13 @@ import { nodeAsSeenBy, problemCodesOf } from './stories.ts'
 
 const world = new SimulatedWorld(1)
 const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const
-const swarm = new SimulatedCluster({ world, nodes: 40, faults, pool: widePool(), seeds: [0] })
+const swarm = new SimulatedCluster({
+  world,
+  nodes: 40,
+  faults,
+  pool: defaultScenarioPool(),
+  seeds: [0],
+})
 swarm.start(swarm.hosts, 500)
 swarm.settle('start')
 world.runFor(60_000)

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import {
-  checkAgreement,
-  checkAlienRoutes,
   checkAllHaveClaims,
+  checkForeignRoutesUnchanged,
   checkNoActivity,
+  checkNodesAgree,
   checkNoRemovalBeforeSync,
   checkNoSubnetTheft,
   checkRouteConvergence,
@@ -135,24 +135,24 @@ describe('checkers', () => {
   it('accept two healthy hosts', () => {
     const world = island(...good)
     for (const check of [
-      checkAgreement,
+      checkNodesAgree,
       checkUniqueClaims,
       checkAllHaveClaims,
       checkRouteConvergence,
     ]) {
       assert.deepEqual(check(world), [], check.name)
     }
-    assert.deepEqual(checkAlienRoutes(world.hosts), [])
+    assert.deepEqual(checkForeignRoutesUnchanged(world.hosts), [])
   })
 
   it('agreement finds a differing digest, and differing winners under one digest', () => {
     assert.match(
-      messages(checkAgreement(island(good[0], { ...good[1], root: 'other' }))),
+      messages(checkNodesAgree(island(good[0], { ...good[1], root: 'other' }))),
       /root other/,
     )
     const winners: OwnedClaim[] = [{ origin: 'a' as NodeId, claim: claim(first) }]
     assert.match(
-      messages(checkAgreement(island(good[0], { ...good[1], winners }))),
+      messages(checkNodesAgree(island(good[0], { ...good[1], winners }))),
       /other winners/,
     )
   })
@@ -203,7 +203,7 @@ describe('checkers', () => {
       [route('172.17.0.0/16', 'b', false)],
       [route('172.17.0.0/16', 'a', true)],
     ]) {
-      assert.equal(checkAlienRoutes([observed('a', { planted, routes })]).length, 1)
+      assert.equal(checkForeignRoutesUnchanged([observed('a', { planted, routes })]).length, 1)
     }
   })
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { healthMessage } from '../../src/api/cluster-health.ts'
 import { restart, testEncryptedCluster as storyBehindNat } from './stories.ts'
@@ -24,7 +24,7 @@ function story(name: string, nodes: number, play: (swarm: SimulatedCluster) => v
     promise: '',
     nodesMin: nodes,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: whole,
   }
   const faults = { latencyMs: [1, 10], lossRate: 0, duplicateRate: 0 } as const

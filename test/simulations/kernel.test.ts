@@ -10,10 +10,10 @@ import type { Kernel, KernelEvent } from '../../src/ports/kernel.ts'
 import {
   type ExternalChanges,
   type ExternalRoute,
-  kernelConformance,
+  testKernelConformance,
 } from '../conformance/kernel.ts'
 
-kernelConformance('simulated', async () => {
+testKernelConformance('simulated', async () => {
   const kernel = fakeKernel()
   return {
     kernel: portOf(kernel),

@@ -6,7 +6,11 @@ import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { distributeClusterKey, rotateKey, switchKey } from '../../simulations/sim/keys.ts'
 import { rolloutUnderFaultsScenario } from '../../simulations/sim/rollout.ts'
-import { firstHostAsSeed, type Scenario, widePool } from '../../simulations/sim/scenario.ts'
+import {
+  defaultScenarioPool,
+  firstHostAsSeed,
+  type Scenario,
+} from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { clusterKeyOf, type KeyChange } from '../../src/wire/cluster-key.ts'
 import { seed as first } from '../seed.ts'
@@ -27,7 +31,7 @@ function story(
     promise: '',
     nodesMin: nodes,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     // The proportions of the defaults, in which a tombstone lasts seven times as long as the wait for it.
     timing: { reclaimMs: hourMs / 60, tombstoneMs: (7 * hourMs) / 60 },
     play(swarm) {

@@ -6,7 +6,7 @@ import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { locationBehindNat } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
-import { siteFaults } from '../../simulations/sim/sites.ts'
+import { natSiteFaults } from '../../simulations/sim/sites.ts'
 import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
 
 const guests = locationBehindNat(addressOf('203.0.113.1'), 'guests')
@@ -71,7 +71,7 @@ testEncryptedCluster(
   (swarm) => {
     const server = swarm.host(1)
     const hidden = swarm.host(2)
-    siteFaults['blocked-port'](swarm, [server])
+    natSiteFaults['blocked-port'](swarm, [server])
     swarm.onNote = ({ code }) => swarm.expect(code !== 'path-changed', code)
     swarm.referee.rest(120_000)
     assert.deepEqual(
@@ -86,7 +86,7 @@ testEncryptedCluster(
   { nodes: 5, open: 1 },
   (swarm) => {
     const [host, guest] = separate(swarm, 1)
-    siteFaults['blocked-port'](swarm, [guest])
+    natSiteFaults['blocked-port'](swarm, [guest])
     swarm.referee.rest(90_000)
     assert.deepEqual(
       [pathOf(host, guest)?.kind, pathOf(host, guest)?.state],

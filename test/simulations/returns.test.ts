@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { widePool } from '../../simulations/sim/scenario.ts'
+import { defaultScenarioPool } from '../../simulations/sim/scenario.ts'
 import { SimulatedWorld } from '../../simulations/sim/world.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 import { canReach, nodeAsSeenBy, restart } from './stories.ts'
@@ -15,7 +15,7 @@ function cluster(nodes: number, { isSigned = false } = {}): SimulatedCluster {
     world: new SimulatedWorld(1),
     nodes,
     faults,
-    pool: widePool(),
+    pool: defaultScenarioPool(),
     seeds: [0],
     isSigned,
   })

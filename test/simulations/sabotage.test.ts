@@ -7,10 +7,14 @@ import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import { compareWithFreshCluster } from '../../simulations/sim/fresh-cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import type { Violation } from '../../simulations/sim/observed.ts'
-import { firstHostAsSeed, ownedRoutesOf, widePool } from '../../simulations/sim/scenario.ts'
+import {
+  defaultScenarioPool,
+  firstHostAsSeed,
+  ownedRoutesOf,
+} from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { forbidPlaintext, spreadOverSites } from '../../simulations/sim/sites.ts'
-import { ownEntry } from '../../simulations/sim/stored.ts'
+import { forbidPlaintext, spreadOverNatSites } from '../../simulations/sim/sites.ts'
+import { storedOwnEntryOf } from '../../simulations/sim/stored.ts'
 import type { Agent } from '../../src/core/agent.ts'
 import type { Effect } from '../../src/core/effect.ts'
 import type { Event } from '../../src/core/event.ts'
@@ -86,7 +90,7 @@ const merger: Story = {
 
 const encrypted: Story = {
   play: (swarm, harm) => {
-    spreadOverSites(swarm, 3)
+    spreadOverNatSites(swarm, 3)
     start(swarm)
     forbidPlaintext(swarm)
     harm()
@@ -158,7 +162,7 @@ const sabotages: Readonly<Record<string, Sabotage>> = {
     story: announcement,
     harm: (host) =>
       onEffect(host, (effect) => {
-        const entry = ownEntry(host)
+        const entry = storedOwnEntryOf(host)
         const again = entry ? Array<Effect>(100).fill({ type: 'publish', entry }) : []
         return [effect, ...again]
       }),
@@ -341,7 +345,7 @@ function violationsIn(
     promise: '',
     nodesMin: 3,
     seeds,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: (swarm: SimulatedCluster) => play(swarm, () => harm(swarm.host(1), swarm)),
   }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const

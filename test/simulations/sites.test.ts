@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { addressOf, prefixOf } from '../../simulations/literal.ts'
 import { locationBehindNat, publicInternetLocation } from '../../simulations/sim/location.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
-import { siteFaults } from '../../simulations/sim/sites.ts'
+import { natSiteFaults } from '../../simulations/sim/sites.ts'
 import { leasesOf } from '../../simulations/sim/stored.ts'
 import { messages } from '../product.ts'
 import { canReach, nodeAsSeenBy, problemCodesOf, restart, testEncryptedCluster } from './stories.ts'
@@ -38,7 +38,7 @@ testEncryptedCluster(
   (swarm) => {
     const host = swarm.host(1)
     host.portFaults.set('firewall', 'hung')
-    siteFaults.reboot(swarm, [host])()
+    natSiteFaults.reboot(swarm, [host])()
     swarm.referee.rest(5_000)
     swarm.tryAllocate(host)
     swarm.referee.rest(30_000)
@@ -54,8 +54,8 @@ testEncryptedCluster(
 )
 
 for (const [fault, harm] of [
-  ['port is blocked', siteFaults['blocked-port']],
-  ['device dies with its agent', siteFaults['deleted-device']],
+  ['port is blocked', natSiteFaults['blocked-port']],
+  ['device dies with its agent', natSiteFaults['deleted-device']],
 ] as const) {
   testEncryptedCluster(
     `two sites leave a relay within 15 s if its ${fault}, and do not go back`,

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
 import { enableEncryption } from '../../simulations/sim/make-host.ts'
-import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
 import { startWireguardKeepalives } from '../../simulations/sim/sites.ts'
 import { canReach, problemCodesOf, restart } from './stories.ts'
@@ -25,7 +25,7 @@ function story(
     promise: '',
     nodesMin: 3,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: whole,
   }
   const faults = { latencyMs: [1, 5], lossRate: 0, duplicateRate: 0 } as const

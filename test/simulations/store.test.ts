@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { FakeStore } from '../../simulations/sim/store.ts'
 import type { Store } from '../../src/ports/store.ts'
-import { ownState, storeConformance } from '../conformance/store.ts'
+import { sampleOwnState, testStoreConformance } from '../conformance/store.ts'
 
-storeConformance('simulated', async () => {
+testStoreConformance('simulated', async () => {
   const store = new FakeStore({ later: setImmediate })
   return {
     store: portOf(store),
@@ -23,7 +23,7 @@ describe('the simulated store', () => {
     const synced: (() => void)[] = []
     const store = new FakeStore({ later: (action) => synced.push(action) })
     const isNever = () => assert.fail('a process that has ended heard of it')
-    store.persistOwn(ownState(1)).then(isNever, isNever)
+    store.persistOwn(sampleOwnState(1)).then(isNever, isNever)
     store.crash()
     for (const action of synced) action()
     assert.equal(store.load().own.incarnation, 0)
@@ -34,7 +34,7 @@ describe('the simulated store', () => {
     const answers: string[] = []
     const store = new FakeStore({ later: (action) => synced.push(action) })
     const write = (incarnation: number) => {
-      store.persistOwn(ownState(incarnation)).then(
+      store.persistOwn(sampleOwnState(incarnation)).then(
         () => answers.push(`wrote ${incarnation}`),
         (error) => answers.push(String(error)),
       )

@@ -5,9 +5,9 @@ import { test } from 'node:test'
 import { prefixOf } from '../../simulations/literal.ts'
 import type { SimulatedCluster } from '../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../simulations/sim/host.ts'
-import { firstHostAsSeed, widePool } from '../../simulations/sim/scenario.ts'
+import { defaultScenarioPool, firstHostAsSeed } from '../../simulations/sim/scenario.ts'
 import { simulate } from '../../simulations/sim/simulate.ts'
-import { placeBehindOneRouter, spreadOverSites } from '../../simulations/sim/sites.ts'
+import { placeBehindOneRouter, spreadOverNatSites } from '../../simulations/sim/sites.ts'
 import { canExchangePackets } from '../../simulations/sim/traffic.ts'
 import { gatewayOf } from '../../src/core/ip/pool.ts'
 
@@ -26,7 +26,7 @@ export function testEncryptedCluster(
 ): void {
   const whole = (swarm: SimulatedCluster) => {
     if (open === undefined) placeBehindOneRouter(swarm)
-    else spreadOverSites(swarm, open)
+    else spreadOverNatSites(swarm, open)
     swarm.start(swarm.hosts, 500)
     swarm.settle('start')
     swarm.referee.rest(30_000)
@@ -37,7 +37,7 @@ export function testEncryptedCluster(
     promise: '',
     nodesMin: nodes,
     seeds: firstHostAsSeed,
-    pool: widePool,
+    pool: defaultScenarioPool,
     play: whole,
     timing: { reclaimMs: 60_000 },
   }

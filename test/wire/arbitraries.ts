@@ -24,7 +24,7 @@ import {
   anyPrefix,
   plainObjectArbitrary,
 } from '../core/arbitraries.ts'
-import { findNodeFixture, nodeOf } from '../core/fixtures.ts'
+import { findNodeFixture, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const natural = fc.oneof(fc.nat(), fc.constant(Number.MAX_SAFE_INTEGER))
@@ -33,7 +33,7 @@ const fence = fc.nat({ max: 2 ** 31 - 1 })
 const name = fc
   .string({ unit: 'grapheme', maxLength: 20 })
   .filter((text) => text.length <= 64 && isPrintable(text))
-export const anyNode = fc.integer({ min: 1, max: 5 }).map(nodeOf)
+export const anyNode = fc.integer({ min: 1, max: 5 }).map(testNode)
 const version = plainObjectArbitrary({ incarnation: counter, seqno: counter })
 
 const nextHops: fc.Arbitrary<Address[]> = fc

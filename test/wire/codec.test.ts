@@ -6,7 +6,7 @@ import { Packr } from 'msgpackr'
 import { credentialLimits } from '../../src/core/admission/credential.ts'
 import {
   type EntryBody,
-  legacyListOf,
+  legacyListTextOf,
   recordIn,
   recordLimits,
   versionLimits,
@@ -27,10 +27,10 @@ import { anyEntry } from '../core/arbitraries.ts'
 import {
   addressOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
@@ -38,8 +38,8 @@ import { anyBodyBy, anyNode, anySyncMessage } from './arbitraries.ts'
 import { signedEnvelope } from './signed.ts'
 
 const packr = new Packr({ useRecords: false })
-const author = nodeOf(1)
-const stranger = nodeOf(2)
+const author = testNode(1)
+const stranger = testNode(2)
 
 const codeOf = (packed: Uint8Array) => {
   const decoded = decodeEntry(packed)
@@ -151,7 +151,7 @@ describe('an entry', () => {
     const read = (names: unknown) => {
       const decoded = decodeEntry(altered(recordOf(author), { names }))
       assert.ok(decoded.ok)
-      return legacyListOf(recordIn(decoded.value), field)
+      return legacyListTextOf(recordIn(decoded.value), field)
     }
     assert.equal(read('n'.repeat(100)), 'n'.repeat(100))
     for (const names of [7, ['db'], 'n'.repeat(101)]) assert.equal(read(names), undefined)

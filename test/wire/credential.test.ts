@@ -5,7 +5,7 @@ import { describe, it } from 'node:test'
 import type { Certificate } from '../../src/core/admission/credential.ts'
 import {
   certifyWithToken,
-  credentialReader,
+  createCredentialVerifier,
   formatCredential,
   formatOperatorKey,
   formatToken,
@@ -26,15 +26,15 @@ import {
   operatorKeyPair,
   readTestCredential,
   revocationOf,
-  tokenOf,
+  testJoinToken,
   untrustedOperator,
 } from '../core/admission/operator.ts'
 import { anyPrefix } from '../core/arbitraries.ts'
-import { nodeOf, prefixOf, testClusterName } from '../core/fixtures.ts'
+import { prefixOf, testClusterName, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 import { signedEnvelope } from './signed.ts'
 
-const a = nodeOf(1)
+const a = testNode(1)
 
 function certificateIn(bytes: Uint8Array): Certificate {
   const credential = readTestCredential(bytes)
@@ -96,7 +96,7 @@ describe('a certificate', () => {
   it('of another operator, or signed by a node, is invalid in this cluster', () => {
     assert.equal(readTestCredential(certificateFor(a, {}, untrustedOperator)), 'foreign-operator')
     assert.equal(readTestCredential(certificateFor(a, {}, a.keys)), 'foreign-operator')
-    const both = credentialReader([operatorKeyPair.publicKey, untrustedOperator.publicKey])
+    const both = createCredentialVerifier([operatorKeyPair.publicKey, untrustedOperator.publicKey])
     assert.equal(typeof both(certificateFor(a, {}, untrustedOperator)), 'object', 'one of several')
   })
 
@@ -185,7 +185,7 @@ describe('the reader of certificates, revocations and tokens', () => {
 
 describe('a join token', () => {
   it('creates a certificate for the node that has it', () => {
-    const token = tokenOf(3, { names: 'node-*', notAfterMs: 1_000 })
+    const token = testJoinToken(3, { names: 'node-*', notAfterMs: 1_000 })
     const certificate = certificateIn(certificateFromToken(token, a))
     assert.deepEqual(
       [certificate.node, certificate.name, certificate.notAfterMs, certificate.token],
@@ -199,7 +199,7 @@ describe('a join token', () => {
   })
 
   it('gives no more than the operator put into it', () => {
-    const token = tokenOf(3, { names: 'h*', notAfterMs: 1_000 })
+    const token = testJoinToken(3, { names: 'h*', notAfterMs: 1_000 })
     assert.equal(readTestCredential(certificateFromToken(token, a)), 'forged', 'another name')
     const named = { ...a, name: 'h1' }
     assert.equal(typeof readTestCredential(certificateFromToken(token, named)), 'object')
@@ -228,13 +228,13 @@ describe('a join token', () => {
       const token = makeToken(grant, signer, new Uint8Array(32).fill(4))
       assert.equal(readTestCredential(certificateFromToken(token, a)), 'foreign-operator')
     }
-    const real = tokenOf(5)
-    const stolen = { ...real, keys: tokenOf(6).keys }
+    const real = testJoinToken(5)
+    const stolen = { ...real, keys: testJoinToken(6).keys }
     assert.equal(readTestCredential(certificateFromToken(stolen, a)), 'forged', 'without its key')
   })
 
   it('cannot sign revocations or further tokens', () => {
-    const { keys } = tokenOf(3)
+    const { keys } = testJoinToken(3)
     assert.equal(
       readTestCredential(
         signRevocation({ cluster: testClusterName, serial: 9, subject: a.id }, keys),
@@ -253,7 +253,7 @@ describe('the text form', () => {
     const written = ['# for people', ...credentials.map(formatCredential), ''].join('\n')
     assert.deepEqual(parseCredentials(written), credentials)
     assert.equal(parseCredentials(`${written}\nsomething else`), undefined)
-    const token = tokenOf(3)
+    const token = testJoinToken(3)
     const parsed = parseToken(`${formatToken(token)}\n`)
     assert.deepEqual(parsed?.grant, token.grant)
     assert.deepEqual(parsed?.bytes, token.bytes)
@@ -272,7 +272,7 @@ describe('the text form', () => {
   })
 
   it('of a token with the wrong key is invalid', () => {
-    const mixed = { ...tokenOf(3), keys: tokenOf(4).keys }
+    const mixed = { ...testJoinToken(3), keys: testJoinToken(4).keys }
     assert.equal(parseToken(formatToken(mixed)), undefined)
   })
 })

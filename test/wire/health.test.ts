@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import { type HealthReport, healthLimits } from '../../src/core/health.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../src/wire/body.ts'
 import { healthCodec } from '../../src/wire/health.ts'
-import { nodeOf, recordOf } from '../core/fixtures.ts'
+import { recordOf, testNode } from '../core/fixtures.ts'
 import { catalogue } from '../product.ts'
 
-const author = nodeOf(1)
-const relay = nodeOf(2)
+const author = testNode(1)
+const relay = testNode(2)
 const written = healthCodec(author.keys, catalogue.describe)
 const { open, seal } = healthCodec(relay.keys, catalogue.describe)
 

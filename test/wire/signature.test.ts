@@ -11,7 +11,7 @@ import {
   SignerIdentity,
   verifySignature,
 } from '../../src/wire/signature.ts'
-import { nodeOf, recordOf } from '../core/fixtures.ts'
+import { recordOf, testNode } from '../core/fixtures.ts'
 import { fc } from '../seed.ts'
 
 const seed = fc.uint8Array({ minLength: 32, maxLength: 32 })
@@ -46,7 +46,7 @@ describe('a key pair from a seed', () => {
   })
 
   it('seals with a signature that libp2p accepts', async () => {
-    const node = nodeOf(1)
+    const node = testNode(1)
     const record = recordOf(node)
     const { envelope } = createEntrySigner(node.keys)(record)
     const theirs = await generateKeyPairFromSeed('Ed25519', node.keys.seed)
@@ -56,7 +56,7 @@ describe('a key pair from a seed', () => {
   })
 
   it('has an id that determines its order among nodes', () => {
-    assert.equal(nodeIdOf(nodeOf(1).keys.publicKey), nodeOf(1).id)
-    assert.match(nodeOf(1).id, /^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/)
+    assert.equal(nodeIdOf(testNode(1).keys.publicKey), testNode(1).id)
+    assert.match(testNode(1).id, /^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/)
   })
 })

@@ -3,9 +3,9 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import { features } from '../../../src/features/features.ts'
 import { catalogueOf } from '../../../src/messages/catalogue.ts'
-import { type FaultName, faultKindOf, recoveryMs } from '../plan/catalogue.ts'
+import { type FaultName, faultDefinitionOf, minimumRecoveryLimitMs } from '../plan/catalogue.ts'
 import type { ChaosSchedule, ScheduledFault } from '../plan/schedule.ts'
-import { type InjectedFault, maxExcusableEchoes } from './excuse.ts'
+import { type InjectedFault, maxExcusedEchoLosses } from './excuse.ts'
 import { checkEchoLosses, checkTcpStreams } from './losses.ts'
 import { checkUnreachableProbes } from './probes.ts'
 import type { ChaosLogLine } from './record.ts'
@@ -63,7 +63,7 @@ export function evaluateRun(lines: readonly ChaosLogLine[]): ChaosResult {
       ...totals(lines),
       excused: losses.excused,
       unexcused: losses.unexcused,
-      allowed: maxExcusableEchoes(played, schedule.hosts, endOf(lines)),
+      allowed: maxExcusedEchoLosses(played, schedule.hosts, endOf(lines)),
     },
     recoveries: recoveriesOf(lines, schedule, played),
     played: counted(played.map(({ fault }) => fault.name)),
@@ -103,7 +103,7 @@ function healedAtMs(
   played: readonly Omit<InjectedFault, 'healedAtMs'>[],
   { rounds }: ChaosSchedule,
 ): Millis | undefined {
-  const { realm, takesContainer } = faultKindOf(fault.name)
+  const { realm, takesContainer } = faultDefinitionOf(fault.name)
   if (mendedAtMs === undefined || !(realm === 'kernel' || takesContainer)) return mendedAtMs
   const inRound = rounds.find(({ faults }) => faults.some(({ id }) => id === fault.id))
   const others = played.filter((other) => inRound?.faults.some(({ id }) => id === other.fault.id))
@@ -111,12 +111,12 @@ function healedAtMs(
   const hindering = others.filter(
     (other) =>
       other.fault !== fault &&
-      faultKindOf(other.fault.name).isAlone &&
+      faultDefinitionOf(other.fault.name).isAlone &&
       other.fault.hosts.some((host) => fault.hosts.includes(host)),
   )
   if (hindering.length === 0) return takesContainer ? Math.max(...fixes) : mendedAtMs
-  const bounds = hindering.map((other) => faultKindOf(other.fault.name).rightWithinMs)
-  return Math.max(...fixes) + Math.max(...bounds) - recoveryMs
+  const bounds = hindering.map((other) => faultDefinitionOf(other.fault.name).rightWithinMs)
+  return Math.max(...fixes) + Math.max(...bounds) - minimumRecoveryLimitMs
 }
 
 function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): ChaosViolation[] {
@@ -147,10 +147,10 @@ function settling(lines: readonly ChaosLogLine[], schedule: ChaosSchedule): Chao
 export function recoveryLimitOf({ rounds }: ChaosSchedule, number: number): Millis {
   const faults = rounds.find((round) => round.number === number)?.faults ?? []
   const bounds = faults.map(({ name, hosts }) => {
-    const { rightWithinMs, rightPerHostMs } = faultKindOf(name)
+    const { rightWithinMs, rightPerHostMs } = faultDefinitionOf(name)
     return rightWithinMs + rightPerHostMs * hosts.length
   })
-  return Math.max(recoveryMs, ...bounds)
+  return Math.max(minimumRecoveryLimitMs, ...bounds)
 }
 
 /** Reports faults that had no observable effect, because surviving them proves nothing. */

@@ -4,7 +4,7 @@
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { type FaultName, faultKindOf } from '../plan/catalogue.ts'
+import { type FaultName, faultDefinitionOf } from '../plan/catalogue.ts'
 import { areSeparatedInRing } from '../plan/ring.ts'
 import type { ScheduledFault } from '../plan/schedule.ts'
 
@@ -40,15 +40,18 @@ const lateMs = 300
 /** How long frames may be lost at the start and end of a fault that only reroutes them. */
 const edgeMs = 1_000
 
-export interface ExcusedPeriod extends TimeSpan {
+export interface ExcusedLossPeriod extends TimeSpan {
   readonly name: FaultName
 }
 
 /** Returns the periods in which the faults excuse losses in this stream of echoes. */
-export function excusedPeriods(played: readonly InjectedFault[], way: EchoStream): ExcusedPeriod[] {
+export function excusedLossPeriods(
+  played: readonly InjectedFault[],
+  way: EchoStream,
+): ExcusedLossPeriod[] {
   const slow = played.filter(
     ({ fault: { name, hosts } }) =>
-      faultKindOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
+      faultDefinitionOf(name).costs === 'edges' && isHit('edges', hosts, way.from, way.to),
   )
   return played.flatMap((each) => {
     const isLate = slow.some(
@@ -71,7 +74,7 @@ function excusesOf(
   { from, to, isFull }: EchoStream,
   pending: Millis,
 ): readonly TimeSpan[] {
-  const { costs, rightWithinMs } = faultKindOf(fault.name)
+  const { costs, rightWithinMs } = faultDefinitionOf(fault.name)
   if (costs === 'full' && !isFull) return []
   if (!isHit(costs, fault.hosts, from, to)) return []
   const fromMs = begunAtMs - pending
@@ -83,7 +86,7 @@ function excusesOf(
 }
 
 function isHit(
-  costs: ReturnType<typeof faultKindOf>['costs'],
+  costs: ReturnType<typeof faultDefinitionOf>['costs'],
   hosts: readonly number[],
   from: number,
   to: number,
@@ -124,7 +127,7 @@ function without(span: TimeSpan, other: TimeSpan): TimeSpan[] {
 const perSecond = 21
 
 /** Returns how many echoes these faults could excuse at most. */
-export function maxExcusableEchoes(
+export function maxExcusedEchoLosses(
   played: readonly InjectedFault[],
   hosts: number,
   endMs: Millis,
@@ -133,7 +136,7 @@ export function maxExcusableEchoes(
   for (let from = 0; from < hosts; from += 1) {
     for (let to = 0; to < hosts; to += 1) {
       if (from === to) continue
-      allowedMs += covered(excusedPeriods(played, { from, to, isFull: true }), endMs)
+      allowedMs += covered(excusedLossPeriods(played, { from, to, isFull: true }), endMs)
     }
   }
   return Math.ceil((allowedMs / 1_000) * perSecond)

@@ -4,7 +4,7 @@
  */
 
 import type { FaultName } from '../plan/catalogue.ts'
-import { excusedPeriods, type InjectedFault, type TimeSpan, uncoveredSpans } from './excuse.ts'
+import { excusedLossPeriods, type InjectedFault, type TimeSpan, uncoveredSpans } from './excuse.ts'
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
@@ -39,7 +39,7 @@ function classifyLoss(
   const whole: TimeSpan = { fromMs: line.firstMs, toMs: line.lastMs }
   // No fault makes another container answer, or changes the source address.
   if (line.kind === 'wrong-responder' || line.kind === 'source-changed') return { rest: line.count }
-  const found = excusedPeriods(played, line).filter(
+  const found = excusedLossPeriods(played, line).filter(
     (span) => span.fromMs <= whole.toMs && span.toMs >= whole.fromMs,
   )
   const [first] = found
@@ -75,7 +75,7 @@ export function checkTcpStreams(
     if (line.type !== 'stream') return []
     const { from, to, kind, fromMs, toMs, why } = line
     // Treat TCP as full-size traffic, because the loss of frames of any size affects it.
-    const isExcused = excusedPeriods(played, { from, to, isFull: true }).some(
+    const isExcused = excusedLossPeriods(played, { from, to, isFull: true }).some(
       (span) => span.fromMs <= fromMs && fromMs <= span.toMs,
     )
     if (isExcused && kind !== 'disordered') return []

@@ -4,9 +4,9 @@
  */
 
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { faultKindOf } from '../plan/catalogue.ts'
-import { excusedPeriods, type InjectedFault, uncoveredSpans } from './excuse.ts'
-import { type ChaosLogLine, unclaimedHostNumber } from './record.ts'
+import { faultDefinitionOf } from '../plan/catalogue.ts'
+import { excusedLossPeriods, type InjectedFault, uncoveredSpans } from './excuse.ts'
+import { type ChaosLogLine, unclaimedSubnetPeerNumber } from './record.ts'
 import type { ChaosViolation } from './violation.ts'
 
 type Probe = Extract<ChaosLogLine, { type: 'lost' }>
@@ -30,14 +30,16 @@ export function checkUnreachableProbes(
     ...silent.flatMap((line): ChaosViolation[] => {
       const { from, to, firstMs } = line
       const rest =
-        to === unclaimedHostNumber
+        to === unclaimedSubnetPeerNumber
           ? wasClaimed
             ? []
             : unexcused(line, played)
           : ofDead(line, played)
       if (rest.length === 0) return []
       const whom =
-        to === unclaimedHostNumber ? 'an address that nobody has' : `host ${to}, which is dead,`
+        to === unclaimedSubnetPeerNumber
+          ? 'an address that nobody has'
+          : `host ${to}, which is dead,`
       const what = `asked by ${from}, ${whom} is answered by silence`
       return [{ checker: 'probe', what, atMs: firstMs, hosts: [from] }]
     }),
@@ -48,8 +50,8 @@ export function checkUnreachableProbes(
 /** Returns the periods of unanswered probes that no fault on the sending host explains. */
 function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
-  const way = { from, to: unclaimedHostNumber, isFull: false }
-  const spans = excusedPeriods(played, way)
+  const way = { from, to: unclaimedSubnetPeerNumber, isFull: false }
+  const spans = excusedLossPeriods(played, way)
   return uncoveredSpans({ fromMs: firstMs, toMs: lastMs }, spans)
 }
 
@@ -60,7 +62,7 @@ function unexcused({ from, firstMs, lastMs }: Probe, played: readonly InjectedFa
 function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Millis): boolean {
   const gone = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
     const isMeanwhile = begunAtMs <= toMs && mendedAtMs + emptiedMs >= fromMs
-    return isMeanwhile && !['nothing', 'full'].includes(faultKindOf(fault.name).costs)
+    return isMeanwhile && !['nothing', 'full'].includes(faultDefinitionOf(fault.name).costs)
   })
   return new Set(gone.flatMap(({ fault }) => fault.hosts)).size > 1
 }
@@ -72,7 +74,7 @@ function isFlooded(played: readonly InjectedFault[], fromMs: Millis, toMs: Milli
 function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly InjectedFault[]) {
   if (isFlooded(played, firstMs, lastMs)) return []
   return played.filter(({ fault, bittenAtMs, mendingAtMs }) => {
-    if (!faultKindOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
+    if (!faultDefinitionOf(fault.name).isDeath || !fault.hosts.includes(to)) return false
     if (mendingAtMs === undefined || fault.hosts.includes(from)) return false
     const fromMs = bittenAtMs + deadMs
     const toMs = mendingAtMs - answerMs
@@ -86,7 +88,7 @@ function ofDead({ from, to, firstMs, lastMs, count }: Probe, played: readonly In
 }
 
 function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Millis): boolean {
-  const { realm, rightWithinMs } = faultKindOf(other.fault.name)
+  const { realm, rightWithinMs } = faultDefinitionOf(other.fault.name)
   const { fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY } = other
   const isMeanwhile = begunAtMs < toMs && mendedAtMs + rightWithinMs > fromMs
   return isMeanwhile && (realm === 'line' || fault.hosts.includes(from))
@@ -95,14 +97,14 @@ function hinders(other: InjectedFault, from: number, fromMs: Millis, toMs: Milli
 /** Finds packets to the pool that reached the gateway although no fault touched routes. */
 function leaks(lines: readonly ChaosLogLine[], played: readonly InjectedFault[]): ChaosViolation[] {
   const samples = lines.flatMap((line) => (line.type === 'sample' ? [line] : []))
-  const touching = played.filter(({ fault }) => faultKindOf(fault.name).costs === 'own')
+  const touching = played.filter(({ fault }) => faultDefinitionOf(fault.name).costs === 'own')
   return samples.flatMap((sample, at): ChaosViolation[] => {
     const before = samples[at - 1]
     if (!before || sample.leaked <= before.leaked) return []
     const isExcused = touching.some(
       ({ fault, begunAtMs, healedAtMs = Number.POSITIVE_INFINITY }) =>
         begunAtMs <= sample.atMs &&
-        healedAtMs + faultKindOf(fault.name).rightWithinMs >= before.atMs,
+        healedAtMs + faultDefinitionOf(fault.name).rightWithinMs >= before.atMs,
     )
     if (isExcused) return []
     const { atMs } = sample

@@ -4,7 +4,7 @@ import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ChaosSchedule } from '../plan/schedule.ts'
 
 /** The host number that stands for an unclaimed subnet. It is the last of the echo program's 64 peer slots. */
-export const unclaimedHostNumber = 63
+export const unclaimedSubnetPeerNumber = 63
 
 /** Evidence that a fault had an effect. `count` is 0 if it had none. */
 export interface FaultEvidence {

@@ -12,7 +12,7 @@ import {
 } from '../../report/chart.ts'
 import { renderPage, renderTable, renderViolations } from '../../report/page.ts'
 import { median, percentile } from '../../statistics.ts'
-import { faultCatalogue, faultKindOf } from '../plan/catalogue.ts'
+import { faultCatalogue, faultDefinitionOf } from '../plan/catalogue.ts'
 import { type ChaosSchedule, formatFault } from '../plan/schedule.ts'
 import { type ChaosResult, injectedFaultsOf, recoveryLimitOf } from './evaluate.ts'
 import type { InjectedFault, TimeSpan } from './excuse.ts'
@@ -92,7 +92,7 @@ function charts(
   const bands = played.map(({ fault, begunAtMs, mendedAtMs = time.toMs }) => ({
     from: seconds(begunAtMs),
     to: seconds(mendedAtMs),
-    colour: realms.indexOf(faultKindOf(fault.name).realm),
+    colour: realms.indexOf(faultDefinitionOf(fault.name).realm),
     what: formatFault(fault),
     hosts: fault.hosts,
   }))

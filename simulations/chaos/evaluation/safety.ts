@@ -2,7 +2,7 @@
 
 import { overlaps, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
-import { faultKindOf } from '../plan/catalogue.ts'
+import { faultDefinitionOf } from '../plan/catalogue.ts'
 import type { InjectedFault } from './excuse.ts'
 import type { ChaosLogLine } from './record.ts'
 import type { ChaosViolation, CheckerName } from './violation.ts'
@@ -120,11 +120,11 @@ function succession(
 ): ChaosViolation[] {
   const { host, atMs } = after
   const meanwhile = played.filter(({ fault, begunAtMs, mendedAtMs = Number.POSITIVE_INFINITY }) => {
-    const untilMs = mendedAtMs + faultKindOf(fault.name).rightWithinMs
+    const untilMs = mendedAtMs + faultDefinitionOf(fault.name).rightWithinMs
     return fault.hosts.includes(host) && begunAtMs <= atMs && untilMs >= after.sinceMs
   })
-  const isLost = meanwhile.some(({ fault }) => faultKindOf(fault.name).agents === 'lost')
-  const isEnded = meanwhile.some(({ fault }) => faultKindOf(fault.name).agents !== 'none')
+  const isLost = meanwhile.some(({ fault }) => faultDefinitionOf(fault.name).agents === 'lost')
+  const isEnded = meanwhile.some(({ fault }) => faultDefinitionOf(fault.name).agents !== 'none')
   const violations: ChaosViolation[] = []
   const had = before.claims.join(' ')
   const has = after.claims.join(' ')

@@ -27,14 +27,14 @@ const spareFiles = 2
 const connectionsMax = 20
 
 export const killAgent: InjectFault = async ({ host }) => {
-  const before = await pidOf(host)
+  const before = await runningAgentPid(host)
   process.kill(before, 'SIGKILL')
   return () => waitForRestart(host, before)
 }
 
 /** Restarts the agent with `docker restart`. Killing it instead would increase Docker's restart backoff each time. */
 export const restartAgent: InjectFault = async ({ site, host }) => {
-  const before = await pidOf(host)
+  const before = await runningAgentPid(host)
   await site.docker.run('restart', '--time', '10', host.agent)
   return () => waitForRestart(host, before)
 }
@@ -47,7 +47,7 @@ export const killMonitor: InjectFault = async ({ host }) => {
 }
 
 export const stopAgent: InjectFault = async ({ site, host }) => {
-  await pidOf(host)
+  await runningAgentPid(host)
   await site.docker.run('stop', '--time', '10', host.agent)
   const wasDown = (await host.agentPid()) === 0
   return async () => {
@@ -57,7 +57,7 @@ export const stopAgent: InjectFault = async ({ site, host }) => {
 }
 
 export const freezeAgent: InjectFault = async ({ host }) => {
-  const pid = await pidOf(host)
+  const pid = await runningAgentPid(host)
   const pids = [pid, await host.monitorPid()].filter((each) => each !== 0)
   for (const each of pids) process.kill(each, 'SIGSTOP')
   const stopped = await Promise.all(
@@ -70,7 +70,7 @@ export const freezeAgent: InjectFault = async ({ host }) => {
 }
 
 export const starveAgentOfCpu: InjectFault = async ({ site, host }) => {
-  const pid = await pidOf(host)
+  const pid = await runningAgentPid(host)
   const before = await throttled(pid)
   await site.docker.run('update', '--cpus', starvedCpus, host.agent)
   return async () => {
@@ -81,7 +81,7 @@ export const starveAgentOfCpu: InjectFault = async ({ site, host }) => {
 }
 
 export const killAllAgents: InjectFault = async ({ hosts }) => {
-  const before = await Promise.all(hosts.map(pidOf))
+  const before = await Promise.all(hosts.map(runningAgentPid))
   for (const pid of before) process.kill(pid, 'SIGKILL')
   return async () => {
     const found = await Promise.all(hosts.map((host, at) => waitForRestart(host, before[at] ?? 0)))
@@ -93,7 +93,7 @@ export const killAllAgents: InjectFault = async ({ hosts }) => {
 export const rollingRestart: InjectFault = async ({ site, hosts }) => {
   const found: FaultEvidence[] = []
   for (const host of hosts) {
-    const before = await pidOf(host)
+    const before = await runningAgentPid(host)
     await site.docker.run('restart', '--time', '10', host.agent)
     found.push(await waitForRestart(host, before))
     await host.converged()
@@ -130,7 +130,7 @@ export const switchAgentVersion: InjectFault = async ({ site, hosts }) => {
 
 /** Limits the agent's memory to little more than it uses, then opens API sessions until it hits the limit. */
 export const limitAgentMemory: InjectFault = async ({ site, host }) => {
-  const pid = await pidOf(host)
+  const pid = await runningAgentPid(host)
   const group = await groupOf(pid, 'memory')
   const limit = async (bytes: number): Promise<boolean> => {
     const words = ['update', '--memory', `${bytes}`, '--memory-swap', `${bytes}`, host.agent]
@@ -169,7 +169,7 @@ export const limitAgentMemory: InjectFault = async ({ site, host }) => {
 }
 
 export const limitOpenFiles: InjectFault = async ({ host }) => {
-  const pid = await pidOf(host)
+  const pid = await runningAgentPid(host)
   const open = descriptorCount(pid)
   const before = await filesLimit(pid)
   await limitFiles(pid, open)
@@ -183,7 +183,7 @@ export const limitOpenFiles: InjectFault = async ({ host }) => {
 }
 
 /** Returns the agent's pid. Rejects with `FaultNotApplicable` if the agent is not running. */
-export async function pidOf(host: ChaosHost): Promise<number> {
+export async function runningAgentPid(host: ChaosHost): Promise<number> {
   const pid = await host.agentPid()
   if (pid === 0) throw new FaultNotApplicable('its agent does not run')
   return pid

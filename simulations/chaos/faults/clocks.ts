@@ -1,6 +1,6 @@
 /** Clock faults. libfaketime shifts the clock of one agent, because containers share the machine's wall clock. */
 
-import { pidOf, restartAgent } from './agents.ts'
+import { restartAgent, runningAgentPid } from './agents.ts'
 import type { FaultTargets, InjectFault } from './fault.ts'
 import { grantAndReleaseLease } from './writes.ts'
 
@@ -12,7 +12,7 @@ export const setClockBehind: InjectFault = (victims) => jump(victims, '-1h')
 /** Shifts the agent's clock and restarts the agent, which reads the wall clock only at startup. */
 async function jump(victims: FaultTargets, ahead: string) {
   const { site, host } = victims
-  await pidOf(host)
+  await runningAgentPid(host)
   await site.setClock(host, ahead)
   const restarted = await restartAgent(victims)
   return async () => {

@@ -5,20 +5,20 @@ import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline'
 import { poll } from '../../lab/poll.ts'
 import { stopProcess } from '../../lab/programs.ts'
-import { pidOf, waitForRestart } from './agents.ts'
+import { runningAgentPid, waitForRestart } from './agents.ts'
 import { FaultNotApplicable, type InjectFault } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
 const slowUs = 300_000
 const attachedWithinMs = 5_000
 
-export const slowDisk: InjectFault = async (victims) => inject(victims, `delay_enter=${slowUs}`)
+export const slowDownDisk: InjectFault = async (victims) => inject(victims, `delay_enter=${slowUs}`)
 
-export const failingDisk: InjectFault = async (victims) => inject(victims, 'error=EIO')
+export const injectDiskErrors: InjectFault = async (victims) => inject(victims, 'error=EIO')
 
 /** Kills the process at its n-th write. */
-export const killAtSync: InjectFault = async ({ fault, host }) => {
-  const before = await pidOf(host)
+export const killAgentDuringFsync: InjectFault = async ({ fault, host }) => {
+  const before = await runningAgentPid(host)
   const at = 1 + Math.floor(fault.share * 4)
   const tracer = await traced(before, `signal=KILL:when=${at}`)
   const writing = startLeaseChurn(host)
@@ -31,7 +31,7 @@ export const killAtSync: InjectFault = async ({ fault, host }) => {
 }
 
 async function inject({ host }: Parameters<InjectFault>[0], what: string) {
-  const tracer = await traced(await pidOf(host), what)
+  const tracer = await traced(await runningAgentPid(host), what)
   const writing = startLeaseChurn(host)
   return async () => {
     await writing.stop()

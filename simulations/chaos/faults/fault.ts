@@ -28,6 +28,6 @@ export const faultEffectTimeoutMs = 60_000
 /** Thrown if a fault cannot be injected at the moment. The fault is skipped, and the run does not fail. */
 export class FaultNotApplicable extends Error {}
 
-export function skipUnresponsiveAgent(): never {
+export function throwAgentUnresponsive(): never {
   throw new FaultNotApplicable('its agent does not answer')
 }

@@ -4,7 +4,7 @@ import { poll } from '../../lab/poll.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import { agentServiceName } from '../compose-file.ts'
 import type { ChaosCluster } from '../site.ts'
-import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
+import { type InjectFault, throwAgentUnresponsive } from './fault.ts'
 
 const callMs = 10_000
 /** How long the other hosts may take to learn that a host has left. */
@@ -45,7 +45,7 @@ export const reinstallHost: InjectFault = async ({ site, host }) => {
 
 /** Drains the host and makes it leave the cluster. The repair makes it join as a new node. */
 export const leaveAndJoin: InjectFault = async ({ site, host }) => {
-  const status = await host.ask('Status').catch(skipUnresponsiveAgent)
+  const status = await host.ask('Status').catch(throwAgentUnresponsive)
   await host.detachContainers()
   site.mesh.sendAll(host)
   await host.ask('Leave', { force: true }, callMs)

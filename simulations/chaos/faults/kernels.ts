@@ -2,7 +2,7 @@
 
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { ip, runIn } from '../../lab/iproute.ts'
+import { ip, runInNamespace } from '../../lab/iproute.ts'
 import { poll } from '../../lab/poll.ts'
 import { pool } from '../pool.ts'
 import { FaultNotApplicable, faultEffectTimeoutMs, type InjectFault } from './fault.ts'
@@ -118,9 +118,9 @@ export const addManyForeignRoutes: InjectFault = async ({ site, host }) => {
 
 function switching(sysctl: string, value: 0 | 1): InjectFault {
   return async ({ host }) => {
-    const shown = await runIn(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
+    const shown = await runInNamespace(host.namespace, 'sysctl', '-w', `${sysctl}=${value}`)
     return async () => {
-      await runIn(host.namespace, 'sysctl', '-w', `${sysctl}=${1 - value}`)
+      await runInNamespace(host.namespace, 'sysctl', '-w', `${sysctl}=${1 - value}`)
       return { what: 'switches', count: shown.includes(`= ${value}`) ? 1 : 0 }
     }
   }

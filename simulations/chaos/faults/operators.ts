@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { repeatInBackground } from '../../lab/poll.ts'
-import { FaultNotApplicable, type InjectFault, skipUnresponsiveAgent } from './fault.ts'
+import { FaultNotApplicable, type InjectFault, throwAgentUnresponsive } from './fault.ts'
 
 const callMs = 5_000
 
@@ -25,7 +25,7 @@ export const floodAnnouncements: InjectFault = async ({ host }) => {
 export const evictRunningNode: InjectFault = async ({ site, host }) => {
   const other = site.hosts[(host.number + 1) % site.hosts.length]
   if (!other) throw new FaultNotApplicable('there is no other host')
-  const { node } = await host.ask('Status', {}, callMs).catch(skipUnresponsiveAgent)
+  const { node } = await host.ask('Status', {}, callMs).catch(throwAgentUnresponsive)
   const isReached = await other
     .ask('Peers', {}, callMs)
     .then(({ peers }) => peers.some((peer) => peer.node === node && peer.connected))
@@ -55,7 +55,7 @@ export const changeSettings: InjectFault = async ({ site, host }) => {
 /** Removes all our routes from the kernel until a resync. */
 export const purge: InjectFault = async ({ host }) => {
   const count = (await host.routes()).length
-  await host.ask('Purge', {}, callMs).catch(skipUnresponsiveAgent)
+  await host.ask('Purge', {}, callMs).catch(throwAgentUnresponsive)
   const left = (await host.routes()).length
   return async () => {
     // If the agent was restarted meanwhile, the purge has already ended.

@@ -7,7 +7,7 @@ import { poll } from '../../lab/poll.ts'
 import { run } from '../../lab/programs.ts'
 import type { ChaosHost } from '../chaos-host.ts'
 import type { ChaosCluster } from '../site.ts'
-import { pidOf } from './agents.ts'
+import { runningAgentPid } from './agents.ts'
 import { FaultNotApplicable, type InjectFault } from './fault.ts'
 import { startLeaseChurn } from './writes.ts'
 
@@ -16,8 +16,8 @@ const refusedMs = 10_000
 /** Long enough for several versions of the node's record to be stored. */
 const oldMs = 4_000
 
-export const fullDisk: InjectFault = async ({ host }) => {
-  await pidOf(host)
+export const fillDisk: InjectFault = async ({ host }) => {
+  await runningAgentPid(host)
   const filler = join(host.state, 'filler')
   const { bavail, bsize } = await statfs(host.state)
   await writeFile(filler, Buffer.alloc(bavail * bsize)).catch(() => undefined)
@@ -29,7 +29,7 @@ export const fullDisk: InjectFault = async ({ host }) => {
   }
 }
 
-export const readOnlyDisk: InjectFault = async ({ site, host }) => {
+export const makeDiskReadOnly: InjectFault = async ({ site, host }) => {
   await stop(site, host)
   await mounted(host, 'ro')
   await site.docker.run('start', host.agent)
@@ -101,7 +101,7 @@ function choiceOf(share: number): readonly [string, Damage] {
 }
 
 async function stop(site: ChaosCluster, host: ChaosHost): Promise<void> {
-  await pidOf(host)
+  await runningAgentPid(host)
   await site.docker.run('stop', '--time', '10', host.agent)
 }
 

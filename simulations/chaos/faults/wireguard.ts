@@ -3,7 +3,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { restartAgent } from './agents.ts'
-import { type InjectFault, skipUnresponsiveAgent } from './fault.ts'
+import { type InjectFault, throwAgentUnresponsive } from './fault.ts'
 import { dropFrames } from './network.ts'
 
 /** Sets the WireGuard device down. The kernel then drops its routes, which leaves only the default route. */
@@ -19,7 +19,7 @@ export const blockWireguard: InjectFault = ({ site, fault, host }) =>
 /** Replaces the host's WireGuard key, as docs/guides/encryption.md describes. */
 export const replaceWireguardKey: InjectFault = async (victims) => {
   const { host } = victims
-  const before = (await host.ask('Status').catch(skipUnresponsiveAgent)).encryption?.publicKey
+  const before = (await host.ask('Status').catch(throwAgentUnresponsive)).encryption?.publicKey
   await rm(join(host.state, 'wireguard-secret'))
   const restarted = await restartAgent(victims)
   return async () => {

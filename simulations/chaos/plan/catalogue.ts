@@ -3,7 +3,7 @@
 import type { ProblemCode } from '../../../src/core/note.ts'
 import type { Millis } from '../../../src/core/step/rng.ts'
 
-export interface FaultKind {
+export interface FaultDefinition {
   readonly realm: FaultCategory
   /** A description, shown by `--list` and in plans. */
   readonly what: string
@@ -74,7 +74,7 @@ export type FaultScope = 'one' | 'pair' | 'minority' | 'half' | 'all' | 'ring'
 export type AllowedLoss = 'nothing' | 'own' | 'across' | 'between' | 'ring' | 'full' | 'edges'
 
 /** The recovery time that every round is allowed at least. */
-export const recoveryMs = 10_000
+export const minimumRecoveryLimitMs = 10_000
 /** Long enough to notice that a node was displaced and to evict it. */
 const evictedMs = 20_000
 
@@ -85,7 +85,7 @@ const common = {
   takesContainer: false,
   isDeath: false,
   agents: 'none',
-  rightWithinMs: recoveryMs,
+  rightWithinMs: minimumRecoveryLimitMs,
   rightPerHostMs: 0,
 } as const
 const agent = { ...common, realm: 'agent', isAlone: true, agents: 'ended' } as const
@@ -450,8 +450,8 @@ export const faultCatalogue = {
     what: 'an operator replaces the WireGuard key of a host',
     lastsMs: [0, 0],
   },
-} as const satisfies Record<string, FaultKind>
+} as const satisfies Record<string, FaultDefinition>
 
 export type FaultName = keyof typeof faultCatalogue
 
-export const faultKindOf = (name: FaultName): FaultKind => faultCatalogue[name]
+export const faultDefinitionOf = (name: FaultName): FaultDefinition => faultCatalogue[name]

@@ -5,7 +5,7 @@
 import type { Millis } from '../../../src/core/step/rng.ts'
 import type { ShrinkStep } from '../../shrink.ts'
 import { Random } from '../../sim/random.ts'
-import { type FaultName, type FaultScope, faultKindOf } from './catalogue.ts'
+import { type FaultName, type FaultScope, faultDefinitionOf } from './catalogue.ts'
 import type { ChaosScenario } from './scenarios.ts'
 
 export interface ScheduledFault {
@@ -159,7 +159,7 @@ function drawFault(
   },
 ): Omit<ScheduledFault, 'id'> | undefined {
   const { random, taken, touched } = around
-  const kind = faultKindOf(name)
+  const kind = faultDefinitionOf(name)
   const [least, greatest] = kind.lastsMs
   const mostMs = Math.min(greatest, around.forMs)
   const forMs = Math.round(random.between(Math.min(least, mostMs), mostMs))
@@ -208,10 +208,10 @@ export const faultsOf = ({ rounds }: ChaosSchedule): readonly ScheduledFault[] =
   rounds.flatMap(({ faults }) => faults)
 
 export const formatFault = ({ id, name, hosts }: ScheduledFault): string =>
-  `#${id} ${name} of ${hosts.join(' ')}: ${faultKindOf(name).what}`
+  `#${id} ${name} of ${hosts.join(' ')}: ${faultDefinitionOf(name).what}`
 
 /** Returns the steps for shrinking a schedule: first dropping whole rounds, then single faults. */
-export function smallerSchedules(schedule: ChaosSchedule): ShrinkStep<ChaosSchedule>[] {
+export function scheduleShrinkSteps(schedule: ChaosSchedule): ShrinkStep<ChaosSchedule>[] {
   const rounds = schedule.rounds.map(({ faults }) => faults.map(({ id }) => id))
   return [...rounds, ...rounds.flat().map((id) => [id])].map((ids) => (each) => {
     const fewer = filterSchedule(each, ({ id }) => !ids.includes(id))

@@ -9,7 +9,7 @@ import { type ReadRules, readBaseChains, readNftBaseChains } from '../firewall/f
 import {
   type IptablesVariant,
   readIptablesVariants,
-  tablesSeenBy,
+  tablesManagedByIptables,
 } from '../firewall/iptables-variants.ts'
 import {
   evaluateNftChain,
@@ -32,20 +32,20 @@ export interface ForwardingChain {
   readonly verdicts: readonly (FirewallVerdict & { readonly direction: 'from' | 'to' })[]
 }
 
-export interface ForwardingPath {
+export interface ContainerTrafficPath {
   readonly pools: readonly Prefix[]
   readonly bridge: string
   readonly uplink: string
 }
 
 /** Evaluates sample container packets against the nftables chains that iptables does not manage. */
-export async function readForwarding(
+export async function evaluateForwardChains(
   iptables: HostFact<readonly IptablesVariant[]>,
-  passage: ForwardingPath,
+  passage: ContainerTrafficPath,
   ownTables: readonly TableDefinition[],
 ): Promise<HostFact<readonly ForwardingChain[]>> {
   try {
-    const shown = tablesSeenBy(iptables.isKnown ? iptables.value : [])
+    const shown = tablesManagedByIptables(iptables.isKnown ? iptables.value : [])
     const packets = passage.pools.flatMap((pool) => samplePacketsIn(pool, passage))
     const chains = await readNftBaseChains([4, 6], shown, ownTables)
     return knownFact(
@@ -69,7 +69,7 @@ export async function readForwarding(
  * Returns the address families in which starling has turned the host into an open router: it enabled forwarding, and no
  * firewall rule restricts it.
  */
-export async function readUnrestrictedFamilies(
+export async function findFamiliesWithOpenForwarding(
   ownTables: readonly TableDefinition[],
 ): Promise<Family[]> {
   const unlimited: Family[] = []
@@ -97,7 +97,7 @@ const strangers = { 4: 0xc000_0201n, 6: (0x2001_0db8n << 96n) + 1n } as const
 
 export function samplePacketsIn(
   { family, first, last }: Prefix,
-  { bridge, uplink }: ForwardingPath,
+  { bridge, uplink }: ContainerTrafficPath,
 ): (Packet & { readonly direction: 'from' | 'to' })[] {
   const here = address(family, first + 9n)
   const there = address(family, last - 9n)

@@ -62,7 +62,10 @@ export async function readKernelModules(): Promise<KernelModules> {
     // Only meaningful on the host: a container image may contain the modules of an unrelated kernel.
     hasOtherKernel: others.length > 0 && (await canSeeHostProcesses()),
   }
-  return { release: release(), modules: mapModules((module) => availabilityOf(module, files)) }
+  return {
+    release: release(),
+    modules: mapModules((module) => moduleAvailabilityOf(module, files)),
+  }
 }
 
 export const mapModules = (
@@ -72,7 +75,7 @@ export const mapModules = (
     Object.keys(options).map((name) => [name, presence(name as KernelModule)]),
   ) as KernelModules['modules']
 
-export function availabilityOf(module: KernelModule, files: KernelFiles): ModuleAvailability {
+export function moduleAvailabilityOf(module: KernelModule, files: KernelFiles): ModuleAvailability {
   const { config, loaded = '', installed, builtIn } = files
   const value = config && (config.get(options[module]) ?? 'n')
   const file = new RegExp(`/${module.replaceAll('_', '[_-]')}[.]ko`)

@@ -49,7 +49,7 @@ export async function isSocketInThisNamespace(path: string): Promise<boolean> {
   return (sockets ?? '').split('\n').some(listens)
 }
 
-export const readNetAdmin = async (): Promise<HostFact<boolean>> =>
+export const readNetAdminCapability = async (): Promise<HostFact<boolean>> =>
   existsSync('/proc/self/status')
     ? knownFact(hasNetAdmin())
     : unknownFact('/proc does not show capabilities', 'mount /proc')

@@ -32,7 +32,7 @@ export interface DockerFacts {
   readonly pools: readonly string[] | undefined
 }
 
-export async function readNetworkd(bridge: string): Promise<HostFact<NetworkdFacts>> {
+export async function readNetworkdFacts(bridge: string): Promise<HostFact<NetworkdFacts>> {
   const running = await runs('/run/systemd/netif/state', 'systemd-networkd')
   if (!running.isKnown) return running
   const places = ['/etc/systemd', '/run/systemd', '/usr/local/lib/systemd', '/usr/lib/systemd']
@@ -52,7 +52,7 @@ async function networkFileOf(link: string): Promise<string> {
   return isLeftAlone ? '' : (/^NETWORK_FILE=(.+)$/m.exec(text)?.[1] ?? '')
 }
 
-export async function readNetworkManager(): Promise<HostFact<NetworkManagerFacts>> {
+export async function readNetworkManagerFacts(): Promise<HostFact<NetworkManagerFacts>> {
   const running = await runs('/run/NetworkManager', 'NetworkManager')
   if (!running.isKnown) return running
   const places = ['/etc/NetworkManager', '/run/NetworkManager', '/usr/lib/NetworkManager']
@@ -65,7 +65,7 @@ export async function readNetworkManager(): Promise<HostFact<NetworkManagerFacts
   return knownFact({ isRunning: running.value, unmanaged })
 }
 
-export async function readDocker(
+export async function readDockerFacts(
   links: ReadonlyMap<string, number>,
 ): Promise<HostFact<DockerFacts>> {
   const text = await readText('/etc/docker/daemon.json')

@@ -9,13 +9,13 @@ export interface OwnIptablesRules {
   readonly jump: string
 }
 
-export const ownRulesOf = (name: string): OwnIptablesRules => {
+export const ownIptablesRulesFor = (name: string): OwnIptablesRules => {
   const chain = name.toUpperCase()
   return { chain, jump: `-m comment --comment ${name} -j ${chain}` }
 }
 
 /** True if other programs' rules may drop forwarded packets. */
-export const isRestrictive = (filter: Filter, ours: OwnIptablesRules): boolean =>
+export const mayDropForwardedPackets = (filter: Filter, ours: OwnIptablesRules): boolean =>
   (filter.chains.get('FORWARD') ?? 'ACCEPT') !== 'ACCEPT' ||
   rulesIn(filter, 'FORWARD').some((rule) => !leadsTo(ours, rule))
 
@@ -30,7 +30,7 @@ const leadsTo = ({ chain }: OwnIptablesRules, rule: string): boolean =>
   ['-j', '-g'].some((word) => ` ${rule}`.endsWith(` ${word} ${chain}`))
 
 /** Returns the input for `iptables-restore --noflush`. Empty if nothing has to change. */
-export function openForwardScript(
+export function addAcceptRulesScript(
   filter: Filter,
   ours: OwnIptablesRules,
   { bridge, relay, pools }: ForwardAcceptRules,
@@ -64,7 +64,7 @@ export function openForwardScript(
 }
 
 /** Returns the `iptables-restore` input that removes our chain and the jumps to it. Empty if neither exists. */
-export function closeForwardScript(filter: Filter, ours: OwnIptablesRules): string {
+export function removeAcceptRulesScript(filter: Filter, ours: OwnIptablesRules): string {
   const { chain } = ours
   if (!filter.chains.has(chain) && !hasJumpToOwnChain(filter, ours)) return ''
   return lines([

@@ -5,11 +5,14 @@
 import type {
   FirewallRequest,
   FirewallSurveyRequest,
+  ForwardPolicyState,
   ResourceOutcome,
-  TransitPolicy,
 } from '../../core/kernel/resources.ts'
-import { isNameUsableInRules, type TableDefinition } from '../../core/kernel/tables/table.ts'
-import type { OwnTables } from '../../core/kernel/tables/tables.ts'
+import {
+  isInterfaceNameUsableInRules,
+  type TableDefinition,
+} from '../../core/kernel/tables/table.ts'
+import type { OwnNftTableStates } from '../../core/kernel/tables/tables.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import type { Firewall } from '../../ports/firewall.ts'
@@ -18,12 +21,12 @@ import { HostRulesCache } from './host-rules.ts'
 import { type FirewallLeftovers, findFirewallLeftovers } from './leftovers.ts'
 import { ManagedTables } from './managed-tables.ts'
 import { explainMissingModules } from './missing-modules.ts'
-import { ForwardOpener } from './opening.ts'
+import { AcceptRuleInstaller } from './opening.ts'
 import {
   ProgramError,
+  prespawnNft,
   runProgram,
-  startSpareNft,
-  stopSpareNft,
+  stopPrespawnedNft,
   type WriteRules,
 } from './program.ts'
 import { surveyHostRules } from './survey.ts'
@@ -77,7 +80,7 @@ export function createFirewall({
     },
   })
   // Invalidate the cached rules after our own writes, because legacy iptables sends no change notifications.
-  const opening = new ForwardOpener(name, ownTables, (...args) =>
+  const opening = new AcceptRuleInstaller(name, ownTables, (...args) =>
     write(...args).finally(() => rules.markDirty()),
   )
   const transit = new ForwardPolicyRules({
@@ -89,7 +92,7 @@ export function createFirewall({
   const kept = new Set<string>()
   let listing: Promise<FirewallLeftovers> | undefined
   let isSurveying = false
-  let tables: OwnTables = {}
+  let tables: OwnNftTableStates = {}
   const committed = (changes: readonly NftChange[]): void => {
     // Ignore changes to set elements: the rule evaluator does not read named sets, so its verdicts cannot change.
     const others = keptTables.committed(changes).filter(({ of }) => of !== 'elements')
@@ -113,8 +116,8 @@ export function createFirewall({
     const isWanted =
       !isStopped && ownTables.some(({ name, isUrgent }) => isUrgent && kept.has(name))
     cancelSpare()
-    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, startSpareNft)
-    else stopSpareNft()
+    if (isWanted) cancelSpare = clock.schedule(clock.now() + spareMs, prespawnNft)
+    else stopPrespawnedNft()
   }
   const stopIfIdle = async (): Promise<void> => {
     if (kept.size === 0 && !isSurveying && !transit.hasChain) await stopListening()
@@ -131,7 +134,7 @@ export function createFirewall({
     await rules.refresh({ isWatched: await catchUp() })
     return { findings: await surveyHostRules(rules, surveyRequest) }
   }
-  const keepTransit = async (desired: TransitPolicy): Promise<ResourceOutcome> => {
+  const keepTransit = async (desired: ForwardPolicyState): Promise<ResourceOutcome> => {
     await transit.keep(desired)
     if (transit.hasChain) await catchUp()
     return {}
@@ -196,6 +199,6 @@ export function createFirewall({
 }
 
 function checked<T extends { readonly bridge?: string }>(wanted: T): T {
-  if (isNameUsableInRules(wanted.bridge ?? '')) return wanted
+  if (isInterfaceNameUsableInRules(wanted.bridge ?? '')) return wanted
   throw new ProgramError(`no rule can name the bridge ${JSON.stringify(wanted.bridge)}`)
 }

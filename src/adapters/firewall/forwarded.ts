@@ -7,7 +7,7 @@ import type { Family } from '../../core/ip/address.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { FirewallVerdict, Packet } from '../../core/paths/explain/lookup.ts'
 import { parseIptablesChains } from './iptables-chains.ts'
-import { readIptablesVariants, tablesSeenBy } from './iptables-variants.ts'
+import { readIptablesVariants, tablesManagedByIptables } from './iptables-variants.ts'
 import {
   type IptablesTableNames,
   type NftBaseChain,
@@ -19,7 +19,7 @@ import { ProgramError, runProgram } from './program.ts'
 import { type BaseChain, evaluateChains, netfilterHooks, seesForwardedPackets } from './verdict.ts'
 
 /** The size limit for a rule listing. Parsing a longer listing would block the agent. */
-export const listingCharactersMax = 1_000_000
+export const ruleListingLengthMax = 1_000_000
 
 /** Listings in progress, which simultaneous callers share. */
 const listings = new Map<Family, Promise<readonly BaseChain[]>>()
@@ -62,7 +62,10 @@ export async function readBaseChains(
   if (unread !== undefined) throw new ProgramError(unread, true)
   const chains = [
     ...found.flatMap(({ saved }) => parseIptablesChains(saved, isWanted)),
-    ...(await readNftBaseChains([family], tablesSeenBy(found), ownTables, { read, isWanted })),
+    ...(await readNftBaseChains([family], tablesManagedByIptables(found), ownTables, {
+      read,
+      isWanted,
+    })),
   ]
   return chains.sort((a, b) => netfilterHooks.indexOf(a.hook) - netfilterHooks.indexOf(b.hook))
 }
@@ -86,4 +89,4 @@ export async function readNftBaseChains(
   return chains
 }
 
-const listing: ReadRules = (words) => runProgram(words, '', listingCharactersMax)
+const listing: ReadRules = (words) => runProgram(words, '', ruleListingLengthMax)

@@ -4,8 +4,8 @@ import type { Family } from '../../core/ip/address.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { listingCharactersMax, type ReadRules, readBaseChains } from './forwarded.ts'
-import { legacyTables } from './iptables-variants.ts'
+import { type ReadRules, readBaseChains, ruleListingLengthMax } from './forwarded.ts'
+import { loadedLegacyTables } from './iptables-variants.ts'
 import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram } from './program.ts'
 import type { BaseChain } from './verdict.ts'
@@ -53,7 +53,7 @@ export class HostRulesCache {
   /** Drops the cache if the rules have changed. `isWatched` says whether nftables notifications are being received. */
   async refresh({ isWatched }: { readonly isWatched: boolean }): Promise<void> {
     const now = this.#clock.now()
-    const legacy = (await Promise.all([legacyTables(4), legacyTables(6)])).join(';')
+    const legacy = (await Promise.all([loadedLegacyTables(4), loadedLegacyTables(6)])).join(';')
     let hasChanged = !this.#isDirty && legacy !== this.#legacy
     this.#legacy = legacy
     const characters = this.#listings.values().reduce((sum, each) => sum + sizeOf(each), 0)
@@ -109,7 +109,7 @@ export class HostRulesCache {
 
 function list(command: string): Promise<string | ProgramError> {
   const [program = '', ...args] = command.split(' ')
-  return runProgram([program, ...args], '', listingCharactersMax).catch(asValue)
+  return runProgram([program, ...args], '', ruleListingLengthMax).catch(asValue)
 }
 
 /**
@@ -127,7 +127,7 @@ const isTooLong = ({ message }: ProgramError): boolean => message.endsWith('more
 
 function sizeOf(listing: string | ProgramError): number {
   if (typeof listing === 'string') return listing.length
-  return isTooLong(listing) ? 5 * listingCharactersMax : 0
+  return isTooLong(listing) ? 5 * ruleListingLengthMax : 0
 }
 
 /** Strips timestamps and counters from a listing, so that listings can be compared. */

@@ -2,17 +2,17 @@
 
 import { parseIptablesTable } from './iptables-variants.ts'
 import {
-  allOrUnknown,
-  anyOrUnknown,
   type BaseChain,
   conntrackStateOf,
   type FirewallChain,
   type FirewallFlow,
   type FirewallRule,
   hasAddressType,
-  isWithin,
+  matchesRuleAddress,
   type RuleAction,
   seesForwardedPackets,
+  threeValuedAnd,
+  threeValuedOr,
 } from './verdict.ts'
 
 /** The built-in chains that can drop packets, as table, chain, hook and priority, in the kernel's order. */
@@ -79,7 +79,7 @@ function ruleOf(chain: string, text: string): FirewallRule {
   }
   return {
     text: `iptables -A ${chain} ${text}`,
-    matches: (packet) => allOrUnknown(read().conditions.map((condition) => condition(packet))),
+    matches: (packet) => threeValuedAnd(read().conditions.map((condition) => condition(packet))),
     readsConntrack: /-m (conn|state|helper)/.test(text),
     get action() {
       return read().action
@@ -140,9 +140,9 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
     case '-o':
       return ({ oif }) => isNamed(oif, value)
     case '-s':
-      return ({ from }) => isWithin(value, from)
+      return ({ from }) => matchesRuleAddress(value, from)
     case '-d':
-      return ({ to }) => isWithin(value, to)
+      return ({ to }) => matchesRuleAddress(value, to)
     case '--ctstate':
     case '--state':
       return (flow) => value.toLowerCase().split(',').includes(conntrackStateOf(flow))
@@ -156,7 +156,7 @@ function conditionOf(word: string, rest: readonly string[]): Condition | undefin
       // With these options the type depends on an interface.
       if (rest.some((each) => each.startsWith('--limit-iface'))) return unknown
       return (flow) =>
-        anyOrUnknown(
+        threeValuedOr(
           value
             .toLowerCase()
             .split(',')

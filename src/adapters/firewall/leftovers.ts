@@ -1,14 +1,14 @@
 /** Finds and removes the rules of an earlier run. */
 
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
-import { ownRulesOf } from './filter.ts'
-import { legacyTables } from './iptables-variants.ts'
-import { openingChainName } from './nft-opening.ts'
-import { ForwardOpener } from './opening.ts'
+import { ownIptablesRulesFor } from './filter.ts'
+import { loadedLegacyTables } from './iptables-variants.ts'
+import { acceptChainName } from './nft-opening.ts'
+import { AcceptRuleInstaller } from './opening.ts'
 import { ignoreMissingProgram, tryRunProgram } from './program.ts'
 import { kernelTableNames, removeTable } from './table.ts'
 import { passChainName } from './transit/pass-chain.ts'
-import { isIpv6Limited, removeForwardPolicyRules } from './transit/transit.ts'
+import { hasSetIpv6DropPolicy, removeForwardPolicyRules } from './transit/transit.ts'
 
 export interface FirewallLeftovers {
   /** True if the rule that opens the firewall may exist. */
@@ -28,7 +28,7 @@ export async function findFirewallLeftovers(
   ownTables: readonly TableDefinition[],
 ): Promise<FirewallLeftovers> {
   const lines = await listChains()
-  const chains = [ownRulesOf(name).chain, openingChainName(name)]
+  const chains = [ownIptablesRulesFor(name).chain, acceptChainName(name)]
   // Without nft the chains cannot be listed, but iptables may still have added ours, so assume that it exists.
   const isInNftables = !lines || chains.some((chain) => lines.has(`chain ${chain} {`))
   const hasOpening = isInNftables || (await isInLegacy())
@@ -36,7 +36,7 @@ export async function findFirewallLeftovers(
     kernelTableNames(name, table).some((each) => lines?.has(`table ${each} {`))
   const tables = ownTables.filter(hasTable)
   const filtersBridge = tables.some((table) => table.filtersBridge)
-  const hasTransit = lines?.has(`chain ${passChainName(name)} {`) || isIpv6Limited()
+  const hasTransit = lines?.has(`chain ${passChainName(name)} {`) || hasSetIpv6DropPolicy()
   const hasAny = hasOpening || hasTransit || tables.length > 0
   return { hasOpening, hasTable, filtersBridge, hasAny }
 }
@@ -47,7 +47,7 @@ export async function removeRules(
   ownTables: readonly TableDefinition[],
 ): Promise<void> {
   for (const table of ownTables) await removeTable(name, table)
-  await new ForwardOpener(name, ownTables).remove()
+  await new AcceptRuleInstaller(name, ownTables).remove()
   await removeForwardPolicyRules(name)
 }
 
@@ -56,7 +56,7 @@ export async function removeRules(
  * few hosts have legacy tables.
  */
 async function isInLegacy(): Promise<boolean> {
-  const tables = await Promise.all([legacyTables(4), legacyTables(6)])
+  const tables = await Promise.all([loadedLegacyTables(4), loadedLegacyTables(6)])
   return tables.flat().includes('filter')
 }
 

@@ -5,8 +5,6 @@ import type { FirewallVerdict } from '../../core/paths/explain/lookup.ts'
 import { isIptablesChain } from './iptables-chains.ts'
 import { ProgramError } from './program.ts'
 import {
-  allOrUnknown,
-  anyOrUnknown,
   type BaseChain,
   conntrackStateOf,
   evaluateChains,
@@ -14,11 +12,13 @@ import {
   type FirewallFlow,
   type FirewallRule,
   hasAddressType,
-  isWithin,
+  matchesRuleAddress,
   type NetfilterHook,
   netfilterHooks,
   type RuleAction,
   seesForwardedPackets,
+  threeValuedAnd,
+  threeValuedOr,
 } from './verdict.ts'
 
 /** Identifies a base chain: a chain that is attached to a netfilter hook. */
@@ -148,7 +148,7 @@ function ruleOf({ expr, family, table, chain, handle }: Fields): NftRule {
   return {
     handle: Number(handle),
     text: `nft ${family} ${table} ${chain}: ${statements.map(textOf).filter(Boolean).join(' ')}`,
-    matches: (packet) => allOrUnknown(statements.map((each) => conditionOf(each, packet))),
+    matches: (packet) => threeValuedAnd(statements.map((each) => conditionOf(each, packet))),
     action: actionOf(last),
     // nft does not show what an iptables (xt) match does, so assume that it may use conntrack.
     readsConntrack: /"(ct|xt)\b/.test(JSON.stringify(statements)),
@@ -189,7 +189,7 @@ function isOneOf(left: Fields, right: unknown, packet: FirewallFlow): boolean | 
   const set = (right as Fields | null)?.set
   const values = Array.isArray(set) ? set : Array.isArray(right) ? right : [right]
   const { fib } = left
-  return anyOrUnknown(
+  return threeValuedOr(
     values.map((value) =>
       fib ? isOfType(fib as Fields, value, packet) : isOne(left, value, packet),
     ),
@@ -274,7 +274,7 @@ function isNamed(name: string | undefined, value: unknown): boolean | undefined 
 
 function isInside(value: unknown, address: FirewallFlow['from']): boolean | undefined {
   const { addr, len } = ((value as Fields | null)?.prefix ?? {}) as Fields
-  return isWithin(addr === undefined ? String(value) : `${addr}/${len}`, address)
+  return matchesRuleAddress(addr === undefined ? String(value) : `${addr}/${len}`, address)
 }
 
 /** Formats a statement in abbreviated nft syntax, which is enough for a reader to find the rule. */

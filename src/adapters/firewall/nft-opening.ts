@@ -8,7 +8,7 @@ import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { Packet } from '../../core/paths/explain/lookup.ts'
 import type { NftChange } from '../../ports/nftables.ts'
-import { ownRulesOf } from './filter.ts'
+import { ownIptablesRulesFor } from './filter.ts'
 import {
   evaluateNftChain,
   type IptablesTableNames,
@@ -22,7 +22,7 @@ import { isOwnTable } from './own-tables.ts'
 import { ProgramError, runProgram, tryRunProgram, type WriteRules } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
-export const openingChainName = (name: string): string => `${name}-opening`
+export const acceptChainName = (name: string): string => `${name}-opening`
 
 /**
  * The iptables tables to which we never add accept rules. A drop rule there is deliberate, unlike a default policy in
@@ -39,7 +39,7 @@ interface Wanted {
   readonly packets: readonly Packet[]
 }
 
-export class NftForwardOpener {
+export class NftAcceptRuleInstaller {
   readonly #name: string
   readonly #ours: string
   readonly #ownTables: readonly TableDefinition[]
@@ -51,7 +51,7 @@ export class NftForwardOpener {
   constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
     this.#ownTables = ownTables
     this.#name = name
-    this.#ours = openingChainName(name)
+    this.#ours = acceptChainName(name)
     this.#write = write
   }
 
@@ -127,7 +127,7 @@ export class NftForwardOpener {
   async remove(shown: IptablesTableNames): Promise<void> {
     this.#opened.clear()
     const listed = await chainsListed()
-    const byIptables = ownRulesOf(this.#name).chain
+    const byIptables = ownIptablesRulesFor(this.#name).chain
     const remains = [
       ...[...placesOf(tablesWithChain(listed, this.#ours))].map(
         (place) => [place, this.#ours] as const,

@@ -7,34 +7,34 @@ import type { ForwardAcceptRules } from '../../core/kernel/resources.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import type { NftChange } from '../../ports/nftables.ts'
 import {
-  closeForwardScript,
+  addAcceptRulesScript,
   hasJumpToOwnChain,
-  isRestrictive,
+  mayDropForwardedPackets,
   type OwnIptablesRules,
-  openForwardScript,
-  ownRulesOf,
+  ownIptablesRulesFor,
+  removeAcceptRulesScript,
 } from './filter.ts'
 import {
   type IptablesVariant,
   parseIptablesTable,
   readIptablesVariants,
-  tablesSeenBy,
+  tablesManagedByIptables,
 } from './iptables-variants.ts'
-import { NftForwardOpener } from './nft-opening.ts'
+import { NftAcceptRuleInstaller } from './nft-opening.ts'
 import { ignoreMissingProgram, ProgramError, runProgram, type WriteRules } from './program.ts'
 import type { TableWriteOutcome } from './table.ts'
 
-export class ForwardOpener {
+export class AcceptRuleInstaller {
   readonly #ours: OwnIptablesRules
   readonly #write: WriteRules
-  readonly #inNftables: NftForwardOpener
+  readonly #inNftables: NftAcceptRuleInstaller
   /** The iptables variants in which our rule is known to be installed. */
   readonly #installedIn = new Set<string>()
 
   constructor(name: string, ownTables: readonly TableDefinition[], write: WriteRules = runProgram) {
-    this.#ours = ownRulesOf(name)
+    this.#ours = ownIptablesRulesFor(name)
     this.#write = write
-    this.#inNftables = new NftForwardOpener(name, ownTables, write)
+    this.#inNftables = new NftAcceptRuleInstaller(name, ownTables, write)
   }
 
   /** Installs the accept rules wherever forwarding is restricted. Rejects with a ProgramError. */
@@ -45,10 +45,10 @@ export class ForwardOpener {
     for (const { family, program, saved } of flavours) {
       const pools = opening.pools?.filter((pool) => pool.family === family)
       const filter = parseIptablesTable(saved, 'filter')
-      const isNeeded = isRestrictive(filter, this.#ours)
+      const isNeeded = mayDropForwardedPackets(filter, this.#ours)
       const input = isNeeded
-        ? openForwardScript(filter, this.#ours, { ...opening, ...(pools && { pools }) })
-        : closeForwardScript(filter, this.#ours)
+        ? addAcceptRulesScript(filter, this.#ours, { ...opening, ...(pools && { pools }) })
+        : removeAcceptRulesScript(filter, this.#ours)
       if (input !== '') await this.#restore(program, input)
       const wasTaken =
         isNeeded && this.#installedIn.has(program) && !hasJumpToOwnChain(filter, this.#ours)
@@ -57,7 +57,7 @@ export class ForwardOpener {
       if (isNeeded) this.#installedIn.add(program)
       else this.#installedIn.delete(program)
     }
-    const seen = tablesSeenBy(flavours)
+    const seen = tablesManagedByIptables(flavours)
     const inNftables = await this.#inNftables.keep(opening, seen).catch(ignoreMissingProgram)
     if (flavours.length === 0 && inNftables === undefined)
       throw new ProgramError('the program iptables is not there', true)
@@ -69,10 +69,10 @@ export class ForwardOpener {
     this.#installedIn.clear()
     const flavours = (await Promise.all(([4, 6] as const).map(filtersOf))).flat()
     for (const { program, saved } of flavours) {
-      const input = closeForwardScript(parseIptablesTable(saved, 'filter'), this.#ours)
+      const input = removeAcceptRulesScript(parseIptablesTable(saved, 'filter'), this.#ours)
       if (input !== '') await this.#restore(program, input)
     }
-    await this.#inNftables.remove(tablesSeenBy(flavours)).catch(ignoreMissingProgram)
+    await this.#inNftables.remove(tablesManagedByIptables(flavours)).catch(ignoreMissingProgram)
   }
 
   /** True if a change may affect whether forwarded packets are dropped. */

@@ -1,7 +1,7 @@
 /** Lists all nftables tables that an agent can create, including those of disabled features. */
 
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
-import { baseTables } from '../../core/kernel/tables/tables.ts'
+import { baseNftTables } from '../../core/kernel/tables/tables.ts'
 
 export interface FeatureTables {
   /** The feature's tables. They are removed while the feature is disabled, and by `starling down`. */
@@ -9,7 +9,7 @@ export interface FeatureTables {
 }
 
 export const ownTablesOf = (features: readonly FeatureTables[]): readonly TableDefinition[] => [
-  ...baseTables,
+  ...baseNftTables,
   ...features.flatMap(({ tables = [] }) => tables),
 ]
 

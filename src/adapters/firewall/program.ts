@@ -73,7 +73,7 @@ const scriptReader = ['nft', '-f', '-'] as const
 let spare: ChildProcessWithoutNullStreams | undefined
 
 /** Pre-spawns an nft process for the next script, because forking the agent is the slowest part of a small change. */
-export function startSpareNft(): void {
+export function prespawnNft(): void {
   const [program, ...args] = scriptReader
   if (spare) return
   const child = spawn(program, args, { env: programEnvironment })
@@ -83,7 +83,7 @@ export function startSpareNft(): void {
   spare = child.on('error', drop).on('exit', drop)
 }
 
-export function stopSpareNft(): void {
+export function stopPrespawnedNft(): void {
   takeSpare(scriptReader)?.kill('SIGKILL')
 }
 

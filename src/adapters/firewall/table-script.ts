@@ -19,7 +19,7 @@ export const replaceTableScript = (table: string, contents: TableObjects): strin
  *
  * `intact` lists the sets whose contents are known. They are not rewritten if they are unchanged.
  */
-export function refillTableScript(
+export function rewriteTableInPlaceScript(
   table: string,
   listing: string,
   contents: TableObjects,

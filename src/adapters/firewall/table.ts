@@ -3,7 +3,7 @@
  * another program has changed the table, it rewrites the whole table.
  */
 
-import { flattenTableParts, withoutCommonParts } from '../../core/kernel/tables/parts.ts'
+import { flattenChangedParts, flattenTableParts } from '../../core/kernel/tables/parts.ts'
 import type {
   TableContents,
   TableDefinition,
@@ -21,8 +21,8 @@ import {
 } from './program.ts'
 import {
   diffTableScript,
-  refillTableScript,
   replaceTableScript,
+  rewriteTableInPlaceScript,
   withCounters,
 } from './table-script.ts'
 
@@ -70,7 +70,7 @@ export class ManagedTable {
     const before = this.#written
     if (before && !this.needsRepair) {
       const changes = this.#script(wanted, (name, after, at) =>
-        diffTableScript(name, ...withoutCommonParts(before[at] ?? after, after)),
+        diffTableScript(name, ...flattenChangedParts(before[at] ?? after, after)),
       )
       if (changes === '') return 'as it was'
       if (!readsManyIntervals(changes, before)) {
@@ -108,7 +108,7 @@ export class ManagedTable {
     const refill = this.#script(whole, (name, objects, at) => {
       const listing = listings[at]
       if (listing === undefined) return replaceTableScript(name, objects)
-      return refillTableScript(
+      return rewriteTableInPlaceScript(
         name,
         listing,
         withCounters(objects, counts[at] ?? new Map()),

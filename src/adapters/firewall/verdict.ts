@@ -79,7 +79,7 @@ export function evaluateChains(
   let uncertain: FirewallVerdict | undefined
   let pass = 'it has no rules for what is forwarded'
   for (const chain of chains) {
-    const usual = defaultOutcomeOf(chain, packet)
+    const usual = evaluateIgnoringUnknownRules(chain, packet)
     const exception = endsOf(chain, packet, undefined).find(({ type }) => type !== usual.type)
     if (exception) uncertain ??= { verdict: 'unknown', by: `it depends on ${exception.by}` }
     else if (usual.type === 'drop')
@@ -90,7 +90,7 @@ export function evaluateChains(
 }
 
 /** Evaluates a chain, skipping the rules whose match or action is unknown. */
-export const defaultOutcomeOf = (chain: BaseChain, packet: FirewallFlow): Outcome =>
+export const evaluateIgnoringUnknownRules = (chain: BaseChain, packet: FirewallFlow): Outcome =>
   endsOf(chain, packet, false)[0] ?? policyOf(chain)
 
 const endsOf = (
@@ -198,7 +198,7 @@ export function hasAddressType(
  * Whether `end` lies inside `text`, a rule's address or prefix. Undefined if it does so only in part, or if `text`
  * cannot be parsed.
  */
-export function isWithin(text: string, end: FirewallFlow['from']): boolean | undefined {
+export function matchesRuleAddress(text: string, end: FirewallFlow['from']): boolean | undefined {
   const single = parseAddress(text)
   const named = single ? hostPrefix(single) : parseInterfaceAddress(text)?.prefix
   if (!named) return undefined
@@ -207,12 +207,12 @@ export function isWithin(text: string, end: FirewallFlow['from']): boolean | und
   return overlaps(named, evaluation) ? undefined : false
 }
 
-export function allOrUnknown(conditions: readonly (boolean | undefined)[]): boolean | undefined {
+export function threeValuedAnd(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(false)) return false
   return conditions.includes(undefined) ? undefined : true
 }
 
-export function anyOrUnknown(conditions: readonly (boolean | undefined)[]): boolean | undefined {
+export function threeValuedOr(conditions: readonly (boolean | undefined)[]): boolean | undefined {
   if (conditions.includes(true)) return true
   return conditions.includes(undefined) ? undefined : false
 }

@@ -11,7 +11,7 @@ const answeringMax = 64
 /** Limit on calls in progress per node, so that a few nodes cannot block all others. */
 const answeringEachMax = 4
 
-export const callStreamsMax = 8
+export const rpcStreamsMax = 8
 
 /** Sends a request and returns the response. Rejects on a timeout, or if the peer does not support the protocol. */
 export async function callPeer(
@@ -33,7 +33,7 @@ export async function callPeer(
   }
 }
 
-export class CallServer {
+export class PeerRpcServer {
   #answer: ((request: Uint8Array) => Promise<Uint8Array>) | undefined
   #running = 0
   readonly #ofPeers = new Map<string, number>()

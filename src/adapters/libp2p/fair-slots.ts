@@ -18,7 +18,7 @@ export interface SlotResult<T> {
 
 const refused = { admitted: false, displaced: undefined } as const
 
-export class FairSlots<T extends object> {
+export class FairConcurrencyLimiter<T extends object> {
   readonly #limits: SlotLimits
   /** The slot holders of each address, in order of arrival. */
   readonly #holders = new Map<string, Set<T>>()

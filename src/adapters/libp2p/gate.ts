@@ -11,7 +11,7 @@ import type { NodeId } from '../../core/records/record.ts'
 import { TokenBucket, type TokenRate } from '../../core/step/bucket.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { PeerRateLimiters } from './accounts.ts'
-import { FairSlots, type SlotLimits } from './fair-slots.ts'
+import { FairConcurrencyLimiter, type SlotLimits } from './fair-slots.ts'
 import { socketOf } from './internals/connection.ts'
 
 export interface GateLimits {
@@ -69,8 +69,8 @@ const addressesMax = 4_096
 export class ConnectionGate {
   readonly #deps: ConnectionGateDeps
   readonly #limits: GateLimits
-  readonly #halfOpen: FairSlots<InboundConnection>
-  readonly #strangers: FairSlots<InboundConnection>
+  readonly #halfOpen: FairConcurrencyLimiter<InboundConnection>
+  readonly #strangers: FairConcurrencyLimiter<InboundConnection>
   readonly #handshakes = new QuickLRU<string, TokenBucket>({ maxSize: addressesMax })
   readonly #visitors = new Map<MultiaddrConnection, InboundConnection>()
   readonly #connections = new Map<NodeId, number>()
@@ -78,8 +78,8 @@ export class ConnectionGate {
   constructor(deps: ConnectionGateDeps, limits: GateLimits = gateLimits) {
     this.#deps = deps
     this.#limits = limits
-    this.#halfOpen = new FairSlots(limits.halfOpen)
-    this.#strangers = new FairSlots(limits.strangers)
+    this.#halfOpen = new FairConcurrencyLimiter(limits.halfOpen)
+    this.#strangers = new FairConcurrencyLimiter(limits.strangers)
   }
 
   readonly denyInboundConnection = (connection: MultiaddrConnection): boolean => {

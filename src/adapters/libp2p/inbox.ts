@@ -15,7 +15,7 @@ export type MessageReadSteps = Iterator<number, void>
  * Entries processed per turn of the event loop. An entry takes a third of a millisecond, half of which is the signature
  * check.
  */
-export const entriesPerTurn = 4
+export const entriesPerEventLoopTurn = 4
 /**
  * A turn of the event loop that comes late gets a larger budget: one entry for every this many ms since the previous
  * turn.
@@ -30,9 +30,9 @@ const overheadBytes = 512
 export function estimateMessageCost(message: SyncMessage): number {
   if (message.type === 'delta') return message.carried.length
   if (message.type === 'health') return message.reports.length / 2
-  if (message.type === 'pages' || message.type === 'want-pages') return entriesPerTurn
+  if (message.type === 'pages' || message.type === 'want-pages') return entriesPerEventLoopTurn
   if (message.type === 'summary') return message.stamps.length / 64
-  return message.type === 'buckets' ? entriesPerTurn : 0
+  return message.type === 'buckets' ? entriesPerEventLoopTurn : 0
 }
 
 export class InboundMessageQueue {
@@ -44,7 +44,7 @@ export class InboundMessageQueue {
   readonly #clock: Pick<Clock, 'now'>
   #bytes = 0
   /** The entries checked in this turn of the event loop, and their limit. */
-  #turn = { entries: 0, entriesMax: entriesPerTurn }
+  #turn = { entries: 0, entriesMax: entriesPerEventLoopTurn }
   #pausedAt: Millis = 0
 
   constructor(clock: Pick<Clock, 'now'>) {
@@ -99,7 +99,7 @@ export class InboundMessageQueue {
   #resume(): void {
     const earned =
       this.#waiting.length > 0 ? (this.#clock.now() - this.#pausedAt) / pauseMsPerEntry : 0
-    this.#turn = { entries: 0, entriesMax: Math.max(entriesPerTurn, earned) }
+    this.#turn = { entries: 0, entriesMax: Math.max(entriesPerEventLoopTurn, earned) }
     this.#read()
   }
 }

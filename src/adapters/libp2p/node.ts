@@ -16,7 +16,7 @@ import { gossipProtocol, gossipService } from './gossip.ts'
 import { handshakeTimeoutMs } from './handshake-limit.ts'
 import { staticIdentifyService } from './internals/identify.ts'
 import { noiseWithSelfDetection } from './internals/own-identity.ts'
-import { yamuxWithFewerUpdates } from './internals/window-updates.ts'
+import { yamuxWithFewerWindowUpdates } from './internals/window-updates.ts'
 import { clusterKeyProtector, type HandshakeWatcher } from './protector.ts'
 import { tcpMultiaddr } from './seeds.ts'
 
@@ -64,7 +64,7 @@ export function createNode(options: NodeOptions) {
       options,
     ),
     streamMuxers: [
-      yamuxWithFewerUpdates({
+      yamuxWithFewerWindowUpdates({
         // Not needed, because heartbeats keep the connection busy.
         enableKeepAlive: false,
         // A connection normally has two gossip and two sync streams.

@@ -12,7 +12,7 @@ import type { Transport, TransportEvent } from '../../ports/transport.ts'
 import { clusterKeyOf } from '../../wire/cluster-key.ts'
 import { VerifiedEntryCache } from '../../wire/verified.ts'
 import { PeerRateLimiters } from './accounts.ts'
-import { type CallServer, callPeer, callStreamsMax } from './calls.ts'
+import { callPeer, type PeerRpcServer, rpcStreamsMax } from './calls.ts'
 import type { RefusedPeer } from './certified.ts'
 import { Dialler } from './dial.ts'
 import { DialAllowlist } from './dial-networks.ts'
@@ -50,7 +50,7 @@ const seedRedialDelayMs = 2_000
 /** Starts the transport. Rejects if it cannot listen. */
 export async function openTransportSession(
   setting: Libp2pOptions,
-  answers: CallServer,
+  answers: PeerRpcServer,
   listener: (event: TransportEvent) => void,
 ): Promise<TransportSession> {
   const { clock, keys, cluster } = setting
@@ -188,8 +188,8 @@ export async function openTransportSession(
     maxOutboundStreams: 2,
   })
   await node.handle(callProtocol, answers.read, {
-    maxInboundStreams: callStreamsMax,
-    maxOutboundStreams: callStreamsMax,
+    maxInboundStreams: rpcStreamsMax,
+    maxOutboundStreams: rpcStreamsMax,
   })
   await startNode(node, nodeOptions)
   gossip.start()

@@ -6,7 +6,7 @@ import type { TransportEvent } from '../../ports/transport.ts'
 import { decodeMessage, splitDelta } from '../../wire/codec.ts'
 import type { VerifiedEntryCache } from '../../wire/verified.ts'
 import type { PeerRateLimiter } from './accounts.ts'
-import { entriesPerTurn, estimateMessageCost, type MessageReadSteps } from './inbox.ts'
+import { entriesPerEventLoopTurn, estimateMessageCost, type MessageReadSteps } from './inbox.ts'
 
 import type { PeerConnection, PeerLink } from './link.ts'
 
@@ -38,7 +38,10 @@ export function* readSyncFrame(
   // A joining node processes the whole frame without pausing for other work. If it paused, it would request the
   // remaining entries again from other peers.
   const pauses = !deps.joins()
-  for (const [at, part] of (pauses ? splitDelta(frame, entriesPerTurn) : [frame]).entries()) {
+  for (const [at, part] of (pauses
+    ? splitDelta(frame, entriesPerEventLoopTurn)
+    : [frame]
+  ).entries()) {
     if (!source.isConnected()) return
     link.replyLane = lane
     const account = deps.account(lane.connection)

@@ -6,12 +6,12 @@
 import type { PeerRpc } from '../../ports/peer-rpc.ts'
 import type { Transport } from '../../ports/transport.ts'
 import { encodeMessage } from '../../wire/codec.ts'
-import { CallServer } from './calls.ts'
+import { PeerRpcServer } from './calls.ts'
 import type { Libp2pOptions } from './options.ts'
 import { openTransportSession, type TransportSession } from './session.ts'
 
 export function libp2pTransport(options: Libp2pOptions): Transport & PeerRpc {
-  const answers = new CallServer()
+  const answers = new PeerRpcServer()
   let session: TransportSession | undefined
   let latest: string | undefined
   const send: Transport['send'] = (peer, message) =>

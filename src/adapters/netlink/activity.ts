@@ -4,19 +4,19 @@
  */
 
 import { type Address, address, type Family } from '../../core/ip/address.ts'
-import { activityTable, type PrefixActivity } from '../../core/kernel/tables/activity.ts'
-import { firewallName } from '../../core/text/device-names.ts'
+import { type PrefixActivity, trafficActivityTable } from '../../core/kernel/tables/activity.ts'
+import { firewallTableName } from '../../core/text/device-names.ts'
 import { readAddressValue } from './interner.ts'
 import { protocolNetfilter } from './rtnetlink.ts'
-import { dumpElements } from './set-elements.ts'
+import { dumpSetElements } from './set-elements.ts'
 import { RequestSocket } from './socket.ts'
 
-export class ActivityReader {
+export class TrafficActivityReader {
   readonly #socket = new RequestSocket(32_768, { protocol: protocolNetfilter })
   readonly #table: string
 
   constructor(protocol: number) {
-    this.#table = firewallName(protocol) + activityTable.suffix
+    this.#table = firewallTableName(protocol) + trafficActivityTable.suffix
   }
 
   /** Rejects if the table is missing. */
@@ -32,7 +32,7 @@ export class ActivityReader {
   }
 
   async #elements(set: keyof PrefixActivity, family: Family): Promise<Address[]> {
-    const all = await dumpElements(this.#socket, {
+    const all = await dumpSetElements(this.#socket, {
       family: 'inet',
       table: this.#table,
       set: set + family,

@@ -10,16 +10,16 @@ import type {
   RouteTarget,
 } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
-import { wireguardDevice } from '../../core/text/device-names.ts'
+import { wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import type { Kernel } from '../../ports/kernel.ts'
 import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
 import { DryRunEditor } from './dry-run-editor.ts'
-import { checkForwarding } from './forwarding.ts'
+import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, linkOf } from './interner.ts'
 import { hostAddressOf, type NetlinkOptions } from './kernel.ts'
 import { KernelReader } from './reader.ts'
-import { ScopeFilter, serializeKernelScope } from './scope.ts'
+import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { bringUpTunnelDevice, configureTunnel } from './tunnel.ts'
 import { locateUplink, uplinkNames } from './uplink.ts'
@@ -48,7 +48,7 @@ export class DryRunKernel implements Kernel {
     const { scope } = options
     this.#options = options
     this.#record = record
-    const filter = new ScopeFilter(serializeKernelScope(scope))
+    const filter = new RouteScopeFilter(serializeKernelScope(scope))
     const { protocol } = scope
     this.#reader = new KernelReader(this.#socket, {
       filter,
@@ -126,7 +126,7 @@ export class DryRunKernel implements Kernel {
    * Records commands for all peers, not just the differences, because reading the device would expose its private key.
    */
   async configureWireguard(wanted: WireguardState | undefined): Promise<ResourceOutcome> {
-    const name = wireguardDevice(this.#options.scope.protocol)
+    const name = wireguardDeviceNameFor(this.#options.scope.protocol)
     const find = async () => (await this.#editor.links()).find((link) => link.name === name)
     if (wanted && !(await find())) await this.#editor.write('', { type: 'wireguard', name })
     const link = await find()
@@ -147,7 +147,7 @@ export class DryRunKernel implements Kernel {
 
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
     const uplinks = async () => uplinkNames(await this.#reader.links(), this.#located)
-    return checkForwarding({ families, links, uplinks }, this.#editor.settings)
+    return ensureForwardingEnabled({ families, links, uplinks }, this.#editor.settings)
   }
 
   /** A dry run grants no addresses, so it reports no activity. */

@@ -35,7 +35,7 @@ export async function dumpObjects<T>(
 
 /** Builds a request to dump all objects of a type. `rest` holds the header's 32-bit words after the family. */
 export const dumpRequest =
-  (type: number, family: rt.NumberedFamily, ...rest: readonly number[]): WriteRequest =>
+  (type: number, family: rt.NetlinkFamilyName, ...rest: readonly number[]): WriteRequest =>
   (writer) => {
     writer.begin(type, rt.messageFlag.dump)
     writer.header(family, ...rest)

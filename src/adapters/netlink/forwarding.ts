@@ -17,13 +17,13 @@ export interface ForwardingRequest {
 /**
  * Enables forwarding wherever it is off. Sets the global sysctl first, because writing it also changes every interface.
  */
-export async function checkForwarding(
+export async function ensureForwardingEnabled(
   { families: wanted, links, uplinks }: ForwardingRequest,
   settings: SysctlAccess = kernelSysctls,
 ): Promise<ForwardingCheckResult> {
   const restored: string[] = []
   const errors: string[] = []
-  const believe = async () => keepAcceptingAdvertisements(await uplinks(), settings)
+  const believe = async () => keepAcceptingRouterAdvertisements(await uplinks(), settings)
   for (const family of wanted) {
     const whole = family === 4 ? 'net/ipv4/ip_forward' : 'net/ipv6/conf/all/forwarding'
     const single = links.map((link) => `net/${families[family]}/conf/${link}/forwarding`)
@@ -89,7 +89,7 @@ const mark = 'net/ipv6/conf/all/accept_ra'
  * Raises `accept_ra` from 1 to 2 on the uplinks. With 1, enabling IPv6 forwarding would make the host ignore router
  * advertisements and lose its default route. Must be called before forwarding is enabled.
  */
-export async function keepAcceptingAdvertisements(
+export async function keepAcceptingRouterAdvertisements(
   uplinks: readonly string[],
   settings: SysctlAccess,
 ): Promise<void> {

@@ -8,18 +8,22 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address, Family } from '../../core/ip/address.ts'
 import { isEncapsulating } from '../../core/kernel/route.ts'
 import { formatIpRoute } from '../../core/kernel/route-text.ts'
-import type { InputLookup, NeighbourState, RouteLookup } from '../../core/paths/explain/lookup.ts'
+import type {
+  InboundRouteResult,
+  NeighbourState,
+  RouteLookup,
+} from '../../core/paths/explain/lookup.ts'
 import { errorCodeOf } from '../../ports/errors.ts'
 import type { HostInspector } from '../../ports/inspection.ts'
-import type { KernelScope } from '../../ports/kernel.ts'
+import type { KernelRouteScope } from '../../ports/kernel.ts'
 import { AddressInterner } from './interner.ts'
 import { readLink, writeLinkQuery } from './link-message.ts'
 import type { NetlinkMessage, WriteRequest } from './message.ts'
 import { readNeighbour, writeNeighbourRequest } from './neighbour-message.ts'
 import { solicitNeighbours } from './neighbours.ts'
-import { readLookup, writeLookup } from './route-message.ts'
+import { readRouteLookupReply, writeRouteLookup } from './route-message.ts'
 import { neighbourState, nextHopFlag, routeType } from './rtnetlink.ts'
-import { ScopeFilter, serializeKernelScope } from './scope.ts'
+import { RouteScopeFilter, serializeKernelScope } from './scope.ts'
 import { kernelErrorOf, RequestSocket } from './socket.ts'
 
 export interface KernelInspection extends Omit<HostInspector, 'firewall' | 'answers'> {
@@ -32,7 +36,7 @@ const answerBytes = 16_384
 const neighbourTimeoutMs = 3_500
 const everyMs = 50
 
-export function createKernelInspector(scope: KernelScope): KernelInspection {
+export function createKernelInspector(scope: KernelRouteScope): KernelInspection {
   // Opened on first use, because most agents never receive such a query.
   let opened: Inspector | undefined
   const inspector = () => {
@@ -53,16 +57,16 @@ type Incoming = Parameters<HostInspector['lookUpIncoming']>[0]
 class Inspector {
   readonly #socket = new RequestSocket(answerBytes)
   readonly #interner = new AddressInterner()
-  readonly #filter: ScopeFilter
+  readonly #filter: RouteScopeFilter
 
-  constructor(scope: KernelScope) {
-    this.#filter = new ScopeFilter(serializeKernelScope(scope))
+  constructor(scope: KernelRouteScope) {
+    this.#filter = new RouteScopeFilter(serializeKernelScope(scope))
   }
 
   async lookUp(to: Address): Promise<RouteLookup> {
     const { answer, error } = await this.#ask(
-      (writer) => writeLookup(writer, { destination: to, answer: 'entry' }),
-      readLookup,
+      (writer) => writeRouteLookup(writer, { destination: to, answer: 'entry' }),
+      readRouteLookupReply,
     )
     if (!answer) return { ...nowhere, error: error || 'ENETUNREACH' }
     const { family, type, oif, gatewayAt, flags, message } = answer
@@ -87,11 +91,11 @@ class Inspector {
     }
   }
 
-  async comeIn({ from, to, ifindex }: Incoming): Promise<InputLookup | undefined> {
+  async comeIn({ from, to, ifindex }: Incoming): Promise<InboundRouteResult | undefined> {
     const { answer, error } = await this.#ask(
       (writer) =>
-        writeLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
-      readLookup,
+        writeRouteLookup(writer, { destination: to, answer: 'route', input: { from, ifindex } }),
+      readRouteLookupReply,
     )
     if (answer) return { ok: true }
     // Older kernels return EXDEV when the reverse path filter rejects a packet, but Linux 6.13 returns EINVAL for every

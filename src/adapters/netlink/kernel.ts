@@ -11,11 +11,11 @@ import type {
   RouteKey,
 } from '../../core/kernel/route.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
-import type { Kernel, KernelEvent, KernelScope } from '../../ports/kernel.ts'
-import { ActivityReader } from './activity.ts'
+import type { Kernel, KernelEvent, KernelRouteScope } from '../../ports/kernel.ts'
+import { TrafficActivityReader } from './activity.ts'
 import { BridgeConfigurator } from './bridge.ts'
 import { BridgePortTracker } from './bridge-ports.ts'
-import { checkForwarding } from './forwarding.ts'
+import { ensureForwardingEnabled } from './forwarding.ts'
 import { AddressInterner, linkOf } from './interner.ts'
 import { KnownLinks } from './known-links.ts'
 import { createLinkEditor, type LinkEditor } from './link-editor.ts'
@@ -27,14 +27,14 @@ import { readNotifications } from './notification.ts'
 import { OwnWriteLog } from './own-write-log.ts'
 import { type KernelAddress, KernelReader } from './reader.ts'
 import { NetlinkRouteWriter, type WriteOutcome } from './route-writer.ts'
-import { ScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
+import { RouteScopeFilter, serializeKernelScope, watchedPrefixKey } from './scope.ts'
 import { RequestSocket } from './socket.ts'
 import { configureTunnel } from './tunnel.ts'
 import { locateUplink, type UplinkOptions, uplinkNames } from './uplink.ts'
 import type { WireguardDevice } from './wireguard/device.ts'
 
 export interface NetlinkOptions {
-  readonly scope: KernelScope
+  readonly scope: KernelRouteScope
   readonly uplink: UplinkOptions
   /** The id of this node, from which the bridge's MAC address is derived. */
   readonly node: string
@@ -52,9 +52,9 @@ const writeAnswerBytes = 512
 const dumpPartBytes = 32_768
 
 export class NetlinkKernel implements Kernel {
-  readonly #scope: KernelScope
+  readonly #scope: KernelRouteScope
   readonly #uplink: UplinkOptions
-  readonly #filter: ScopeFilter
+  readonly #filter: RouteScopeFilter
   readonly #interner = new AddressInterner()
   readonly #routeSocket = new RequestSocket(writeAnswerBytes)
   readonly #socket = new RequestSocket(dumpPartBytes)
@@ -72,7 +72,7 @@ export class NetlinkKernel implements Kernel {
   readonly #staleNeighbours = new Map<string, Address>()
   #deliver: ((event: KernelEvent) => void) | undefined
   #located = 0
-  #activity: ActivityReader | undefined
+  #activity: TrafficActivityReader | undefined
   readonly #wireguardKey: Uint8Array | undefined
   #wireguard: WireguardDevice | undefined
 
@@ -87,7 +87,7 @@ export class NetlinkKernel implements Kernel {
       return seeds
     }
     this.#uplink = { ...uplink, seedAddresses }
-    this.#filter = new ScopeFilter(serializeKernelScope(scope))
+    this.#filter = new RouteScopeFilter(serializeKernelScope(scope))
     this.#writer = new NetlinkRouteWriter(this.#routeSocket, scope)
     const { protocol } = scope
     this.#reader = new KernelReader(this.#socket, {
@@ -170,7 +170,7 @@ export class NetlinkKernel implements Kernel {
   checkForwarding: Kernel['checkForwarding'] = (families, links) => {
     const uplinks = async () =>
       uplinkNames(this.#links.all ?? (await this.#reader.links()), this.#located)
-    return checkForwarding({ families, links, uplinks })
+    return ensureForwardingEnabled({ families, links, uplinks })
   }
 
   forgetNeighbours: Kernel['forgetNeighbours'] = (addresses) => {
@@ -204,7 +204,7 @@ export class NetlinkKernel implements Kernel {
     })
 
   readActivity: Kernel['readActivity'] = async (families) => {
-    this.#activity ??= new ActivityReader(this.#scope.protocol)
+    this.#activity ??= new TrafficActivityReader(this.#scope.protocol)
     return this.#activity.read(families)
   }
 

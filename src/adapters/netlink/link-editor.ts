@@ -18,7 +18,7 @@ import {
 import type { WriteRequest } from './message.ts'
 import { writeProxiedNeighbour, writeProxyArp, writeZeroProxyDelay } from './neighbour-message.ts'
 import type { KernelReader } from './reader.ts'
-import { writeBroadcastRemoval, writeLearnedRemoval } from './route-message.ts'
+import { writeAdvertisedRouteRemoval, writeBroadcastRouteRemoval } from './route-message.ts'
 import type { RequestSocket } from './socket.ts'
 
 export interface LinkEditor
@@ -44,7 +44,10 @@ export type LinkEdit =
         | { readonly type: 'proxy-arp'; readonly on: boolean }
         | { readonly type: 'prompt-proxy'; readonly family: 4 | 6 }
       ))
-  | { readonly type: 'forget-route'; readonly route: Parameters<typeof writeLearnedRemoval>[1] }
+  | {
+      readonly type: 'forget-route'
+      readonly route: Parameters<typeof writeAdvertisedRouteRemoval>[1]
+    }
   /** Removes the broadcast route for an address. Errors are ignored, because most kernels have no such route. */
   | { readonly type: 'forget-broadcast'; readonly address: Address }
 
@@ -102,9 +105,9 @@ const encoder =
       case 'prompt-proxy':
         return writeZeroProxyDelay(writer, edit)
       case 'forget-route':
-        return writeLearnedRemoval(writer, edit.route)
+        return writeAdvertisedRouteRemoval(writer, edit.route)
       case 'forget-broadcast':
-        return writeBroadcastRemoval(writer, edit.address)
+        return writeBroadcastRouteRemoval(writer, edit.address)
       default:
         return unreachable(edit)
     }

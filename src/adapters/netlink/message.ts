@@ -3,7 +3,7 @@
  * netlink library (x64, arm64, arm, ia32).
  */
 
-import { familyNumber, headerBytes, messageFlag, type NumberedFamily } from './rtnetlink.ts'
+import { familyNumber, headerBytes, messageFlag, type NetlinkFamilyName } from './rtnetlink.ts'
 
 /** Appends messages to a buffer that is reused after `clear`. */
 export class MessageWriter {
@@ -41,7 +41,7 @@ export class MessageWriter {
   }
 
   /** Writes the usual header: the family and further 32-bit words. */
-  header(family: NumberedFamily, ...rest: readonly number[]): void {
+  header(family: NetlinkFamilyName, ...rest: readonly number[]): void {
     this.u32(familyNumber[family])
     for (const word of rest) this.u32(word)
   }

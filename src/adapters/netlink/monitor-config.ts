@@ -2,10 +2,10 @@
 
 import { familyNumber, familyOf } from './rtnetlink.ts'
 import {
-  prefixOfWatchKey,
+  formatWatchedPrefixKey,
+  parseWatchedPrefixKey,
   type SerializedKernelScope,
   type SerializedPrefix,
-  watchKeyFrom,
 } from './scope.ts'
 
 /** The monitor's complete configuration. Each one that is sent replaces the previous configuration. */
@@ -30,7 +30,7 @@ export function encodeMonitorConfig({
   watched,
 }: MonitorConfig): Buffer {
   const { protocol, table, interest } = scope
-  const prefixes = [...interest, ...watched.map(prefixOfWatchKey)]
+  const prefixes = [...interest, ...watched.map(parseWatchedPrefixKey)]
   const bytes = Buffer.alloc(headerBytes + prefixes.length * prefixBytes)
   const numbers = [ownPort, readsRoutes ? 1 : 0, protocol, table, interest.length, watched.length]
   for (const [index, number] of numbers.entries()) bytes.writeUInt32LE(number, 4 * index)
@@ -60,6 +60,6 @@ export function decodeMonitorConfig(
     return { family, length: bytes.readUInt8(at + 1), bytes: [...address] }
   })
   const scope = { protocol, table, interest: prefixes.slice(0, wide) }
-  const watched = prefixes.slice(wide).map(watchKeyFrom)
+  const watched = prefixes.slice(wide).map(formatWatchedPrefixKey)
   return { order: { ownPort, readsRoutes: readsRoutes !== 0, scope, watched }, length }
 }

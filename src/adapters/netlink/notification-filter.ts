@@ -4,7 +4,7 @@ import type { NetlinkMessage } from './message.ts'
 import type { MonitorConfig } from './monitor-config.ts'
 import { type DecodedRouteMessage, readRoute } from './route-message.ts'
 import { headerBytes, messageType } from './rtnetlink.ts'
-import { ScopeFilter } from './scope.ts'
+import { RouteScopeFilter } from './scope.ts'
 
 /**
  * Notifications of our own writes are merged into a single marker. The marker is sent after this many writes, or before
@@ -14,14 +14,14 @@ const ownHeldMax = 64
 
 export class NotificationFilter {
   #ownPort = 0
-  #filter: ScopeFilter | undefined
+  #filter: RouteScopeFilter | undefined
   #own: Buffer | undefined
   #ownHeld = 0
   #foreign = 0
 
   set order({ ownPort, scope, watched }: MonitorConfig) {
     this.#ownPort = ownPort
-    this.#filter = new ScopeFilter(scope)
+    this.#filter = new RouteScopeFilter(scope)
     for (const key of watched) this.#filter.watch(key)
   }
 

@@ -9,7 +9,7 @@ import { type NetlinkMessage, walkMessages } from './message.ts'
 import type { KernelNotification } from './monitor-queue.ts'
 import { readRoute } from './route-message.ts'
 import { messageType } from './rtnetlink.ts'
-import type { ScopeFilter } from './scope.ts'
+import type { RouteScopeFilter } from './scope.ts'
 
 interface Notified {
   readonly change: KernelChange
@@ -19,7 +19,7 @@ interface Notified {
 
 interface NotificationDeps {
   readonly interner: AddressInterner
-  readonly filter: ScopeFilter
+  readonly filter: RouteScopeFilter
   /** The protocol number of the agent's addresses. */
   readonly protocol: number
   linkSeen(link: LinkFacts): void

@@ -23,7 +23,7 @@ export interface BridgePortSnapshot {
   readonly macs: ReadonlyMap<number, string>
 }
 
-export interface PortQuery {
+export interface BridgePortQuery {
   readonly bridge: string
   /**
    * True if a port belongs to a lease and can be cached. The container runtime may still be configuring any other port.
@@ -51,7 +51,7 @@ export class BridgePortReader {
     this.#deps = deps
   }
 
-  async read(question: PortQuery): Promise<BridgePortSnapshot> {
+  async read(question: BridgePortQuery): Promise<BridgePortSnapshot> {
     const now = this.#deps.clock.now()
     if (now >= this.#readAt + rereadMs) {
       this.#macs = new Map()
@@ -68,7 +68,7 @@ export class BridgePortReader {
    * Returns the cached links, after refreshing those that may have changed. Returns undefined if a full dump is needed
    * or just as cheap.
    */
-  async #knownLinks(question: PortQuery): Promise<LinkFacts[] | undefined> {
+  async #knownLinks(question: BridgePortQuery): Promise<LinkFacts[] | undefined> {
     const links = this.#deps.knownLinks() ?? []
     const others = links.filter((link) => !this.#isSettled(link, question))
     if (links.length <= dumpedMax || 2 * others.length > links.length) return undefined
@@ -80,7 +80,10 @@ export class BridgePortReader {
       .filter((link) => link !== undefined)
   }
 
-  async #portsAmong(links: readonly LinkFacts[], question: PortQuery): Promise<BridgePortSnapshot> {
+  async #portsAmong(
+    links: readonly LinkFacts[],
+    question: BridgePortQuery,
+  ): Promise<BridgePortSnapshot> {
     const bridge = links.find(({ name, kind }) => name === question.bridge && kind === 'bridge')
     const ports = links.filter(({ master }) => master === bridge?.ifindex)
     const macs = new Map<number, string>()
@@ -96,7 +99,7 @@ export class BridgePortReader {
     return { links, bridge, ports, macs }
   }
 
-  #isSettled(link: LinkFacts, question: PortQuery): boolean {
+  #isSettled(link: LinkFacts, question: BridgePortQuery): boolean {
     const mac = this.#macs.get(link.ifindex)
     return mac !== undefined && link.peer !== undefined && question.isSettled(link, mac)
   }

@@ -26,14 +26,14 @@ import {
 import {
   type RouteQuery,
   type RouterAdvertisedRoute,
-  readLearnedRoute,
-  readLookup,
   readRoute,
-  readRuleTable,
-  writeLookup,
+  readRouteLookupReply,
+  readRouterAdvertisedRoute,
+  readTableOfPolicyRule,
+  writeRouteLookup,
 } from './route-message.ts'
 import * as rt from './rtnetlink.ts'
-import type { ScopeFilter } from './scope.ts'
+import type { RouteScopeFilter } from './scope.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 export interface KernelAddress extends HostAddress {
@@ -61,7 +61,7 @@ const nowhere: RouteLookupResult = { type: 'none', ifindex: 0, source: undefined
 
 export class KernelReader {
   readonly #socket: RequestSocket
-  readonly #filter: ScopeFilter
+  readonly #filter: RouteScopeFilter
   readonly #interner: AddressInterner
   readonly #protocol: number
   readonly #names = new Map<number, string>()
@@ -72,7 +72,7 @@ export class KernelReader {
       filter,
       interner,
       protocol,
-    }: { filter: ScopeFilter; interner: AddressInterner; protocol: number },
+    }: { filter: RouteScopeFilter; interner: AddressInterner; protocol: number },
   ) {
     this.#socket = socket
     this.#filter = filter
@@ -83,7 +83,7 @@ export class KernelReader {
   /** Dumps the routes in scope, from every table that a policy rule currently refers to. */
   async routes(): Promise<KernelRoute[]> {
     this.#filter.tables = new Set(
-      await this.#dumpBoth(rt.messageType.getRule, [0, 0], readRuleTable),
+      await this.#dumpBoth(rt.messageType.getRule, [0, 0], readTableOfPolicyRule),
     )
     return this.#dumpBoth(rt.messageType.getRoute, [0, 0], (message, family) => {
       const facts = readRoute(message)
@@ -123,7 +123,7 @@ export class KernelReader {
     return dumpObjects(
       this.#socket,
       dumpRequest(rt.messageType.getRoute, 6, 0, 0),
-      readLearnedRoute,
+      readRouterAdvertisedRoute,
     )
   }
 
@@ -178,7 +178,7 @@ export class KernelReader {
     let shortage: string | undefined
     await this.#socket.requestEach(
       [...questions.entries()],
-      (writer, [, question]) => writeLookup(writer, { ...question, answer }),
+      (writer, [, question]) => writeRouteLookup(writer, { ...question, answer }),
       (message, [place]) => {
         const failure = kernelErrorOf(message)
         if (failure === 'ENOMEM' || failure === 'ENOBUFS') shortage = failure
@@ -193,7 +193,7 @@ export class KernelReader {
 
   /** Decodes a lookup result. Returns undefined for an error, which the caller treats as "no route". */
   #readLookup(message: NetlinkMessage): RouteLookupResult | undefined {
-    const facts = readLookup(message)
+    const facts = readRouteLookupReply(message)
     if (facts === undefined) return undefined
     const { family, type, oif, gatewayAt, plain, preferredSourceAt } = facts
     const source =
@@ -208,7 +208,7 @@ export class KernelReader {
   #readEntry(message: NetlinkMessage): RouteEntry | undefined {
     const failure = kernelErrorOf(message)
     if (failure !== undefined) return { type: 'none', error: failure }
-    const facts = readLookup(message)
+    const facts = readRouteLookupReply(message)
     if (facts === undefined) return undefined
     return {
       type: 'entry',

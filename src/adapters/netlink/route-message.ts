@@ -50,14 +50,14 @@ export function readRoute(message: NetlinkMessage): DecodedRouteMessage | undefi
   if (at + routeHeaderBytes > message.end) return undefined
   const family = rt.familyOf(view.getUint8(at))
   const type = view.getUint8(at + 7)
-  if (family === undefined || rt.routeTypeHidden.has(type)) return undefined
+  if (family === undefined || rt.ignoredRouteTypes.has(type)) return undefined
   if (view.getUint8(at + 2) !== 0 || view.getUint8(at + 3) !== 0) return undefined
   if ((view.getUint32(at + 8, true) & rt.routeFlagCloned) !== 0) return undefined
   return readFacts(message, family)
 }
 
 /** Decodes the response to a route lookup. Unlike `readRoute`, it accepts cloned routes and every route type. */
-export function readLookup(message: NetlinkMessage): DecodedRouteMessage | undefined {
+export function readRouteLookupReply(message: NetlinkMessage): DecodedRouteMessage | undefined {
   if (message.type !== rt.messageType.newRoute) return undefined
   const at = message.start + rt.headerBytes
   if (at + routeHeaderBytes > message.end) return undefined
@@ -151,7 +151,9 @@ export interface RouterAdvertisedRoute {
  * Decodes a route if it came from a router advertisement. Such routes are recognized by their expiry time, which other
  * IPv6 routes have only if it was set by hand.
  */
-export function readLearnedRoute(message: NetlinkMessage): RouterAdvertisedRoute | undefined {
+export function readRouterAdvertisedRoute(
+  message: NetlinkMessage,
+): RouterAdvertisedRoute | undefined {
   const facts = readRoute(message)
   if (facts?.family !== 6) return undefined
   const { view, data } = message
@@ -178,7 +180,7 @@ const identifying: ReadonlySet<number> = new Set([
   rt.routeAttribute.table,
 ])
 
-export function writeLearnedRemoval(
+export function writeAdvertisedRouteRemoval(
   writer: MessageWriter,
   { header, attributes }: RouterAdvertisedRoute,
 ): void {
@@ -203,7 +205,7 @@ export function gatewayOffsets({ message, multipath }: DecodedRouteMessage): num
 }
 
 /** True if the change can be written, which requires a next hop of the prefix's family. */
-export function isWritable(change: RouteChange): boolean {
+export function canEncodeRouteChange(change: RouteChange): boolean {
   if (change.type === 'remove') return true
   if (change.target.type !== 'via') return change.target.type !== 'other'
   return change.target.nextHop.family === change.key.prefix.family
@@ -246,7 +248,7 @@ function writeTarget(writer: MessageWriter, target: RouteTarget): void {
   if ('mtu' in target) writeMtu(writer, target.mtu)
 }
 
-export function writeBroadcastRemoval(writer: MessageWriter, { value }: Address): void {
+export function writeBroadcastRouteRemoval(writer: MessageWriter, { value }: Address): void {
   const localTable = 255
   const kernelProtocol = 2
   writer.begin(rt.messageType.delRoute)
@@ -301,7 +303,7 @@ export interface RouteQuery {
   readonly input?: { readonly from: Address; readonly ifindex: number }
 }
 
-export function writeLookup(writer: MessageWriter, question: RouteQuery): void {
+export function writeRouteLookup(writer: MessageWriter, question: RouteQuery): void {
   const { destination, oif, answer, input } = question
   const bits = addressBits(destination.family)
   writer.begin(rt.messageType.getRoute)
@@ -319,7 +321,7 @@ export function writeLookup(writer: MessageWriter, question: RouteQuery): void {
 /** Size of struct fib_rule_hdr. */
 const ruleHeaderBytes = 12
 
-export function readRuleTable(message: NetlinkMessage): number | undefined {
+export function readTableOfPolicyRule(message: NetlinkMessage): number | undefined {
   if (message.type !== rt.messageType.newRule) return undefined
   const { view } = message
   const at = message.start + rt.headerBytes

@@ -2,7 +2,7 @@
 
 import type { RouteChange, RouteResult } from '../../core/kernel/route.ts'
 import { MessageWriter } from './message.ts'
-import { isWritable, writeRouteChange } from './route-message.ts'
+import { canEncodeRouteChange, writeRouteChange } from './route-message.ts'
 import { kernelErrorOf, NetlinkError, type RequestSocket } from './socket.ts'
 
 /**
@@ -85,7 +85,7 @@ export class NetlinkRouteWriter {
     for (let index = from; index < end; index += 1) {
       const change = changes[index]
       if (change === undefined) continue
-      if (!isWritable(change)) {
+      if (!canEncodeRouteChange(change)) {
         failures.set(index, 'EAFNOSUPPORT')
         continue
       }

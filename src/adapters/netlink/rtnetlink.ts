@@ -56,7 +56,7 @@ export const multicastGroup = {
 } as const
 
 export const familyNumber = { any: 0, 4: 2, bridge: 7, 6: 10 } as const
-export type NumberedFamily = keyof typeof familyNumber
+export type NetlinkFamilyName = keyof typeof familyNumber
 
 export const familyOf = (number: number): 4 | 6 | undefined =>
   number === familyNumber[4] ? 4 : number === familyNumber[6] ? 6 : undefined
@@ -73,7 +73,7 @@ export const routeType = {
   prohibit: 8,
   throw: 9,
 } as const
-export const routeTypeHidden: ReadonlySet<number> = new Set([0, 2, 3, 4, 5])
+export const ignoredRouteTypes: ReadonlySet<number> = new Set([0, 2, 3, 4, 5])
 export const routeFlagCloned = 0x200
 /** Makes a lookup return the matching table entry. */
 export const routeFlagFibMatch = 0x2000

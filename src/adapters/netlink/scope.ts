@@ -1,7 +1,7 @@
 /** Filters route messages by their raw bytes, so that irrelevant ones cost little. */
 
 import type { Prefix } from '../../core/ip/prefix.ts'
-import type { KernelScope } from '../../ports/kernel.ts'
+import type { KernelRouteScope } from '../../ports/kernel.ts'
 import type { DecodedRouteMessage } from './route-message.ts'
 
 /** A prefix as plain data, which can be sent to the monitor process. */
@@ -22,7 +22,7 @@ export const serializeKernelScope = ({
   table,
   protocol,
   interest,
-}: KernelScope): SerializedKernelScope => ({
+}: KernelRouteScope): SerializedKernelScope => ({
   table,
   protocol,
   interest: interest.map(bytePrefix),
@@ -31,7 +31,7 @@ export const serializeKernelScope = ({
 /** At this limit the oldest watched prefix is forgotten, and its removal is noticed only at the next resync. */
 const watchedMax = 4_096
 
-export class ScopeFilter {
+export class RouteScopeFilter {
   readonly #scope: SerializedKernelScope
   /**
    * The tables that policy rules refer to. Until the rules have been read, it is undefined and all tables are in scope.
@@ -87,13 +87,13 @@ export function watchedPrefixKey(prefix: Prefix): string {
   return textOf(Buffer.from(bytesOf(prefix)), prefix.length)
 }
 
-export function prefixOfWatchKey(key: string): SerializedPrefix {
+export function parseWatchedPrefixKey(key: string): SerializedPrefix {
   const [address = '', length] = key.split('/')
   const bytes = Buffer.from(address, 'hex')
   return { family: bytes.length === 4 ? 4 : 6, length: Number(length), bytes: [...bytes] }
 }
 
-export const watchKeyFrom = ({ bytes, length }: SerializedPrefix): string =>
+export const formatWatchedPrefixKey = ({ bytes, length }: SerializedPrefix): string =>
   textOf(Buffer.from(bytes), length)
 
 function watchKeyOf({ message, family, length, destinationAt }: DecodedRouteMessage): string {

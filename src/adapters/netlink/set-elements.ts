@@ -20,7 +20,7 @@ interface SetElement {
 }
 
 /** Rejects with ENOENT if the set is missing. */
-export async function dumpElements(
+export async function dumpSetElements(
   socket: RequestSocket,
   { family, table, set }: { family: keyof typeof familyNumber; table: string; set: string },
 ): Promise<SetElement[]> {

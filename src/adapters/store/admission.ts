@@ -7,7 +7,7 @@ import type { Address } from '../../core/ip/address.ts'
 import { ignoreMissingFile } from '../../ports/errors.ts'
 import {
   certifyWithToken,
-  credentialReader,
+  createCredentialVerifier,
   matchesNamePattern,
   parseCredentials,
   parseOperatorKey,
@@ -38,7 +38,9 @@ export async function loadAdmissionConfig({
   stored: OwnNodeState
 }): Promise<AdmissionConfig | string> {
   const { operatorKeys, clusterKey, listen } = config
-  const read = credentialReader(operatorKeys.flatMap((text) => parseOperatorKey(text) ?? []))
+  const read = createCredentialVerifier(
+    operatorKeys.flatMap((text) => parseOperatorKey(text) ?? []),
+  )
   const mode = operatorKeys.length > 0 ? 'signed' : clusterKey !== undefined ? 'key' : 'open'
   const certificate = (await certificateIn(config)) ?? (await selfCertified(config, keys, stored))
   if (typeof certificate === 'string') return certificate

@@ -25,7 +25,7 @@ import { VerifiedEntryCache } from '../../wire/verified.ts'
 /** `own` and `known` are also the names of the files. `lists` is a directory with a file for each node. */
 export type StateFileKind = 'own' | 'known' | 'lists'
 
-export type UnframeResult =
+export type StateFileDecodeResult =
   | { readonly ok: true; readonly contents: unknown }
   | {
       readonly ok: false
@@ -59,7 +59,7 @@ export function encodeStateFile(file: {
 export function decodeStateFile(
   bytes: Buffer,
   expected: { readonly kind: StateFileKind; readonly owner: NodeId | 'any' },
-): UnframeResult {
+): StateFileDecodeResult {
   if (bytes.length < bodyAt) return damaged('too short')
   if (!bytes.subarray(0, versionAt).equals(magic)) return damaged('not a starling file')
   if (bytes.readUInt32BE(checksumAt) !== checksum(bytes)) return damaged('checksum')
@@ -86,7 +86,7 @@ function unpackQuietly(body: Uint8Array): unknown {
 const checksum = (framed: Buffer): number =>
   crc32(framed.subarray(bodyAt), crc32(framed.subarray(0, checksumAt)))
 
-const damaged = (fact: string): UnframeResult => ({ ok: false, code: 'damaged', fact })
+const damaged = (fact: string): StateFileDecodeResult => ({ ok: false, code: 'damaged', fact })
 
 /**
  * Limit on the cached entries. It fits the largest cluster that the settings allow. Excess entries are dropped, and

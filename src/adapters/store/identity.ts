@@ -12,7 +12,7 @@ import {
   readIfPresent,
   syncDirectory,
 } from './durable-file.ts'
-import { contentError, StoreError, unwritableError } from './store-error.ts'
+import { invalidContentError, StoreError, unwritableError } from './store-error.ts'
 
 /**
  * Loads the identity, or creates it if the directory has no state at all. If several processes start together, one
@@ -63,12 +63,13 @@ const print = (keys: KeyPair): string =>
 
 function parse(text: string, file: string): KeyPair {
   const found = /^starling identity ([0-9]+)\n/.exec(text)?.[1]
-  if (found === undefined) throw contentError('damaged', file, 'not an identity file')
-  if (Number(found) > version) throw contentError('newer-version', file, `identity format ${found}`)
+  if (found === undefined) throw invalidContentError('damaged', file, 'not an identity file')
+  if (Number(found) > version)
+    throw invalidContentError('newer-version', file, `identity format ${found}`)
   const seed = /^seed ([0-9a-f]{64})$/m.exec(text)?.[1]
-  if (seed === undefined) throw contentError('damaged', file, 'its key is incomplete')
+  if (seed === undefined) throw invalidContentError('damaged', file, 'its key is incomplete')
   const keys = keyPairFromSeed(Buffer.from(seed, 'hex'))
-  if (print(keys) !== text) throw contentError('damaged', file, 'key and id do not match')
+  if (print(keys) !== text) throw invalidContentError('damaged', file, 'key and id do not match')
   return keys
 }
 

@@ -301,13 +301,13 @@ export interface LeaseDatabaseOptions {
   readonly mustExist: boolean
 }
 
-export type ToLeaseWorker = {
+export type LeaseWorkerRequest = {
   /** `replace`: moves the unreadable file aside first. */
   readonly type: 'commit' | 'replace'
   readonly changes: readonly LeaseChange[]
 }
 
-export type FromLeaseWorker =
+export type LeaseWorkerMessage =
   | { readonly type: 'opened'; readonly stored: StoredLeases }
   /** The file could not be read, and was left untouched. */
   | { readonly type: 'unreadable'; readonly reason: string }

@@ -6,10 +6,10 @@ import { parentPort, workerData } from 'node:worker_threads'
 import type { LeaseChange } from '../../core/addresses/lease.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import {
-  type FromLeaseWorker,
   LeaseDatabase,
   type LeaseDatabaseOptions,
-  type ToLeaseWorker,
+  type LeaseWorkerMessage,
+  type LeaseWorkerRequest,
 } from './lease-database.ts'
 
 const retryMs = 500
@@ -19,9 +19,9 @@ let database: LeaseDatabase | undefined
 /** No lease was ever granted, and the file does not exist yet. */
 let isNew = false
 
-const send = (message: FromLeaseWorker): void => parentPort?.postMessage(message)
+const send = (message: LeaseWorkerMessage): void => parentPort?.postMessage(message)
 
-parentPort?.on('message', ({ type, changes }: ToLeaseWorker) => {
+parentPort?.on('message', ({ type, changes }: LeaseWorkerRequest) => {
   // The result is sent as a message.
   void commit(changes, type === 'replace')
 })

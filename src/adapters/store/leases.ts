@@ -9,7 +9,11 @@ import type { StoredLeases } from '../../core/addresses/lease.ts'
 import type { ProblemReport } from '../../core/event.ts'
 import type { NodeId } from '../../core/records/record.ts'
 import type { LeaseStore } from '../../ports/store.ts'
-import type { FromLeaseWorker, LeaseDatabaseOptions, ToLeaseWorker } from './lease-database.ts'
+import type {
+  LeaseDatabaseOptions,
+  LeaseWorkerMessage,
+  LeaseWorkerRequest,
+} from './lease-database.ts'
 
 /** `.ts` in the sources, `.js` when compiled. */
 const program = new URL(`./lease-worker${extname(import.meta.url)}`, import.meta.url)
@@ -75,7 +79,7 @@ class LeaseThread {
     // A hanging disk must not keep the process alive.
     worker.unref()
     return new Promise((resolve) => {
-      worker.on('message', (message: FromLeaseWorker) => {
+      worker.on('message', (message: LeaseWorkerMessage) => {
         if (message.type === 'opened') resolve(message.stored)
         else if (message.type === 'unreadable') resolve(message.reason)
         else if (message.type === 'stuck') this.deliver(report(message.reason, true))
@@ -91,7 +95,7 @@ class LeaseThread {
     })
   }
 
-  write(message: ToLeaseWorker): Promise<void> {
+  write(message: LeaseWorkerRequest): Promise<void> {
     // No need to await the start: a failure shows up in the reply to the message below.
     if (!this.#worker) void this.start()
     return new Promise((resolve, reject) => {

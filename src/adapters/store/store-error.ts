@@ -29,7 +29,7 @@ type ContentFault = 'damaged' | 'newer-version' | 'foreign-key'
  * Builds the error for a file with unusable contents. `fact` is the kind of damage, the format version or the file's
  * owner.
  */
-export const contentError = (code: ContentFault, file: string, fact: string): StoreError =>
+export const invalidContentError = (code: ContentFault, file: string, fact: string): StoreError =>
   new StoreError(code, {
     file,
     what: faults[code](fact),

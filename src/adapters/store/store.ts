@@ -27,7 +27,7 @@ import {
   type StateFileKind,
 } from './frame.ts'
 import { listsDirectory, readLists, writeLists } from './list-files.ts'
-import { contentError } from './store-error.ts'
+import { invalidContentError } from './store-error.ts'
 
 /**
  * Opens the store of the node `self`. Call `loadOrCreateIdentity` first, which creates the directory. Rejects with a
@@ -59,7 +59,11 @@ export async function readStoredState(
 ): Promise<Omit<StoredState, 'leases'>> {
   const own = await read({ directory, name: 'own' }, self, decodeOwnState)
   if (own?.entry && own.entry.body.origin !== self)
-    throw contentError('foreign-key', pathOf({ directory, name: 'own' }), own.entry.body.origin)
+    throw invalidContentError(
+      'foreign-key',
+      pathOf({ directory, name: 'own' }),
+      own.entry.body.origin,
+    )
   return {
     own: own ?? { entry: undefined, incarnation: 0, announced: [], gateways: [] },
     known: (await read({ directory, name: 'known' }, self, decodeKnownEntries)) ?? [],
@@ -97,10 +101,10 @@ async function read<T>(
   const bytes = await readIfPresent(place)
   if (!bytes) return undefined
   const unframed = decodeStateFile(bytes, { kind: place.name, owner })
-  if (!unframed.ok) throw contentError(unframed.code, pathOf(place), unframed.fact)
+  if (!unframed.ok) throw invalidContentError(unframed.code, pathOf(place), unframed.fact)
   try {
     return decode(unframed.contents)
   } catch (thrown) {
-    throw contentError('damaged', pathOf(place), errorMessageOf(thrown))
+    throw invalidContentError('damaged', pathOf(place), errorMessageOf(thrown))
   }
 }

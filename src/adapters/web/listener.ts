@@ -34,7 +34,7 @@ export class WebError extends CodedError<'listener-unusable'> {
  * Starts the server, which passes only GET and HEAD requests to `answer`. `flag` is the setting to mention in errors.
  * Rejects with a WebError if it cannot listen.
  */
-export async function listenOnWeb(
+export async function startHttpServer(
   { host, port, names, tls }: WebEndpoint,
   flag: '--metrics-listen' | '--ui-listen',
   answer: RequestListener,

@@ -3,7 +3,7 @@
 import {
   type CommandGrammar,
   type CompletionValue,
-  createValueFormatter,
+  createCompletionFormatter,
   type FlagGrammar,
   flattenCommands,
 } from './grammar.ts'
@@ -114,7 +114,7 @@ const takesValue = (flag: FlagGrammar): flag is FlagGrammar & { value: Completio
   flag.value !== undefined
 
 /** Encodes a value type for the bash script. `any` means no completions, and does not clash with a command name. */
-const kindOf = createValueFormatter({
+const kindOf = createCompletionFormatter({
   anything: 'any',
   file: 'file',
   directory: 'directory',

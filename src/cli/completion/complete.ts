@@ -6,13 +6,13 @@
 import { type ApiClient, ApiError, withApiClient } from '../../api/client.ts'
 import { socketFromEnvironment } from '../../config/socket-path.ts'
 import { exitCode } from '../session.ts'
-import type { AgentCompletionKind } from './grammar.ts'
+import type { DynamicCompletionKind } from './grammar.ts'
 
 /** The timeout is short, because the user has pressed Tab and is waiting. */
 const completionTimeoutMs = 1_000
 
 export async function printCompletions(
-  what: AgentCompletionKind,
+  what: DynamicCompletionKind,
   line: readonly string[],
 ): Promise<number> {
   const words = await fetchCompletions(what, line, completionTimeoutMs)
@@ -22,7 +22,7 @@ export async function printCompletions(
 
 /** Fetches completions from the agent. `line` holds the words typed so far, which may include `--socket`. */
 export async function fetchCompletions(
-  what: AgentCompletionKind,
+  what: DynamicCompletionKind,
   line: readonly string[],
   timeoutMs: number,
 ): Promise<readonly string[]> {
@@ -34,7 +34,7 @@ export async function fetchCompletions(
 
 type Ask = (agent: ApiClient, timeoutMs: number) => Promise<readonly string[]>
 
-const completionQueries: Readonly<Record<AgentCompletionKind, Ask>> = {
+const completionQueries: Readonly<Record<DynamicCompletionKind, Ask>> = {
   nodes: async (agent, timeoutMs) => {
     const { peers } = await agent.call('Peers', {}, timeoutMs)
     return peers.filter(({ self }) => !self).map(({ name }) => name)

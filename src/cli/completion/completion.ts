@@ -3,7 +3,7 @@
 import { schemaOf } from '../../config/schema.ts'
 import { catalogueOf } from '../../messages/catalogue.ts'
 import type { CommandRunner } from '../command-runner.ts'
-import { codeNames } from '../help.ts'
+import { allMessageCodes } from '../help.ts'
 import { exitCode } from '../session.ts'
 import { addSettingsHelp } from '../settings-help.ts'
 import { bashScript } from './bash.ts'
@@ -26,5 +26,5 @@ export function completionScript(
   shell: Shell,
 ): string {
   addSettingsHelp(program, schemaOf(features))
-  return scripts[shell](grammarOf(program, codeNames(catalogueOf(features))))
+  return scripts[shell](grammarOf(program, allMessageCodes(catalogueOf(features))))
 }

@@ -2,7 +2,7 @@
 
 import {
   type CommandGrammar,
-  createValueFormatter,
+  createCompletionFormatter,
   type FlagGrammar,
   firstSentence,
   flattenCommands,
@@ -57,7 +57,7 @@ function flagText({ names, about, value }: FlagGrammar): string {
   return `${spelt.join(' ')}${takes} -d ${quoted(firstSentence(about))}`
 }
 
-const wordText = createValueFormatter({
+const wordText = createCompletionFormatter({
   anything: '-f',
   file: '-F',
   directory: `-f -a '(__fish_complete_directories)'`,

@@ -6,9 +6,9 @@ export type CompletionValue =
   | { readonly type: 'anything' | 'file' | 'directory' }
   | { readonly type: 'one-of'; readonly words: readonly string[] }
   /** Values that `starling complete` fetches from the running agent. */
-  | { readonly type: 'from-agent'; readonly what: AgentCompletionKind }
+  | { readonly type: 'from-agent'; readonly what: DynamicCompletionKind }
 
-export type AgentCompletionKind = 'nodes' | 'announced' | 'places'
+export type DynamicCompletionKind = 'nodes' | 'announced' | 'places'
 
 export interface FlagGrammar {
   /** All spellings, such as `-V` and `--version`. */
@@ -43,10 +43,10 @@ export function grammarOf(program: Command, topics: readonly string[]): CommandG
 interface Notation extends Readonly<Record<'anything' | 'file' | 'directory', string>> {
   /** `words` is a space-separated list. */
   oneOf(words: string): string
-  fromAgent(what: AgentCompletionKind): string
+  fromAgent(what: DynamicCompletionKind): string
 }
 
-export const createValueFormatter =
+export const createCompletionFormatter =
   (notation: Notation) =>
   (word: CompletionValue): string => {
     if (word.type === 'one-of') return notation.oneOf(word.words.join(' '))

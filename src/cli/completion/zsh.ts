@@ -2,7 +2,7 @@
 
 import {
   type CommandGrammar,
-  createValueFormatter,
+  createCompletionFormatter,
   type FlagGrammar,
   firstSentence,
   flattenCommands,
@@ -79,7 +79,7 @@ function flagSpec({ names, about, value, isRepeatable }: FlagGrammar): string {
   return `${quoted(others)}{${spelt.join(',')}}${quoted(text)}`
 }
 
-const action = createValueFormatter({
+const action = createCompletionFormatter({
   // In zsh, a single space as the action offers no completions.
   anything: ' ',
   file: '_files',

@@ -1,7 +1,7 @@
 /** Implements `starling doctor`, which checks the host and its view of the cluster, and prints fixes. */
 
 import { stringifySetting } from '../../config/config.ts'
-import { takeOption } from '../../config/flags.ts'
+import { extractOption } from '../../config/flags.ts'
 import { loadConfigOrReport } from '../config.ts'
 import { type CliFeatures, loadFeatureChecks } from '../feature.ts'
 import { exitCode, parseOutputFlags, printResult, reportFailure } from '../session.ts'
@@ -15,7 +15,7 @@ import { formatReport } from './report.ts'
  * starts.
  */
 export async function doctor(args: readonly string[], features: CliFeatures): Promise<number> {
-  const { value: bundle, rest } = takeOption(args, '--bundle')
+  const { value: bundle, rest } = extractOption(args, '--bundle')
   const all = rest.includes('--all')
   const anonymize = rest.includes('--anonymize')
   const wanted = parseOutputFlags(rest)

@@ -6,7 +6,7 @@ import {
   type IptablesVariant,
   parseIptablesTable,
 } from '../../adapters/firewall/iptables-variants.ts'
-import { defaultOutcomeOf } from '../../adapters/firewall/verdict.ts'
+import { evaluateIgnoringUnknownRules } from '../../adapters/firewall/verdict.ts'
 import { overlaps } from '../../core/ip/prefix.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import { unlimitedForwardingFix, unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
@@ -194,7 +194,7 @@ const closedFlavours = (
       .filter((pool) => pool.family === family)
       .flatMap((pool) => samplePacketsIn(pool, { ...setup, uplink }))
     return packets.some((packet) =>
-      chains.some((chain) => defaultOutcomeOf(chain, packet).type === 'drop'),
+      chains.some((chain) => evaluateIgnoringUnknownRules(chain, packet).type === 'drop'),
     )
   })
 

@@ -2,19 +2,23 @@
 
 import { access, constants } from 'node:fs/promises'
 import {
-  readForwarding,
+  evaluateForwardChains,
+  findFamiliesWithOpenForwarding,
   readIptables,
-  readUnrestrictedFamilies,
 } from '../../adapters/doctor/forwarding.ts'
 import { readKernelModules } from '../../adapters/doctor/modules.ts'
 import {
   isSocketInThisNamespace,
   readLinkMtus,
-  readNetAdmin,
+  readNetAdminCapability,
   readSysctls,
 } from '../../adapters/doctor/network.ts'
 import { type HostRoute, readRoutes } from '../../adapters/doctor/routes.ts'
-import { readDocker, readNetworkd, readNetworkManager } from '../../adapters/doctor/services.ts'
+import {
+  readDockerFacts,
+  readNetworkdFacts,
+  readNetworkManagerFacts,
+} from '../../adapters/doctor/services.ts'
 import { measureFsync, readStateDirectory } from '../../adapters/doctor/state-directory.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import {
@@ -67,19 +71,23 @@ export async function gatherFacts(
     ? await probeGateways(answering, setup.port, all)
     : 'no agent answers here'
   const [netAdmin, kernel, write, sysctls, canWriteSysctls] = await Promise.all([
-    readNetAdmin(),
+    readNetAdminCapability(),
     readKernelModules(),
     measureFsync(state.isKnown ? state.value.path : setup.stateDir),
     readSysctls(present),
     canWrite('/proc/sys/net/ipv4/ip_forward'),
   ])
   const [networkd, networkManager, docker, iptables] = await Promise.all([
-    readNetworkd(setup.bridge),
-    readNetworkManager(),
-    readDocker(links),
+    readNetworkdFacts(setup.bridge),
+    readNetworkManagerFacts(),
+    readDockerFacts(links),
     readIptables(),
   ])
-  const forwarding = await readForwarding(iptables, { ...setup, uplink }, ownTablesOf(features))
+  const forwarding = await evaluateForwardChains(
+    iptables,
+    { ...setup, uplink },
+    ownTablesOf(features),
+  )
   const facts: DoctorFacts = {
     setup,
     agent: answering,
@@ -101,7 +109,7 @@ export async function gatherFacts(
     iptables,
     forwarding,
     seeds,
-    unlimited: await readUnrestrictedFamilies(ownTablesOf(features)),
+    unlimited: await findFamiliesWithOpenForwarding(ownTablesOf(features)),
     reachability:
       answering && typeof reachability === 'object'
         ? await crossCheckWithAgent(reachability, answering, () => askAgent(socket, features))

@@ -5,7 +5,7 @@ import {
   formatMissingModules,
   type MissingModules,
   missingModuleImpacts,
-  missingModulesFix,
+  missingModulesAdvice,
   moduleInstallAdvice,
   parseMissingModules,
 } from '../../core/text/kernel-modules.ts'
@@ -111,5 +111,5 @@ function fixOf(lack: MissingModules, presences: readonly ModuleAvailability[]): 
   if (presences.includes('not-built')) return 'boot another kernel: this one was built without it'
   return presences.includes('not-installed')
     ? moduleInstallAdvice(lack.release)
-    : missingModulesFix(lack)
+    : missingModulesAdvice(lack)
 }

@@ -2,7 +2,7 @@
 
 import type { HostRoute } from '../../adapters/doctor/routes.ts'
 import { contains, overlaps, type Prefix, parsePrefix } from '../../core/ip/prefix.ts'
-import { tunnelDeviceName, wireguardDevice } from '../../core/text/device-names.ts'
+import { tunnelDeviceName, wireguardDeviceNameFor } from '../../core/text/device-names.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 import {
   type CheckFindings,
@@ -78,7 +78,7 @@ const isInPools = (candidate: Prefix, pools: readonly Prefix[]): boolean =>
   pools.some((pool) => overlaps(pool, candidate) && !contains(candidate, pool))
 
 const isTunnel = (link: string, protocol: number): boolean =>
-  link === tunnelDeviceName(protocol) || link === wireguardDevice(protocol)
+  link === tunnelDeviceName(protocol) || link === wireguardDeviceNameFor(protocol)
 
 const isDockers = (link: string): boolean => /^(docker\d+|br-[0-9a-f]{12})$/.test(link)
 

@@ -1,6 +1,6 @@
 /** Implements `starling down`, which undoes `starling up`. Each step checks first, so the command can be repeated. */
 
-import { readUnrestrictedFamilies } from '../../adapters/doctor/forwarding.ts'
+import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { schemaOf } from '../../config/schema.ts'
 import { formatShortList } from '../../core/text/listed.ts'
@@ -9,10 +9,10 @@ import type { RuntimeLeftovers } from '../runtime.ts'
 import { CommandError, exitCode, parseOutputFlags, printJson } from '../session.ts'
 import { StepReporter } from '../steps.ts'
 import { unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
-import { disableService, isServiceOn } from '../up/service.ts'
+import { disableService, isServiceActiveOrEnabled } from '../up/service.ts'
 import { installDirectory, isTarballInstalled } from '../up/tarball.ts'
 import { findInstallation, type Installation, removeSettings } from './installation.ts'
-import { bridgePorts, hasOwnBridge, removeFromKernel } from './kernel.ts'
+import { bridgePorts, hasOwnBridge, removeKernelState } from './kernel.ts'
 import { leaveCluster, withAgentRunning } from './membership.ts'
 
 const flags = ['--json', '--dry-run', '--delete-settings']
@@ -51,14 +51,14 @@ async function takeDown(
     for (const each of remains) await each.removeBeforeLeave?.(steps)
     await leaveCluster(installation, steps)
   })
-  if (installation.hasService && (await isServiceOn()))
+  if (installation.hasService && (await isServiceActiveOrEnabled()))
     await steps.perform('service', ['disable', 'starling.service'], disableService)
   for (const each of remains) await each.remove?.(steps)
-  await removeFromKernel(installation.config, ownTablesOf(features), steps)
+  await removeKernelState(installation.config, ownTablesOf(features), steps)
   // On a host without Docker, forwarding is left on because another program may rely on it. Warn if no firewall
   // restricts it.
   const unlimited =
-    steps.all.length > 0 ? await readUnrestrictedFamilies(ownTablesOf(features)) : []
+    steps.all.length > 0 ? await findFamiliesWithOpenForwarding(ownTablesOf(features)) : []
   if (unlimited.length > 0)
     steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} until its next boot`)
 }

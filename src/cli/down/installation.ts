@@ -18,7 +18,7 @@ import { errorCodeOf } from '../../ports/errors.ts'
 import { normalizeEnvironment } from '../../wire/files/text.ts'
 import type { InstalledAgent } from '../runtime.ts'
 import { CommandError, fetchStatus, queryTimeoutMs } from '../session.ts'
-import { draftPathOf } from '../settings-file.ts'
+import { draftFilePathOf } from '../settings-file.ts'
 import type { StepReporter } from '../steps.ts'
 import {
   defaultSettingsPath,
@@ -125,7 +125,7 @@ export async function removeSettings(
     ...(path ? [path] : []),
     ...[...ownKeys].flatMap((each) => [each, keyChangesFileOf(each)]),
   ]
-    .flatMap((each) => [each, draftPathOf(each)])
+    .flatMap((each) => [each, draftFilePathOf(each)])
     .filter(existsSync)
   const named = [clusterKeyFile, clusterKeyAcceptFile, joinTokenFile].flatMap((each) => each ?? [])
   const others = [

@@ -5,10 +5,10 @@ import { findFirewallLeftovers, removeRules } from '../../adapters/firewall/left
 import type { Config } from '../../config/derived.ts'
 import type { TableDefinition } from '../../core/kernel/tables/table.ts'
 import {
-  firewallName,
+  firewallTableName,
   isOwnBridge,
   tunnelDeviceName,
-  wireguardDevice,
+  wireguardDeviceNameFor,
 } from '../../core/text/device-names.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
@@ -28,7 +28,7 @@ export async function bridgePorts(config: Config): Promise<string[]> {
   return (await links()).flatMap(({ ifname, master }) => (master === config.bridge ? ifname : []))
 }
 
-export async function removeFromKernel(
+export async function removeKernelState(
   config: Config,
   ownTables: readonly TableDefinition[],
   steps: StepReporter,
@@ -50,10 +50,12 @@ export async function removeFromKernel(
   for (const ifname of names) {
     if (ifname === bridge && isBridgeKept)
       steps.print('links', `kept ${bridge}; if only starling used it, run ip link delete ${bridge}`)
-    else if ([bridge, tunnelDeviceName(protocol), wireguardDevice(protocol)].includes(ifname))
+    else if (
+      [bridge, tunnelDeviceName(protocol), wireguardDeviceNameFor(protocol)].includes(ifname)
+    )
       await steps.perform('links', ['remove', ifname], () => ip('link', 'delete', 'dev', ifname))
   }
-  const name = firewallName(protocol)
+  const name = firewallTableName(protocol)
   const { hasAny, filtersBridge } = await findFirewallLeftovers(name, ownTables)
   if (!hasAny) return
   if (isBridgeKept && filtersBridge)

@@ -22,7 +22,7 @@ import { isNetworkUp, printNetworkStatus, waitUntilUp } from '../up/running-agen
 import { connectRuntimes, type DetectedRuntime } from '../up/runtimes.ts'
 import {
   hasServiceFailed,
-  isServiceOn,
+  isServiceActiveOrEnabled,
   lastLogError,
   restartCommand,
   restartService,
@@ -70,7 +70,7 @@ async function change(
     )
   for (const warning of plan.warnings) steps.print('warning', warning)
 
-  const isService = file.isServed && (await isServiceOn())
+  const isService = file.isServed && (await isServiceActiveOrEnabled())
   const isCurrent = text === undefined && runsWith(file, plan, edits)
   if (!isCurrent && !isService) {
     const fix = file.running

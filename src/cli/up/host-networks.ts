@@ -4,7 +4,7 @@ import { getServers } from 'node:dns'
 import { networkInterfaces } from 'node:os'
 import { readProgramOutput } from '../../adapters/doctor/fact.ts'
 import { readRoutes } from '../../adapters/doctor/routes.ts'
-import { readDocker } from '../../adapters/doctor/services.ts'
+import { readDockerFacts } from '../../adapters/doctor/services.ts'
 import type { Config } from '../../config/derived.ts'
 import { parseAddress } from '../../core/ip/address.ts'
 import { hostPrefix, type Prefix, parseInterfaceAddress } from '../../core/ip/prefix.ts'
@@ -15,7 +15,7 @@ import { guessUplink } from '../doctor/gather.ts'
  * pools.
  */
 export async function usedNetworks(): Promise<Prefix[]> {
-  const [{ routes }, docker] = await Promise.all([readRoutes(), readDocker(new Map())])
+  const [{ routes }, docker] = await Promise.all([readRoutes(), readDockerFacts(new Map())])
   const own = Object.values(networkInterfaces()).flatMap((all = []) =>
     all.map(({ cidr }) => cidr ?? ''),
   )

@@ -4,8 +4,8 @@ import { resolveName } from '../../adapters/host/probe.ts'
 import { isExplicitlySet } from '../../config/config.ts'
 import {
   encodeInvitation,
-  essentialSettingKeys,
-  keyChangesKey,
+  keyChangesFieldName,
+  mustMatchSettingKeys,
   sharedSettingKeys,
 } from '../../config/invitation.ts'
 import { formatKeyChanges } from '../../config/key-changes.ts'
@@ -35,7 +35,7 @@ export function buildInvitation(
   const keys = sharedSettingKeys(plan.schema).filter(
     (key) =>
       isExplicitlySet(plan, key) ||
-      (essentialSettingKeys(plan.schema).includes(key) && effectiveValues(plan, key).length > 0),
+      (mustMatchSettingKeys(plan.schema).includes(key) && effectiveValues(plan, key).length > 0),
   )
   const values = new Map(keys.map((key) => [key, effectiveValues(plan, key)]))
   const { keyChanges, staged } = plan.config
@@ -43,7 +43,7 @@ export function buildInvitation(
   // finished ones, and older versions would reject them.
   const pending = {
     staged: status?.staged ?? staged,
-    [keyChangesKey]: formatKeyChanges(
+    [keyChangesFieldName]: formatKeyChanges(
       status ? unfinishedKeyChanges(keyChanges, status.keyIds) : keyChanges,
     ),
   }

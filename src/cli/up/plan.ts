@@ -15,7 +15,7 @@ import { toDisplayValue } from '../../config/effective.ts'
 import { type Environment, readEnvironment } from '../../config/environment.ts'
 import { formatSettingsFile } from '../../config/file.ts'
 import { readFlags } from '../../config/flags.ts'
-import { essentialSettingKeys, keyChangesKey } from '../../config/invitation.ts'
+import { keyChangesFieldName, mustMatchSettingKeys } from '../../config/invitation.ts'
 import { keyChangesFileOf, parseKeyChanges } from '../../config/key-changes.ts'
 import { configFileVariable, environmentVariableOf, flagNameOf } from '../../config/names.ts'
 import type { SettingsSchema } from '../../config/schema.ts'
@@ -61,8 +61,8 @@ export interface UpPlan extends LoadedConfig {
 export function planSettings(request: UpRequest): UpPlan {
   const { schema, serviceEnv } = request
   const invitation = request.invitation && new Map(request.invitation)
-  invitation?.delete(keyChangesKey)
-  const essential = essentialSettingKeys(schema)
+  invitation?.delete(keyChangesFieldName)
+  const essential = mustMatchSettingKeys(schema)
   const env = normalizeEnvironment(request.env)
   const flags = readFlags(schema, withBareValues(request), request.others)
   const given = valuesIn([readEnvironment(schema, env), flags])
@@ -170,7 +170,7 @@ function newSettings(
   const files = new Map<string, string>()
   if (values.delete('clusterKey')) {
     values.set('clusterKeyFile', [keyPath])
-    const changes = invitation?.get(keyChangesKey) ?? []
+    const changes = invitation?.get(keyChangesFieldName) ?? []
     if (!parseKeyChanges(changes))
       throw new CommandError(
         'usage',
@@ -287,7 +287,11 @@ function effectOf(
  * Returns a shell command that changes a setting and restarts the service. It edits the settings file or the variables
  * file, whichever applies on this host.
  */
-export function commandToSet({ settings, path }: UpPlan, key: string, value: string): string {
+export function commandToChangeSetting(
+  { settings, path }: UpPlan,
+  key: string,
+  value: string,
+): string {
   const isVariable = settings.some((each) => each.key === key && each.from === 'environment')
   if (path !== undefined && !isVariable) return `starling set ${key}=${value}`
   const start = `${environmentVariableOf(key)}=`

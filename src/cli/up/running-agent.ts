@@ -18,7 +18,12 @@ import { effectiveValues, type UpPlan } from './plan.ts'
  * Returns true if the agent is running with the planned settings, and false if it is not running. Throws if its
  * settings differ.
  */
-export async function runsAsPlanned({ schema, config, settings, files }: UpPlan): Promise<boolean> {
+export async function isRunningWithPlannedSettings({
+  schema,
+  config,
+  settings,
+  files,
+}: UpPlan): Promise<boolean> {
   const answer = await withApiClient(config.socket, (agent) =>
     agent.call('Settings', {}, queryTimeoutMs),
   )
@@ -53,7 +58,10 @@ export async function runsAsPlanned({ schema, config, settings, files }: UpPlan)
  * Whether the running agent's cluster key differs from the configured key. Older agents report no key id, so for them
  * this checks whether the key file changed after they started.
  */
-export function hasOtherKey(plan: UpPlan, { keyIds, uptimeMs }: StatusResponse): boolean {
+export function usesDifferentClusterKey(
+  plan: UpPlan,
+  { keyIds, uptimeMs }: StatusResponse,
+): boolean {
   const { clusterKey } = plan.config
   if (clusterKey && keyIds.length > 0) return keyIds[0] !== clusterKeyOf(clusterKey).id
   return effectiveValues(plan, 'clusterKeyFile').some(

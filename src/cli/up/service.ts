@@ -87,7 +87,7 @@ export const disableService = (): Promise<void> =>
   change(['systemctl', 'disable', '--now', 'starling'], 'stop')
 
 /** True if the service is running or enabled. */
-export async function isServiceOn(): Promise<boolean> {
+export async function isServiceActiveOrEnabled(): Promise<boolean> {
   const shown = await readProgramOutput(
     'systemctl',
     'show',

@@ -2,10 +2,10 @@
 
 import { appendFile, mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { readUnrestrictedFamilies } from '../../adapters/doctor/forwarding.ts'
+import { findFamiliesWithOpenForwarding } from '../../adapters/doctor/forwarding.ts'
 import { ownTablesOf } from '../../adapters/firewall/own-tables.ts'
 import { createFile } from '../../adapters/host/atomic-file.ts'
-import { takeOption } from '../../config/flags.ts'
+import { extractOption } from '../../config/flags.ts'
 import { parseInvitation } from '../../config/invitation.ts'
 import { configFileVariable, invitationVariable } from '../../config/names.ts'
 import { type SettingsSchema, schemaOf } from '../../config/schema.ts'
@@ -21,14 +21,14 @@ import { StepReporter } from '../steps.ts'
 import { unlimitedForwardingFix, unlimitedForwardingWarning } from '../unlimited-forwarding.ts'
 import { hasLink, likelyNextHops, usedNetworks } from './host-networks.ts'
 import { buildInvitation, replaceDeadSeeds } from './invitation.ts'
-import { commandToSet, planSettings, type UpPlan } from './plan.ts'
+import { commandToChangeSetting, planSettings, type UpPlan } from './plan.ts'
 import {
   fetchNodes,
-  hasOtherKey,
   isEncryptionRefusedByAll,
   isNetworkUp,
+  isRunningWithPlannedSettings,
   printNetworkStatus,
-  runsAsPlanned,
+  usesDifferentClusterKey,
   waitUntilUp,
 } from './running-agent.ts'
 import { connectRuntimes, type DetectedRuntime, findRuntimes } from './runtimes.ts'
@@ -80,9 +80,9 @@ interface Options {
 
 async function readOptions(args: readonly string[], features: CliFeatures): Promise<Options> {
   const schema = schemaOf(features)
-  const word = takeOption(args, '--join')
-  const file = takeOption(word.rest, '--join-file')
-  const { value: seconds = '60', rest } = takeOption(file.rest, '--timeout')
+  const word = extractOption(args, '--join')
+  const file = extractOption(word.rest, '--join-file')
+  const { value: seconds = '60', rest } = extractOption(file.rest, '--timeout')
   if (!/^[0-9]{1,4}$/.test(seconds))
     throw new CommandError('usage', '--timeout needs a whole number of seconds')
   if (word.value !== undefined && file.value !== undefined)
@@ -121,7 +121,7 @@ async function bringUp(
     used,
   })
   if (installs) await installTarball(steps, options.features)
-  const isRunning = await runsAsPlanned(plan)
+  const isRunning = await isRunningWithPlannedSettings(plan)
   const link = plan.config.interface
   if (plan.files.size > 0 && link && !(await hasLink(link)))
     throw new CommandError('usage', `this host has no interface ${link}: ip link lists them`)
@@ -154,7 +154,7 @@ async function bringUp(
     }
   // Wait before connecting the runtimes, because the host's subnet may still change until it has reached its cluster.
   const status = await awaitPath(plan, { ...options, hasService: service !== undefined }, steps)
-  const unlimited = await readUnrestrictedFamilies(ownTablesOf(options.features))
+  const unlimited = await findFamiliesWithOpenForwarding(ownTablesOf(options.features))
   if (unlimited.length > 0)
     steps.print('firewall', `${unlimitedForwardingWarning(unlimited)} -> ${unlimitedForwardingFix}`)
   const { nextHops, natAddress } = status
@@ -209,7 +209,7 @@ async function awaitPath(
 ): Promise<StatusResponse> {
   const status = await waitUntilUp(plan.config.socket, timeoutMs, features)
   printNetworkStatus(status, steps)
-  if (hasOtherKey(plan, status))
+  if (usesDifferentClusterKey(plan, status))
     steps.print(
       'warning',
       'the key file is newer than the agent: restart the agent before you invite a host',
@@ -218,7 +218,7 @@ async function awaitPath(
   const fix = 'fix what starling status names, and run starling up again'
   if (isEncryptionRefusedByAll(status)) {
     if (status.encryption) throw new CommandError('not-up', `no other host encrypts: ${fix}`)
-    const set = commandToSet(plan, 'encrypt', 'required')
+    const set = commandToChangeSetting(plan, 'encrypt', 'required')
     const steps = hasService
       ? `run: ${set} && starling up`
       : `run this, restart the agent, and run starling up again: ${set}`

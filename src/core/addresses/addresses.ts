@@ -1,6 +1,6 @@
 /** Decides from which subnets addresses are allocated, and runs the components that manage leases. */
 
-import type { IdentityGuard } from '../gossip/identity.ts'
+import type { DuplicateIdentityGuard } from '../gossip/identity.ts'
 import type { Prefix } from '../ip/prefix.ts'
 import type { OwnStateStore } from '../records/own-state.ts'
 import { type Claim, recordIn } from '../records/record.ts'
@@ -12,7 +12,7 @@ import type { StoredLeases } from './lease.ts'
 import { UnleasedAddressScanner } from './unleased.ts'
 
 interface ContainerAddressesDeps extends Omit<KeptAddressTrackerDeps, 'ipam'> {
-  readonly identity: IdentityGuard
+  readonly identity: DuplicateIdentityGuard
   readonly store: OwnStateStore
 }
 

@@ -19,9 +19,9 @@ import {
   type Certificate,
   type Credential,
   credentialLimits,
-  describeTrustFault,
+  type DistrustReason,
+  describeDistrustReason,
   type Revocation,
-  type TrustFault,
 } from './credential.ts'
 import type { TrustStore } from './trust.ts'
 
@@ -82,7 +82,7 @@ export class AdmissionControl {
    * Returns why another node's entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining
    * lifetime, which is 0 for an expired tombstone.
    */
-  refuses(body: EntryBody, remainMs: Millis): TrustFault | undefined {
+  refuses(body: EntryBody, remainMs: Millis): DistrustReason | undefined {
     return this.trust.refuses(body, remainMs, this.#context.wallMs)
   }
 
@@ -184,7 +184,7 @@ export class AdmissionControl {
     if (this.trust.mode !== 'signed') return undefined
     const shown = certificate.length === 0 ? undefined : certificate
     const fault = this.trust.standing(peer, shown, this.#context.wallMs)
-    return fault ? describeTrustFault(fault) : undefined
+    return fault ? describeDistrustReason(fault) : undefined
   }
 
   problems(): Problem[] {
@@ -227,10 +227,10 @@ export class AdmissionControl {
     const { config, wallMs } = this.#context
     const credential = config.admission?.read(bytes) ?? 'foreign-operator'
     if (typeof credential === 'string')
-      return refusalResult(credential, `it is refused: ${describeTrustFault(credential)}`)
+      return refusalResult(credential, `it is refused: ${describeDistrustReason(credential)}`)
     if (credential.kind === 'revocation') return this.#installRevocation(credential)
     const fault = trust.standing(config.self, bytes, wallMs)
-    if (fault) return refusalResult(fault, `it is refused: ${describeTrustFault(fault)}`)
+    if (fault) return refusalResult(fault, `it is refused: ${describeDistrustReason(fault)}`)
     if (credential.name !== config.name) {
       return refusalResult(
         'wrong-name',
@@ -253,7 +253,7 @@ export class AdmissionControl {
     if (cluster !== this.#context.config.cluster) {
       return refusalResult(
         'foreign-cluster',
-        `it is refused: ${describeTrustFault('foreign-cluster')}`,
+        `it is refused: ${describeDistrustReason('foreign-cluster')}`,
       )
     }
     if (trust.revocations >= credentialLimits.kept) {

@@ -38,10 +38,10 @@ export type Credential<P extends Certificate | Revocation = Certificate | Revoca
   readonly hash: string
 }
 
-export type CredentialFault = 'malformed' | 'forged' | 'foreign-operator'
+export type InvalidCredentialReason = 'malformed' | 'forged' | 'foreign-operator'
 
 /** Decodes and verifies a credential. Pure, and never throws. */
-export type ReadCredential = (bytes: Uint8Array) => Credential | CredentialFault
+export type ReadCredential = (bytes: Uint8Array) => Credential | InvalidCredentialReason
 
 export type AdmissionMode = 'open' | 'key' | 'signed'
 
@@ -55,9 +55,9 @@ export const credentialLimits = {
   sent: 64,
 } as const
 
-export type TrustFault =
+export type DistrustReason =
   | 'no-certificate'
-  | CredentialFault
+  | InvalidCredentialReason
   | 'foreign-cluster'
   | 'other-node'
   | 'revoked'
@@ -67,7 +67,7 @@ export type TrustFault =
   | 'wrong-prefix'
   | 'wrong-announce'
 
-export function describeTrustFault(fault: TrustFault): string {
+export function describeDistrustReason(fault: DistrustReason): string {
   switch (fault) {
     case 'no-certificate':
       return 'it has no certificate of the operator'

@@ -20,9 +20,9 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import {
   type ClusterKey,
+  type KeyRotationSpec,
   type Keyring,
   type NodePendingRotation,
-  type Rotation,
   rosterTag,
 } from './keyring.ts'
 
@@ -52,9 +52,9 @@ export class KeyRotation {
   #keyring: Keyring | undefined
   #sharedKeyId = ''
   /** The rotations whose former keys still work, oldest first. */
-  #unfinished: readonly Rotation[] = []
+  #unfinished: readonly KeyRotationSpec[] = []
   /** The rotations whose rosters decide who is admitted. */
-  #enforced: readonly Rotation[] = []
+  #enforced: readonly KeyRotationSpec[] = []
   /** The nodes on the latest rotation's roster that have not switched to the new key, indexed by tag. */
   #awaited = new Map<string, NodePendingRotation>()
   /** The nodes whose records lack the proof of the new key. */
@@ -333,5 +333,5 @@ const byTag = (nodes: readonly NodePendingRotation[]): Map<string, NodePendingRo
 const proves = ({ origin, keys }: NodeRecord, key: ClusterKey): boolean =>
   keys?.proofs.includes(key.proofFor(origin)) === true
 
-const isOnRoster = ({ key, roster }: Rotation, node: NodeId): boolean =>
+const isOnRoster = ({ key, roster }: KeyRotationSpec, node: NodeId): boolean =>
   roster.has(rosterTag(key, node))

@@ -10,7 +10,7 @@ export interface ClusterKey {
 }
 
 /** One run of `starling key rotate`. */
-export interface Rotation {
+export interface KeyRotationSpec {
   /** If two rotations begin at the same time, the higher serial wins. */
   readonly serial: number
   readonly key: ClusterKey
@@ -24,7 +24,7 @@ export interface Rotation {
 export interface Keyring {
   readonly key: ClusterKey
   /** Oldest first. The last rotation introduced `key`. */
-  readonly rotations: readonly Rotation[]
+  readonly rotations: readonly KeyRotationSpec[]
 }
 
 /** The stored progress of the latest key rotation. */

@@ -11,10 +11,10 @@ import {
   type AdmissionMode,
   type Certificate,
   type Credential,
-  type CredentialFault,
   credentialLimits,
+  type DistrustReason,
+  type InvalidCredentialReason,
   type Revocation,
-  type TrustFault,
 } from './credential.ts'
 
 export interface CredentialUpdate {
@@ -124,7 +124,7 @@ export class TrustStore {
       : undefined
   }
 
-  ownFault(wallMs: Millis): TrustFault | undefined {
+  ownFault(wallMs: Millis): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
     const { self, name } = this.#config
     const fault = this.standing(self, this.#certificate, wallMs)
@@ -140,7 +140,10 @@ export class TrustStore {
   }
 
   /** Returns the certificate in `bytes` if this cluster's operator issued it for `node`, otherwise the fault. */
-  certificateOf(node: NodeId, bytes: Uint8Array | undefined): Credential<Certificate> | TrustFault {
+  certificateOf(
+    node: NodeId,
+    bytes: Uint8Array | undefined,
+  ): Credential<Certificate> | DistrustReason {
     if (!bytes) return 'no-certificate'
     const credential = this.#read(bytes)
     if (typeof credential === 'string') return credential
@@ -149,7 +152,11 @@ export class TrustStore {
     return credential.node === node ? credential : 'other-node'
   }
 
-  standing(node: NodeId, bytes: Uint8Array | undefined, wallMs: Millis): TrustFault | undefined {
+  standing(
+    node: NodeId,
+    bytes: Uint8Array | undefined,
+    wallMs: Millis,
+  ): DistrustReason | undefined {
     const certificate = this.certificateOf(node, bytes)
     if (typeof certificate === 'string') return certificate
     if (this.isRevoked(certificate)) return 'revoked'
@@ -172,7 +179,7 @@ export class TrustStore {
    * Returns why an entry is refused, or undefined if it is admitted. `remainMs` is the entry's remaining lifetime,
    * which is 0 for an expired tombstone.
    */
-  refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): TrustFault | undefined {
+  refuses(body: EntryBody, remainMs: Millis, wallMs: Millis): DistrustReason | undefined {
     if (this.mode !== 'signed') return undefined
     if (body.kind === 'record') return this.#refusesRecord(body, wallMs)
     const wasMember = this.#refusesRecord(body.ended.body, wallMs)
@@ -201,7 +208,7 @@ export class TrustStore {
     return { news, rival: news && before?.node !== credential.node ? before : undefined }
   }
 
-  #refusesRecord(record: NodeRecord, wallMs: Millis): TrustFault | undefined {
+  #refusesRecord(record: NodeRecord, wallMs: Millis): DistrustReason | undefined {
     const certificate = this.certificateOf(record.origin, record.certificate)
     if (typeof certificate === 'string') return certificate
     const fault = this.standing(record.origin, record.certificate, wallMs)
@@ -251,13 +258,13 @@ export class TrustStore {
     return typeof second === 'string' || first.serial >= second.serial ? a : b
   }
 
-  #read(bytes: Uint8Array): Credential | CredentialFault {
+  #read(bytes: Uint8Array): Credential | InvalidCredentialReason {
     return this.#config.admission?.read(bytes) ?? 'foreign-operator'
   }
 }
 
 /** True if the fault implies that the node was once a valid member. */
-const wasOnceAdmitted = (fault: TrustFault): boolean =>
+const wasOnceAdmitted = (fault: DistrustReason): boolean =>
   fault === 'revoked' || fault === 'expired' || fault === 'token-used'
 
 const nothing: CredentialUpdate = { news: false }

@@ -18,7 +18,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { SubnetChooser, type SubnetChooserDeps } from './subnet-choice.ts'
-import { computeExclusions, excludedFractionOfPool, rankAmongLosers } from './subnets.ts'
+import { computeExclusions, excludedFractionOfPool, rankAmongLosingClaims } from './subnets.ts'
 
 interface OwnClaim {
   readonly claim: Claim
@@ -298,7 +298,7 @@ export class SubnetClaimant {
     const { now, config } = this.#context
     const waitedMs = now - (this.#waitingFrom.get(pool.prefix.family) ?? now)
     if (waitedMs >= config.timing.settleMs) return 0
-    return rankAmongLosers(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
+    return rankAmongLosingClaims(this.#deps.cluster.ownership.losers(pool.prefix), config.self)
   }
 
   /** Called when no subnet is free, or when higher-ranking nodes will take all the free subnets. */

@@ -17,10 +17,10 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { type AnnouncedPrefix, AnnouncerIndex, type ExtraPrefixDeps } from './extras.ts'
+import { type AnnouncedPrefix, type ExtraPrefixDeps, PrefixAnnouncerIndex } from './extras.ts'
 import { KeptAddressIndex } from './kept-address-index.ts'
-import { type ClaimStanding, type OwnedClaim, PrefixOwnership } from './ownership.ts'
-import { type ContestedClaim, HolderTenure, WitnessReportIndex } from './tenure.ts'
+import { type OwnedClaim, PrefixOwnership, type ResolvedClaim } from './ownership.ts'
+import { type ContestedClaim, PrefixTenureTracker, WitnessReportIndex } from './tenure.ts'
 
 /** Minimum interval between periodic re-evaluations of contested prefixes. */
 const pollMs = 1_000
@@ -29,7 +29,7 @@ const pollMs = 1_000
 export interface PrefixAnnouncements {
   readonly prefix: Prefix
   /** The winning claim, which may be this node's own. */
-  readonly winner: ClaimStanding | undefined
+  readonly winner: ResolvedClaim | undefined
   /** Nodes that announce the prefix as an extra prefix. */
   readonly announcers: Iterable<NodeId>
   /** If the prefix is a single address from a subnet that changed hands, returns the node that may keep using it. */
@@ -41,9 +41,9 @@ export interface PrefixAnnouncements {
 export class ClusterState implements ExtraPrefixDeps {
   readonly records: RecordMap
   readonly ownership: PrefixOwnership
-  readonly tenure: HolderTenure
+  readonly tenure: PrefixTenureTracker
   readonly keepers: KeptAddressIndex
-  readonly #announcers = new AnnouncerIndex()
+  readonly #announcers = new PrefixAnnouncerIndex()
   readonly #witnesses = new WitnessReportIndex()
   readonly #context: Context
   readonly #trust: TrustStore
@@ -80,7 +80,7 @@ export class ClusterState implements ExtraPrefixDeps {
       isHeld: (owned) => this.tenure.isHeld(owned, context.now),
       support: ({ origin, claim }) => this.#witnesses.count(claim.prefix, origin),
     })
-    this.tenure = new HolderTenure(config.self, config.timing.tenureMs, {
+    this.tenure = new PrefixTenureTracker(config.self, config.timing.tenureMs, {
       ownership: this.ownership,
       witnesses: this.#witnesses,
       rules,
@@ -141,7 +141,7 @@ export class ClusterState implements ExtraPrefixDeps {
     this.reevaluate(contested)
   }
 
-  holder(prefix: Prefix): ClaimStanding | undefined {
+  holder(prefix: Prefix): ResolvedClaim | undefined {
     return this.ownership.holder(prefix)
   }
 

@@ -4,16 +4,16 @@ import type { Pool } from '../ip/pool.ts'
 import { contains, overlaps, type Prefix } from '../ip/prefix.ts'
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { NodeId } from '../records/record.ts'
-import type { ClaimStanding } from './ownership.ts'
+import type { ResolvedClaim } from './ownership.ts'
 
 /** The lookups needed to validate an announcement. Their results depend only on the shared records. */
 export interface ExtraPrefixDeps {
-  holder(prefix: Prefix): ClaimStanding | undefined
+  holder(prefix: Prefix): ResolvedClaim | undefined
   /** Returns the announced prefixes that strictly contain `prefix`, with their announcers. */
   broader(prefix: Prefix): Iterable<{ readonly prefix: Prefix; readonly nodes: Iterable<NodeId> }>
 }
 
-export type ExtraPrefixFault =
+export type ExtraPrefixRejection =
   /** The prefix lies inside another node's subnet. */
   | { readonly why: 'inside-subnet'; readonly of: Prefix; readonly node: NodeId }
   /** The prefix is inside a pool, but not in the announcer's own subnet. */
@@ -25,12 +25,12 @@ export type ExtraPrefixFault =
  * Returns why an announcement is invalid, or undefined if it is valid. A prefix inside another node's announced prefix
  * is invalid if that node has the lower id.
  */
-export function findExtraPrefixFault(
+export function validateExtraPrefix(
   extra: Prefix,
   announcer: NodeId,
   { pools, accept }: { readonly pools: readonly Pool[]; readonly accept: readonly Prefix[] },
   deps: ExtraPrefixDeps,
-): ExtraPrefixFault | undefined {
+): ExtraPrefixRejection | undefined {
   const holder = deps.holder(extra)
   const claim = holder?.claim
   if (holder && claim && contains(claim.prefix, extra)) {
@@ -55,7 +55,7 @@ export interface AnnouncedPrefix {
   readonly nodes: Set<NodeId>
 }
 
-export class AnnouncerIndex {
+export class PrefixAnnouncerIndex {
   readonly #announced = new PrefixTrie<AnnouncedPrefix>()
 
   of(prefix: Prefix): ReadonlySet<NodeId> {
@@ -98,7 +98,7 @@ export function isPrefixAccepted(prefix: Prefix, accept: readonly Prefix[]): boo
 
 /** Formats the conflicting prefix and its owner, such as `172.16.8.0/22 of h3`. */
 export function formatPrefixOwner(
-  { of, node }: ExtraPrefixFault,
+  { of, node }: ExtraPrefixRejection,
   nameOf: (node: NodeId) => string | undefined,
 ): string {
   return node === undefined ? of.text : `${of.text} of ${nameOf(node) ?? node}`

@@ -20,7 +20,7 @@ export class PrefixOwnership {
   /** Claims to subnets of our pools. Any two such subnets are either equal or disjoint. */
   readonly #ours = new PrefixTrie<Slot>()
   readonly #others = new PrefixTrie<Slot>()
-  readonly #standings = new Map<string, readonly ClaimStanding[]>()
+  readonly #standings = new Map<string, readonly ResolvedClaim[]>()
   readonly #yielding = new Map<NodeId, Map<string, Claim>>()
   readonly #rules: ClaimRankingRules
 
@@ -54,11 +54,11 @@ export class PrefixOwnership {
     return evaluated
   }
 
-  winner(prefix: Prefix): ClaimStanding | undefined {
+  winner(prefix: Prefix): ResolvedClaim | undefined {
     return this.standings(prefix).find(({ standing }) => standing === 'winner')
   }
 
-  standings(prefix: Prefix): readonly ClaimStanding[] {
+  standings(prefix: Prefix): readonly ResolvedClaim[] {
     return this.#standings.get(prefix.text) ?? []
   }
 
@@ -66,7 +66,7 @@ export class PrefixOwnership {
     return (this.#standings.get(text) ?? []).map(({ origin }) => origin)
   }
 
-  holder(prefix: Prefix): ClaimStanding | undefined {
+  holder(prefix: Prefix): ResolvedClaim | undefined {
     for (const slots of [this.#ours, this.#others]) {
       for (const slot of slots.overlapping(prefix)) {
         const winner = this.winner(slot.prefix)
@@ -89,7 +89,7 @@ export class PrefixOwnership {
     return losers.sort()
   }
 
-  *all(): Generator<ClaimStanding> {
+  *all(): Generator<ResolvedClaim> {
     for (const slots of [this.#ours, this.#others]) {
       for (const slot of slots.values()) yield* this.standings(slot.prefix)
     }
@@ -138,7 +138,7 @@ export class PrefixOwnership {
   }
 
   #evaluateSlots(slots: readonly Slot[], evaluated: Map<string, Prefix>): void {
-    const standings = new Map<string, ClaimStanding[]>(slots.map((slot) => [slot.prefix.text, []]))
+    const standings = new Map<string, ResolvedClaim[]>(slots.map((slot) => [slot.prefix.text, []]))
     const claims = slots.flatMap((slot) =>
       [...slot.claims].map(([origin, claim]) => ({ origin, claim })),
     )
@@ -153,7 +153,7 @@ export class PrefixOwnership {
     }
   }
 
-  #setStandings(prefix: Prefix, standings: readonly ClaimStanding[]): void {
+  #setStandings(prefix: Prefix, standings: readonly ResolvedClaim[]): void {
     if (standings.length === 0) this.#standings.delete(prefix.text)
     else this.#standings.set(prefix.text, standings)
     for (const { origin, claim, standing } of standings) {
@@ -171,7 +171,7 @@ export interface OwnedClaim {
   readonly claim: Claim
 }
 
-export interface ClaimStanding extends OwnedClaim {
+export interface ResolvedClaim extends OwnedClaim {
   /** `yielding`: the claim lost. `fenced`: the claim lost, and was made before the prefix was last freed. */
   readonly standing: 'winner' | 'yielding' | 'fenced'
   /** The rule by which the claim lost. Undefined for a winner. */
@@ -223,11 +223,11 @@ export function resolveClaims(
   claims: Iterable<OwnedClaim>,
   rules: ClaimRankingRules,
   isTaken: (prefix: Prefix) => boolean = () => false,
-): ClaimStanding[] {
+): ResolvedClaim[] {
   const winners = new PrefixTrie<Ranked>()
   const ranked = [...claims].map((owned) => rank(owned, rules))
   ranked.sort((a, b) => firstDifference(a, b)?.order ?? 0)
-  return ranked.map((each): ClaimStanding => {
+  return ranked.map((each): ResolvedClaim => {
     const { owned, isFenced } = each
     const { prefix } = owned.claim
     const [before] = winners.overlapping(prefix)

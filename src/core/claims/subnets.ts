@@ -39,7 +39,7 @@ export function findFreeSubnet(
  * subnet at its own position, so they do not collide again. A node that has not claimed anything yet comes after all of
  * them.
  */
-export function rankAmongLosers(losers: readonly NodeId[], self: NodeId): number {
+export function rankAmongLosingClaims(losers: readonly NodeId[], self: NodeId): number {
   const place = losers.indexOf(self)
   return place < 0 ? losers.length : place
 }

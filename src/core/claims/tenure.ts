@@ -8,7 +8,7 @@
  */
 
 import type { Prefix } from '../ip/prefix.ts'
-import { type NodeId, recordLimits, type WitnessReport } from '../records/record.ts'
+import { type NodeId, type PrefixWitnessReport, recordLimits } from '../records/record.ts'
 import type { Millis } from '../step/rng.ts'
 import {
   type ClaimRankingRules,
@@ -25,17 +25,17 @@ interface Holding {
   readonly isRestored: boolean
 }
 
-interface Testimony extends WitnessReport {
+interface Testimony extends PrefixWitnessReport {
   /** When the report was published, or undefined if it is still pending. */
   readonly publishedAt: Millis | undefined
 }
 
 /** A holder that would lose its prefix to a rival because of the rival's timestamp alone. */
-export interface ContestedClaim extends WitnessReport {
+export interface ContestedClaim extends PrefixWitnessReport {
   readonly rival: NodeId
 }
 
-export interface TenureReview {
+export interface ContestedPrefixChanges {
   /** True if this node's reports on contested prefixes have changed and need publishing. */
   readonly changed: boolean
   readonly begun: readonly ContestedClaim[]
@@ -43,7 +43,7 @@ export interface TenureReview {
   readonly over: readonly Prefix[]
 }
 
-export interface HolderTenureDeps {
+export interface PrefixTenureTrackerDeps {
   readonly ownership: PrefixOwnership
   readonly witnesses: WitnessReportIndex
   readonly rules: Pick<ClaimRankingRules, 'fenceOf' | 'isOurs' | 'isPinned'>
@@ -53,21 +53,21 @@ export interface HolderTenureDeps {
   isEnding(node: NodeId): boolean
 }
 
-export class HolderTenure {
+export class PrefixTenureTracker {
   readonly #self: NodeId
   readonly #tenureMs: Millis
-  readonly #deps: HolderTenureDeps
+  readonly #deps: PrefixTenureTrackerDeps
   readonly #holdings = new Map<string, Holding>()
   readonly #testimonies = new Map<string, Testimony>()
   readonly #metAt = new Map<NodeId, Millis>()
 
-  constructor(self: NodeId, tenureMs: Millis, deps: HolderTenureDeps) {
+  constructor(self: NodeId, tenureMs: Millis, deps: PrefixTenureTrackerDeps) {
     this.#self = self
     this.#tenureMs = tenureMs
     this.#deps = deps
   }
 
-  get witnessed(): WitnessReport[] {
+  get witnessed(): PrefixWitnessReport[] {
     return [...this.#testimonies.values()]
       .map(({ prefix, holder }) => ({ prefix, holder }))
       .sort((a, b) => (a.prefix.text < b.prefix.text ? -1 : 1))
@@ -85,7 +85,7 @@ export class HolderTenure {
    * Restores the votes that this node published before it restarted. Nodes and uncontested holders from the stored
    * state count as long established.
    */
-  restored(published: readonly WitnessReport[], now: Millis): void {
+  restored(published: readonly PrefixWitnessReport[], now: Millis): void {
     const since = Number.NEGATIVE_INFINITY
     for (const node of this.#metAt.keys()) this.#metAt.set(node, since)
     for (const each of published) {
@@ -112,7 +112,7 @@ export class HolderTenure {
   }
 
   /** Updates holders and witness reports. Must be called with every prefix whose claims were re-evaluated. */
-  review(prefixes: Iterable<Prefix>, now: Millis): TenureReview {
+  review(prefixes: Iterable<Prefix>, now: Millis): ContestedPrefixChanges {
     const begun: ContestedClaim[] = []
     const over: Prefix[] = []
     for (const prefix of prefixes) {
@@ -199,7 +199,7 @@ export class HolderTenure {
     return this.#deps.ownership.claimants(text).every((origin) => origin === holder)
   }
 
-  #isContested({ prefix, holder }: WitnessReport): boolean {
+  #isContested({ prefix, holder }: PrefixWitnessReport): boolean {
     const claimants = this.#deps.ownership.standings(prefix)
     return claimants.length > 1 && claimants.some(({ origin }) => origin === holder)
   }
@@ -236,7 +236,7 @@ export class WitnessReportIndex {
   /** Replaces the reports of the node `witness`. Returns the prefixes that must be re-evaluated. */
   update(
     witness: NodeId,
-    change: { before: readonly WitnessReport[]; after: readonly WitnessReport[] },
+    change: { before: readonly PrefixWitnessReport[]; after: readonly PrefixWitnessReport[] },
   ): Prefix[] {
     for (const { prefix, holder } of change.before) {
       const holders = this.#witnessed.get(prefix.text)

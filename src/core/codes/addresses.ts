@@ -12,7 +12,7 @@ import {
   exampleOtherName,
   examplePrefix,
   info,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from './code.ts'
 
@@ -169,7 +169,7 @@ export const addressCodes = {
       ),
   }),
   /** `subject`: the runtime whose containers get no addresses. */
-  'door-shut': defineProblem<ReportedFacts>({
+  'door-shut': defineProblem<ReportedProblemFields>({
     meaning:
       'The agent cannot create the socket where Docker or CNI asks for addresses: its directory is missing or read-only, or another agent has it.',
     examples: [

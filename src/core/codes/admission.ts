@@ -1,6 +1,6 @@
 /** Codes about admission to the cluster. */
 
-import { describeTrustFault, type TrustFault } from '../admission/credential.ts'
+import { type DistrustReason, describeDistrustReason } from '../admission/credential.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import {
@@ -14,7 +14,7 @@ import {
   exampleOtherName,
   exampleOtherNodeId,
   exampleRemoteAddress,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from './code.ts'
 
@@ -22,7 +22,7 @@ import {
 type NotAdmitted = Readonly<{
   node: NodeId
   name: string
-  why: TrustFault
+  why: DistrustReason
   certified: string
 }>
 
@@ -50,7 +50,7 @@ export const admissionCodes = {
       '`starling status` shows id and name; `starling admin show FILE`, those of a certificate',
     fix: "On the operator's machine, run `starling admin admit NODE-ID --name NAME > FILE`; then here `starling admin install FILE`.",
   }),
-  'not-admitted': defineProblem<ReportedFacts & { heard?: true }>({
+  'not-admitted': defineProblem<ReportedProblemFields & { heard?: true }>({
     meaning:
       "An agent refuses this node's certificate. If others accept it, nothing else is wrong.",
     examples: [{ subject: exampleHostAddress, reason: 'it has no certificate of the operator' }],
@@ -85,7 +85,12 @@ export const admissionCodes = {
     check: '`starling admin show FILE`',
   }),
   /** A connection was refused. `name`: the name in the peer's certificate, if any. */
-  'peer-refused': defineProblem<{ node: NodeId; name: string; address: string; why: TrustFault }>({
+  'peer-refused': defineProblem<{
+    node: NodeId
+    name: string
+    address: string
+    why: DistrustReason
+  }>({
     meaning:
       'A host without a valid certificate tries to join. If it is not yours, keep it away from port 7871.',
     examples: [
@@ -93,7 +98,7 @@ export const admissionCodes = {
     ],
     describe: ({ node, name, address, why }) =>
       warn(
-        `refused ${called(name, node)} at ${address}: ${describeTrustFault(why)}`,
+        `refused ${called(name, node)} at ${address}: ${describeDistrustReason(why)}`,
         fixOf(why, node, name),
       ),
     check: '`starling status` there shows its id',
@@ -102,7 +107,7 @@ export const admissionCodes = {
   'record-refused': defineProblem<{
     node: NodeId
     name: string
-    why: TrustFault
+    why: DistrustReason
     from: NodeId
     via: string
   }>({
@@ -119,16 +124,19 @@ export const admissionCodes = {
     ],
     describe: ({ node, name, why, from, via }) =>
       warn(
-        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeTrustFault(why)}`,
+        `refused the record of ${called(name, node)}, heard from ${from}${via === '' ? '' : ` at ${via}`}: ${describeDistrustReason(why)}`,
         fixOf(why, node, name),
       ),
     check: '`starling config` and `starling admin show FILE` there',
   }),
-  'node-expelled': defineEvent<{ node: NodeId; name: string; why: TrustFault }>({
+  'node-expelled': defineEvent<{ node: NodeId; name: string; why: DistrustReason }>({
     meaning: 'A node is no longer admitted. Its routes and connections are gone.',
     examples: [{ node: exampleNodeId, name: exampleName, why: 'revoked' }],
     describe: ({ node, name, why }) =>
-      warn(`expelled ${called(name, node)}: ${describeTrustFault(why)}`, fixOf(why, node, name)),
+      warn(
+        `expelled ${called(name, node)}: ${describeDistrustReason(why)}`,
+        fixOf(why, node, name),
+      ),
   }),
   'token-used-twice': defineProblem<{
     token: NodeId
@@ -167,12 +175,12 @@ function notAdmitted({ node, name, why, certified }: NotAdmitted): CodeDescripti
   return error(
     why === 'no-certificate'
       ? 'this node has no certificate: no node admits it'
-      : `no node admits this one: ${describeTrustFault(why)}`,
+      : `no node admits this one: ${describeDistrustReason(why)}`,
     `on the operator's machine: ${admit(node, name)} > ${name}.paper; then here: starling admin install ${name}.paper`,
   )
 }
 
-function fixOf(why: TrustFault, node: string, name: string): string {
+function fixOf(why: DistrustReason, node: string, name: string): string {
   switch (why) {
     case 'no-certificate':
     case 'malformed':

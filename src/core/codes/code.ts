@@ -40,7 +40,7 @@ export interface FailureDefinition {
 export type CodeTable = Readonly<Record<string, EventDefinition | FailureDefinition>>
 
 /** The facts of a problem that an adapter reports. */
-export interface ReportedFacts {
+export interface ReportedProblemFields {
   readonly subject: string
   readonly reason: string
 }

@@ -1,9 +1,9 @@
 /** Codes about encryption, NAT and relays. */
 
 import type { NoEncryptionReason, PathProblemSubject } from '../paths/findings.ts'
-import type { PathSilenceReason } from '../paths/probe.ts'
+import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
-import { moduleFixForError } from '../text/kernel-modules.ts'
+import { moduleAdviceForError } from '../text/kernel-modules.ts'
 import {
   defineEvent,
   defineProblem,
@@ -36,7 +36,7 @@ type DeviceFailure = Readonly<{
  */
 type EncryptedSilence = Readonly<
   {
-    silence: PathSilenceReason
+    silence: ProbeFailureReason
     port: number
     ownPort: number
     relay: string
@@ -157,7 +157,7 @@ export const encryptionCodes = {
 
 function deviceFix({ error, isProgramMissing }: DeviceFailure): string {
   if (isProgramMissing)
-    return `${moduleFixForError(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
+    return `${moduleAdviceForError(error) ?? 'use Linux 5.6 or later'}; apt-get install wireguard-go works without the module`
   if (error.includes('EADDRINUSE')) return 'free the port, or set another wireguardPort'
   return error.includes('wireguard-go')
     ? 'wireguard-go needs /dev/net/tun and a /run/wireguard of its own'

@@ -3,7 +3,7 @@
 import type { FirewallBlockage } from '../kernel/resources.ts'
 import type { MissingUplinkReason } from '../kernel/uplink.ts'
 import { unreachable } from '../step/invariant.ts'
-import { missingModuleImpacts, moduleFixForError } from '../text/kernel-modules.ts'
+import { missingModuleImpacts, moduleAdviceForError } from '../text/kernel-modules.ts'
 import { formatShortList } from '../text/listed.ts'
 import { nftCrashFix } from '../text/nft-crash.ts'
 import {
@@ -12,7 +12,7 @@ import {
   defineProblem,
   error,
   info,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from './code.ts'
 
@@ -59,7 +59,7 @@ export const hostCodes = {
         'run as root or add the capability NET_ADMIN',
       ),
   }),
-  'monitor-died': defineProblem<ReportedFacts>({
+  'monitor-died': defineProblem<ReportedProblemFields>({
     meaning:
       'The process that reads kernel notifications ended several times, usually for lack of memory. Until it is back, the agent reads routes at intervals.',
     examples: [{ subject: 'kernel monitor', reason: 'SIGKILL' }],
@@ -95,7 +95,7 @@ export const hostCodes = {
     describe: ({ name, error }) =>
       warn(
         `cannot set up bridge ${name}: ${error}`,
-        moduleFixForError(error, missingModuleImpacts.bridge) ??
+        moduleAdviceForError(error, missingModuleImpacts.bridge) ??
           'fix the cause, or start with --bridge none; the agent tries again',
       ),
     check: '`ip -d link show starling0`',
@@ -113,7 +113,7 @@ export const hostCodes = {
         `cannot set up the tunnel to hosts behind routers: ${error}`,
         /EEXIST|EADDRINUSE/.test(error)
           ? 'free its UDP port, or set another tunnelPort on all hosts; the agent tries again'
-          : (moduleFixForError(error, missingModuleImpacts.tunnel) ??
+          : (moduleAdviceForError(error, missingModuleImpacts.tunnel) ??
               'the agent tries again; dmesg may say more'),
       ),
     check: '`ip -d link show type vxlan`; `modprobe vxlan`',
@@ -162,7 +162,7 @@ export const hostCodes = {
           ? (firewallFixes[part] ?? installNft)
           : (nftCrashFix(error) ??
               legacyFix(error) ??
-              moduleFixForError(error, firewallLosses[part]) ??
+              moduleAdviceForError(error, firewallLosses[part]) ??
               'the agent tries again; nft list ruleset shows which rules are in force'),
       ),
     check: '`nft list table inet starling`; `iptables -S FORWARD`',
@@ -216,7 +216,7 @@ export const hostCodes = {
         'find what writes to the firewall: nft monitor',
       ),
   }),
-  'store-unwritable': defineProblem<ReportedFacts>({
+  'store-unwritable': defineProblem<ReportedProblemFields>({
     meaning:
       'The state directory is full, read-only or hangs. Routes stay up to date; new claims wait, and a restart may forget the latest changes.',
     examples: [

@@ -15,7 +15,7 @@ import {
   examplePool,
   exampleRemoteAddress,
   info,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from './code.ts'
 
@@ -73,7 +73,7 @@ export const nodeCodes = {
       ),
     check: '`starling status` on a seed',
   }),
-  'seed-unreachable': defineProblem<ReportedFacts>({
+  'seed-unreachable': defineProblem<ReportedProblemFields>({
     meaning:
       'The seed is down, runs no agent, or is behind a firewall. Once this node has found its cluster, only a seed with the address of a node is reported.',
     examples: [{ subject: '10.0.1.72', reason: 'connection refused: no agent listens there' }],
@@ -84,7 +84,7 @@ export const nodeCodes = {
       ),
     check: '`ip route get 10.0.1.72`',
   }),
-  'seed-unresolvable': defineProblem<ReportedFacts>({
+  'seed-unresolvable': defineProblem<ReportedProblemFields>({
     meaning:
       'The seed has no address in DNS or /etc/hosts. Reported until this node has found its cluster.',
     examples: [{ subject: 'nobody.invalid', reason: 'no name server answers for nobody.invalid' }],
@@ -96,7 +96,7 @@ export const nodeCodes = {
     check: '`getent hosts NAME`',
   }),
   /** `heard`: the peer was discovered on the LAN, not configured. */
-  'handshake-failed': defineProblem<ReportedFacts & { heard?: true; keysDiffer?: true }>({
+  'handshake-failed': defineProblem<ReportedProblemFields & { heard?: true; keysDiffer?: true }>({
     meaning:
       'Something accepts TCP at that address, but the handshake is slow or fails. The message says what the agent saw. Timeouts are common while many agents start on busy hosts.',
     examples: [
@@ -117,7 +117,7 @@ export const nodeCodes = {
     check: '`starling status` and `sha256sum /etc/starling/cluster.key` on both hosts',
     fix: 'If the message names the cluster key, give both hosts the same one. If no agent belongs there, remove the seed.',
   }),
-  'dial-forbidden': defineProblem<ReportedFacts>({
+  'dial-forbidden': defineProblem<ReportedProblemFields>({
     meaning:
       "A node's record names an address outside `dialNetworks`. That node can still connect to this one.",
     examples: [
@@ -142,7 +142,7 @@ export const nodeCodes = {
     describe: ({ peer }) => info(`connection to ${peer} closed`),
   }),
   /** `reason`: what the peer sent too much of. */
-  'peer-flooding': defineProblem<ReportedFacts>({
+  'peer-flooding': defineProblem<ReportedProblemFields>({
     meaning: 'A host sends more than a healthy agent does. This node ignores the excess.',
     examples: [{ subject: exampleHostAddress, reason: 'forged signatures' }],
     describe: ({ subject, reason }) =>

@@ -3,12 +3,12 @@
 import type { EncapsulationReason } from '../kernel/route.ts'
 import { mtuMin, tunnelOverhead } from '../paths/candidates.ts'
 import type {
-  NatFinding,
+  DetectedNat,
   NoTunnelReason,
   OffLinkNextHop,
   PathProblemSubject,
 } from '../paths/findings.ts'
-import type { PathSilenceReason } from '../paths/probe.ts'
+import type { ProbeFailureReason } from '../paths/probe.ts'
 import type { NodeId } from '../records/record.ts'
 import { unreachable } from '../step/invariant.ts'
 import { describePath } from '../text/path.ts'
@@ -33,14 +33,14 @@ const offLink = {
 /** Describes a path that gets no replies. `port` is the UDP port of the tunnel that was also tried, or 0. */
 type PathSilence = Readonly<
   {
-    silence: PathSilenceReason
+    silence: ProbeFailureReason
     port: number
     /** Why no tunnel was tried. */
     lack?: NoTunnelReason
     /** The MTU of the underlay, if it is too small for a tunnel. */
     mtu?: number
   } & PathProblemSubject &
-    Partial<NatFinding>
+    Partial<DetectedNat>
 >
 
 export const pathCodes = {
@@ -218,7 +218,7 @@ function silentFix({ silence, port }: Omit<OffLinkNextHop, 'nextHop'>): string {
 
 const reachAgent = "let the agents' TCP port pass between the two hosts"
 
-function natTexts({ nat, seenAt }: Partial<NatFinding>): Texts {
+function natTexts({ nat, seenAt }: Partial<DetectedNat>): Texts {
   const host = nat === 'here' ? 'this host' : 'that host'
   return [
     `${host} is behind NAT, at ${seenAt}`,

@@ -12,7 +12,7 @@ import {
   examplePool,
   examplePrefix,
   info,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from './code.ts'
 
@@ -112,7 +112,7 @@ export const subnetCodes = {
     fix: 'Run `starling evict NODE` for hosts that are gone for good, or [widen the pool](../guides/operations.md#widen-the-pool).',
   }),
   /** `subject`: the pool. `reason`: the length of its subnets. */
-  'subnets-cramped': defineProblem<ReportedFacts>({
+  'subnets-cramped': defineProblem<ReportedProblemFields>({
     meaning:
       'The pool was widened, and containers or other nodes kept this host at the small subnets of the earlier one.',
     examples: [{ subject: '10.48.0.0/12', reason: '/30' }],

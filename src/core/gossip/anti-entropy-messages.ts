@@ -32,7 +32,7 @@ export function answerDigestProbe(set: RecordMap, root: string): SyncMessage {
 }
 
 /** Lists what this node has in the buckets that differ, in messages of bounded size. */
-export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
+export function answerBucketDigests(set: RecordMap, theirs: readonly string[]): SyncMessage[] {
   const ours = set.buckets
   const differing = ours.map((_, index) => index).filter((index) => ours[index] !== theirs[index])
   const byBucket = differing.map((bucket): [number, VersionStamp[]] => [bucket, set.stamps(bucket)])
@@ -51,7 +51,7 @@ export function answerBuckets(set: RecordMap, theirs: readonly string[]): SyncMe
  * Builds the reply to a summary. The reply carries the entries that the peer lacks, and requests the entries that this
  * node lacks.
  */
-export function answerSummary(
+export function answerVersionSummary(
   set: RecordMap,
   summary: Extract<SyncMessage, { type: 'summary' }>,
   now: Millis,

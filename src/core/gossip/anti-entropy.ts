@@ -20,10 +20,10 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { DeltaMessage, HealthMessage, ListMessage, SyncMessage } from '../sync-message.ts'
 import {
-  answerBuckets,
+  answerBucketDigests,
   answerDigestProbe,
   answerEntryRequest,
-  answerSummary,
+  answerVersionSummary,
   digestProbeMessage,
 } from './anti-entropy-messages.ts'
 import { PeerClocks } from './clocks.ts'
@@ -221,11 +221,11 @@ export class AntiEntropy {
       case 'agreed':
         return message.root === records.root ? claimant.agreed() : undefined
       case 'buckets':
-        return this.#answer(peer, answerBuckets(records, message.buckets))
+        return this.#answer(peer, answerBucketDigests(records, message.buckets))
       case 'summary':
         // Answering a summary does not complete our join, because entries may still be in flight. Only an exchange that
         // this node started does.
-        return this.#answer(peer, answerSummary(records, message, this.#context.now))
+        return this.#answer(peer, answerVersionSummary(records, message, this.#context.now))
       case 'clock':
         return this.#handleClock(peer, message.wallMs)
       case 'trust':

@@ -35,16 +35,16 @@ const metMs = 3 * laterMs
  */
 const moveTenures = 10
 
-export interface IdentityGuardDeps {
+export interface DuplicateIdentityGuardDeps {
   readonly own: OwnRecord
   readonly publisher: RecordPublisher
   readonly joining: ClusterJoiner
   readonly peers: Peers
 }
 
-export class IdentityGuard {
+export class DuplicateIdentityGuard {
   readonly #context: Context
-  readonly #deps: IdentityGuardDeps
+  readonly #deps: DuplicateIdentityGuardDeps
   readonly #probeTimer: Timer
   readonly #copyTimer: Timer
   readonly #moveTimer: Timer
@@ -62,7 +62,7 @@ export class IdentityGuard {
   /** Clones of this node by address, and when each was last seen. */
   readonly #copies = new Map<string, { readonly address: Address; readonly at: Millis }>()
 
-  constructor(context: Context, deps: IdentityGuardDeps, former: NodeRecord | undefined) {
+  constructor(context: Context, deps: DuplicateIdentityGuardDeps, former: NodeRecord | undefined) {
     this.#context = context
     this.#deps = deps
     this.#former = former?.nextHops.length ? former : undefined

@@ -1,7 +1,7 @@
 /** Builds, signs, stores and publishes this node's own record, at a limited rate. */
 
 import type { TrustStore } from '../admission/trust.ts'
-import type { HolderTenure } from '../claims/tenure.ts'
+import type { PrefixTenureTracker } from '../claims/tenure.ts'
 import type { Uplink } from '../kernel/uplink.ts'
 import type { ListReplication } from '../lists/lists.ts'
 import type { OwnRecord, RecordContents } from '../records/own-record.ts'
@@ -28,7 +28,7 @@ export interface RecordPublisherDeps {
   readonly records: RecordMap
   readonly trust: TrustStore
   readonly store: OwnStateStore
-  readonly tenure: HolderTenure
+  readonly tenure: PrefixTenureTracker
   readonly lists: Pick<ListReplication, 'seal'>
   /** Collects the record's contents from the agent's other components. They apply their pending changes first. */
   contents(): RecordContents

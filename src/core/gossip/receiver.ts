@@ -4,14 +4,14 @@
  */
 
 import type { AdmissionControl } from '../admission/admission.ts'
-import type { TrustFault } from '../admission/credential.ts'
+import type { DistrustReason } from '../admission/credential.ts'
 import type { KeyRotation } from '../admission/key-rotation.ts'
 import type { MembershipReporter } from '../claims/membership-reporter.ts'
 import type { GossipVerdict } from '../effect.ts'
 import type { Event } from '../event.ts'
 import { isSubnet } from '../ip/pool.ts'
 import type { ListReplication } from '../lists/lists.ts'
-import { recordCost } from '../lists/pacing.ts'
+import { rateLimitCostOf } from '../lists/pacing.ts'
 import type { Evictions } from '../liveness/evictions.ts'
 import { isNodeDown } from '../liveness/failure-reports.ts'
 import type { LivenessTracker } from '../liveness/liveness.ts'
@@ -19,7 +19,7 @@ import { fullMeshMax, type Peers } from '../records/peers.ts'
 import {
   compareVersions,
   type Entry,
-  isListChange,
+  haveOnlyListsChanged,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -29,7 +29,7 @@ import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
-import type { IdentityGuard } from './identity.ts'
+import type { DuplicateIdentityGuard } from './identity.ts'
 import type { LeaveAnnouncer } from './leave-announcer.ts'
 import type { JoinSponsor } from './sponsor.ts'
 
@@ -54,7 +54,7 @@ export interface EntryReceiverDeps {
   readonly endings: Evictions
   readonly liveness: LivenessTracker
   readonly members: MembershipReporter
-  readonly identity: IdentityGuard
+  readonly identity: DuplicateIdentityGuard
   readonly sponsor: JoinSponsor
   readonly farewell: LeaveAnnouncer
   spreadSoon(): void
@@ -87,7 +87,7 @@ export class EntryReceiver {
   /** Handles an entry that came by gossip. Gossipsub forwards it only if the verdict is `accept`. */
   gossip({ id, entry, from }: Extract<Event, { type: 'gossip-received' }>): void {
     const isForwarded = this.#needsForwarding(entry, from)
-    const isOfLists = isListChange({
+    const isOfLists = haveOnlyListsChanged({
       before: this.#deps.records.get(entry.body.origin),
       after: entry,
     })
@@ -176,7 +176,7 @@ export class EntryReceiver {
    */
   #isBurstOfLists({ body, envelope }: Entry): boolean {
     if (!this.#deps.lists.isFlooding(body.origin))
-      return this.isBurst('lists', recordCost(envelope))
+      return this.isBurst('lists', rateLimitCostOf(envelope))
     this.#deps.spreadSoon()
     return true
   }
@@ -216,7 +216,7 @@ export class EntryReceiver {
     return { verdict: 'ignore', isNews: isFencing }
   }
 
-  #reportRefused(entry: Entry, why: AdmissionFault, from: NodeId): void {
+  #reportRefused(entry: Entry, why: EntryRejectionReason, from: NodeId): void {
     const { body, hash } = entry
     const via = this.#deps.peers.addressOf(from)
     if (why === 'no-room') {
@@ -247,7 +247,7 @@ export class EntryReceiver {
     this.#context.send(node, { type: 'delta', carried, want: [], last: false })
   }
 
-  #reportDistrusted({ body }: Entry, why: TrustFault, from: NodeId): void {
+  #reportDistrusted({ body }: Entry, why: DistrustReason, from: NodeId): void {
     const node = body.kind === 'record' ? body.origin : body.author
     if (this.#distrusted.size >= distrustedMax && !this.#distrusted.has(node)) return
     const timer =
@@ -278,9 +278,13 @@ export interface AdmissionContext {
 
 export type AdmissionDecision =
   | { readonly admitted: true }
-  | { readonly admitted: false; readonly verdict: GossipVerdict; readonly why: AdmissionFault }
+  | {
+      readonly admitted: false
+      readonly verdict: GossipVerdict
+      readonly why: EntryRejectionReason
+    }
 
-export type AdmissionFault =
+export type EntryRejectionReason =
   | 'foreign-cluster'
   | 'claim-outside-pool'
   | 'two-claims-of-a-pool'
@@ -318,7 +322,7 @@ function admitRecord(record: NodeRecord): AdmissionDecision {
 }
 
 const admitted: AdmissionDecision = { admitted: true }
-const refuse = (verdict: GossipVerdict, why: AdmissionFault): AdmissionDecision => ({
+const refuse = (verdict: GossipVerdict, why: EntryRejectionReason): AdmissionDecision => ({
   admitted: false,
   verdict,
   why,

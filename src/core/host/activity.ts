@@ -5,9 +5,9 @@ import { isSubnet } from '../ip/pool.ts'
 import { comparePrefixes } from '../ip/prefix.ts'
 import {
   type ActivityTableState,
-  activityTable,
   activityWindowSeconds,
   type PrefixActivity,
+  trafficActivityTable,
 } from '../kernel/tables/activity.ts'
 import type { Path } from '../paths/path.ts'
 import type { PathFinder } from '../paths/path-finder.ts'
@@ -54,7 +54,7 @@ export class PathActivityMonitor {
       context.emit({ type: 'read-activity', families: pools.map(({ prefix }) => prefix.family) })
       this.#timer.dueIn(readMs)
     })
-    const resource = tableResource(context, activityTable, () => {
+    const resource = tableResource(context, trafficActivityTable, () => {
       if (bridge === '' || records.size < nodesMin || router.mode === 'purged') return undefined
       if (context.now >= context.startedAt + startMs)
         return follow({ own: [], revision: router.reachableRevision }, () => this.#watch())
@@ -103,7 +103,11 @@ export class PathActivityMonitor {
     this.#context.report(
       'activity',
       error !== undefined &&
-        this.#failedReads > 1 && { code: 'firewall-failed', part: activityTable.part, error },
+        this.#failedReads > 1 && {
+          code: 'firewall-failed',
+          part: trafficActivityTable.part,
+          error,
+        },
     )
   }
 

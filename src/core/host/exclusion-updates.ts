@@ -7,7 +7,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { Router } from './router.ts'
 
-export class ExclusionUpdater {
+export class PoolExclusionUpdater {
   readonly #context: Context
   readonly #router: Router
   readonly #claimant: SubnetClaimant

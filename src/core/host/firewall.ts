@@ -4,7 +4,7 @@ import type { Family } from '../ip/address.ts'
 import { gatewayOf } from '../ip/pool.ts'
 import { outermostPrefixes, type Prefix } from '../ip/prefix.ts'
 import type { DesiredResources } from '../kernel/resources.ts'
-import { type TunnelGuard, tunnelGuardTable } from '../kernel/tables/guard.ts'
+import { type TunnelGuardState, tunnelGuardTable } from '../kernel/tables/guard.ts'
 import { type MasqueradeState, masqueradeTable } from '../kernel/tables/masquerade.ts'
 import type { TableDefinition } from '../kernel/tables/table.ts'
 import type { Context } from '../step/context.ts'
@@ -60,7 +60,7 @@ export function masqueradeResource(
   })
 }
 
-export function forwardOpeningResource(
+export function forwardAcceptRulesResource(
   context: Context,
   router: Router,
 ): KernelResource<DesiredResources['opening']> {
@@ -88,7 +88,7 @@ export function tunnelGuardResource(
 ): KernelResource {
   const { tunnel, bridge, port: probePort } = context.config
   const { paths } = router
-  const follow = createThrottledCache<TunnelGuard>(context, recheck)
+  const follow = createThrottledCache<TunnelGuardState>(context, recheck)
   return tableResource(context, tunnelGuardTable, () => {
     if (!tunnel || !paths.needsDevice || router.mode === 'purged') return undefined
     if (!router.knowsPaths) return 'undecided'
@@ -98,7 +98,7 @@ export function tunnelGuardResource(
     // Packets from outside the cluster get the gateway's address as their source before they enter the tunnel. Without
     // a bridge this is unsafe, because a container that spoofs its address would look like such a sender.
     const gateways = bridge === '' ? [] : served().map(gatewayOf)
-    const compute = (): TunnelGuard => {
+    const compute = (): TunnelGuardState => {
       const { senders } = paths
       return {
         port: tunnel.port,

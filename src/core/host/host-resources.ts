@@ -14,7 +14,7 @@ import { isEqual } from '../step/equal.ts'
 import { PathActivityMonitor } from './activity.ts'
 import { BridgeResource } from './bridge.ts'
 import {
-  forwardOpeningResource,
+  forwardAcceptRulesResource,
   masqueradeResource,
   tableResource,
   tunnelGuardResource,
@@ -26,7 +26,7 @@ import { checkProbeReadiness } from './probe-readiness.ts'
 import { Reconciler } from './reconciler.ts'
 import type { Router, RouterDeps } from './router.ts'
 import type { StalenessTracker } from './staleness.ts'
-import { transitResource } from './transit.ts'
+import { forwardPolicyResource } from './transit.ts'
 import { tunnelResource } from './tunnel-device.ts'
 import { wireguardResource } from './wireguard-device.ts'
 
@@ -85,10 +85,10 @@ export class HostResources {
     ])
     this.reconciler = new Reconciler(context, recheck, {
       bridge: this.bridge,
-      transit: transitResource(context, shared, this.#forwarding),
+      transit: forwardPolicyResource(context, shared, this.#forwarding),
       forwarding: this.#forwarding,
       masquerade: masqueradeResource(context, shared),
-      opening: forwardOpeningResource(context, router),
+      opening: forwardAcceptRulesResource(context, router),
       guard: tunnelGuardResource(context, shared),
       tunnel: tunnelResource(context, shared),
       killSwitch: killSwitchResource(context, shared),

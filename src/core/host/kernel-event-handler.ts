@@ -8,13 +8,13 @@ import type { Prefix } from '../ip/prefix.ts'
 import type { KernelChange, KernelDump, Link, NextHopAnswer, RouteResult } from '../kernel/route.ts'
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
-import { isRouteVolatile } from './rib.ts'
+import { needsReevaluation } from './rib.ts'
 import type { RouteDrift } from './route-writer.ts'
 import type { Router } from './router.ts'
 import {
+  type CachedKernelState,
+  canAddressAffectRouting,
   classifyKernelChange,
-  isRelevantAddress,
-  type KernelAssumption,
   type StalenessDeps,
   type StalenessTracker,
 } from './staleness.ts'
@@ -47,7 +47,7 @@ export class KernelEventHandler {
    * Schedules a refresh of one kind of cached kernel state. Does nothing if another component is responsible for that
    * kind.
    */
-  ask(belief: KernelAssumption): void {
+  ask(belief: CachedKernelState): void {
     const { kernel, nextHops, writer, checks } = this.#router
     if (belief === 'fib') kernel.needDump()
     if (belief === 'next-hops') {
@@ -79,7 +79,7 @@ export class KernelEventHandler {
     if (which === 'first') this.#router.reselect(rib.prefixes())
     else if (this.#isOutdated || hasOtherAliens) this.#reselectAll()
     else
-      this.#router.reselectSoon(rib.prefixes((selected) => isRouteVolatile(selected, paths.here)))
+      this.#router.reselectSoon(rib.prefixes((selected) => needsReevaluation(selected, paths.here)))
     kernel.giveUpBlocked((key) => wanted.isSelected(key))
   }
 
@@ -91,7 +91,7 @@ export class KernelEventHandler {
     const drifted: RouteDrift[] = []
     for (const change of changes) this.#change(change, drifted)
     const isConcerned = changes.some(
-      (change) => 'address' in change && isRelevantAddress(change.address, this.#situation),
+      (change) => 'address' in change && canAddressAffectRouting(change.address, this.#situation),
     )
     if (isConcerned) {
       this.#findSubnets()

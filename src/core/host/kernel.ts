@@ -9,7 +9,7 @@ import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import { unreachable } from '../step/invariant.ts'
 import type { Timer } from '../step/timer.ts'
-import { ExclusionUpdater } from './exclusion-updates.ts'
+import { PoolExclusionUpdater } from './exclusion-updates.ts'
 import { HostResources, type HostResourcesDeps } from './host-resources.ts'
 import { KernelEventHandler } from './kernel-event-handler.ts'
 import { Router } from './router.ts'
@@ -24,7 +24,7 @@ type HostKernelDeps = Omit<HostResourcesDeps, 'router' | 'staleness' | 'wake' | 
 export class HostKernel {
   readonly router: Router
   readonly resources: HostResources
-  readonly exclusions: ExclusionUpdater
+  readonly exclusions: PoolExclusionUpdater
   readonly #context: Context
   readonly #deps: HostKernelDeps
   readonly #staleness: StalenessTracker
@@ -45,7 +45,7 @@ export class HostKernel {
     const { router } = this
     this.#follower = new KernelEventHandler(context, router, this.#staleness)
     this.#resyncTimer = context.timer('kernel', () => this.resync())
-    this.exclusions = new ExclusionUpdater(context, router, deps.claimant)
+    this.exclusions = new PoolExclusionUpdater(context, router, deps.claimant)
     this.resources = new HostResources(context, {
       ...deps,
       router,
@@ -161,7 +161,7 @@ export class HostKernel {
 
   // Handles notifications and answers of the kernel and the firewall.
 
-  handle(event: KernelReport): void {
+  handle(event: KernelAdapterEvent): void {
     const { host } = this.router
     const addresses = host.routableAddresses()
     this.wake()
@@ -169,7 +169,7 @@ export class HostKernel {
     if (host.routableAddresses() !== addresses) this.#context.wake('features')
   }
 
-  #dispatch(event: KernelReport): void {
+  #dispatch(event: KernelAdapterEvent): void {
     switch (event.type) {
       case 'kernel-dumped':
         return this.#dumped(event.dump)
@@ -271,7 +271,7 @@ export class HostKernel {
   }
 }
 
-export type KernelReport = Extract<
+export type KernelAdapterEvent = Extract<
   Event,
   {
     type:

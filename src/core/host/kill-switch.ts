@@ -5,8 +5,8 @@
 
 import { gatewayOf } from '../ip/pool.ts'
 import { contains, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import { type KillSwitch, killSwitchTable } from '../kernel/tables/kill-switch.ts'
-import { containsEndpoint, endpointsOf } from '../paths/candidates.ts'
+import { type KillSwitchState, killSwitchTable } from '../kernel/tables/kill-switch.ts'
+import { containsHostEndpoint, endpointsOf } from '../paths/candidates.ts'
 import type { OwnRecord } from '../records/own-record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
@@ -29,8 +29,8 @@ const followMs = 250
 export function killSwitchResource(context: Context, deps: KillSwitchDeps): KernelResource {
   const { router, recheck, survey, subnets, served, extras, records, mayHaveContainers } = deps
   const { encryption, wireguardDevice: device, bridge, port: probePort } = context.config
-  const follow = createThrottledCache<KillSwitch>(context, recheck, followMs)
-  let deliveries: KillSwitch['deliveries'] = []
+  const follow = createThrottledCache<KillSwitchState>(context, recheck, followMs)
+  let deliveries: KillSwitchState['deliveries'] = []
   const resource = tableResource(context, killSwitchTable, () => {
     if (!encryption || !device) return undefined
     const { isRequired } = deps.own.wireguard
@@ -67,7 +67,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
     // Behind NAT, keep connection tracking on. Such a host usually has no open inbound port, so its firewall accepts
     // only tracked replies.
     const untrackedPort = !here?.nat && survey.untracked(port).length === 2 ? port : 0
-    const compute = (): KillSwitch => {
+    const compute = (): KillSwitchState => {
       const secret = router.announced.all().flatMap((selected) => {
         const { prefix, origin, outcome } = selected
         const record = records.record(origin)
@@ -75,7 +75,7 @@ export function killSwitchResource(context: Context, deps: KillSwitchDeps): Kern
           !record ||
           !isRoutePermitted(selected) ||
           'onBridge' in outcome ||
-          containsEndpoint(prefix, record)
+          containsHostEndpoint(prefix, record)
         )
           return []
         return isRequired || record.wireguard ? { prefix, record } : []

@@ -11,7 +11,7 @@ import type { PathTable } from '../paths/paths.ts'
 import type { ProbeReadiness } from '../paths/probe.ts'
 import type { Reconciler } from './reconciler.ts'
 import type { Router } from './router.ts'
-import { peerKeyOf } from './wireguard-device.ts'
+import { wireguardPeerKeyOf } from './wireguard-device.ts'
 
 export function checkProbeReadiness(
   path: Path,
@@ -47,7 +47,7 @@ function passesProbes(
 ): boolean {
   const covers = (prefix: Prefix) => path.subnet && contains(prefix, path.subnet)
   if (isEncrypted(candidate)) {
-    const key = peerKeyOf(path, candidate, paths)
+    const key = wireguardPeerKeyOf(path, candidate, paths)
     const carries = (prefix: Prefix) =>
       path.trial ? prefix.text === path.testRoute?.text : covers(prefix)
     const peers = reconciler.observed('wireguard')?.peers

@@ -5,10 +5,10 @@
 
 import type { PrefixAnnouncements } from '../claims/cluster.ts'
 import {
-  type ExtraPrefixFault,
-  findExtraPrefixFault,
+  type ExtraPrefixRejection,
   formatPrefixOwner,
   isPrefixAccepted,
+  validateExtraPrefix,
 } from '../claims/extras.ts'
 import type { RouteRefusal } from '../codes/refusal.ts'
 import type { CoreConfig } from '../config.ts'
@@ -20,7 +20,7 @@ import type { WantedRoute } from '../kernel/kernel-routes.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { RouteKey } from '../kernel/route.ts'
 import type { Note } from '../note.ts'
-import { diagnoseOffLink } from '../paths/diagnosis.ts'
+import { diagnoseOffLinkNextHop } from '../paths/diagnosis.ts'
 import type { OffLinkNextHop } from '../paths/findings.ts'
 import { type AnnouncedNextHop, announcedNextHops } from '../paths/next-hops.ts'
 import type { PathTable } from '../paths/paths.ts'
@@ -135,7 +135,7 @@ export const isRoutePermitted = (selected: SelectedRoute | undefined): boolean =
  * True if the route must be re-evaluated even when no record or interface has changed. This applies to refused routes,
  * which depend on other routes, and to routes across NAT, which depend on connections.
  */
-export const isRouteVolatile = (
+export const needsReevaluation = (
   { outcome }: SelectedRoute,
   here: UnderlayInfo | undefined,
 ): boolean => !('record' in outcome) || !!(here?.nat ?? outcome.record.nat)
@@ -203,7 +203,7 @@ export function selectRoute(
 interface Holder {
   readonly kind: SelectedRoute['kind']
   readonly origin: NodeId
-  readonly fault?: ExtraPrefixFault
+  readonly fault?: ExtraPrefixRejection
 }
 
 /**
@@ -226,7 +226,7 @@ function holderOf(announced: PrefixAnnouncements, policy: RoutePolicy): Holder |
   ]
   let refused: Holder | undefined
   for (const origin of inOrder) {
-    const fault = findExtraPrefixFault(prefix, origin, policy, world)
+    const fault = validateExtraPrefix(prefix, origin, policy, world)
     if (!fault) return { kind: 'extra', origin }
     if (origin !== policy.self) refused ??= { kind: 'extra', origin, fault }
   }
@@ -374,7 +374,7 @@ export class WantedFib {
     // The tunnel endpoint must not lie inside the prefix, or encapsulated packets would loop.
     if (path.current && containsAddress(prefix, path.current.far))
       return { nextHop, lack: 'no-address' }
-    const found = diagnoseOffLink(path, paths.here)
+    const found = diagnoseOffLinkNextHop(path, paths.here)
     return found && { nextHop, ...found }
   }
 

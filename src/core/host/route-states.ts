@@ -14,7 +14,7 @@ import type { Peers } from '../records/peers.ts'
 import type { Context } from '../step/context.ts'
 import type { RouteState, RouteView } from '../view.ts'
 import { isOverRouteLimit, type Rib, type SelectedRoute, type WantedFib } from './rib.ts'
-import type { RouteBypass } from './usage.ts'
+import type { RouteBypassReason } from './usage.ts'
 import type { RouteUsageChecks } from './usage-checks.ts'
 
 interface RouteStatesDeps {
@@ -233,7 +233,7 @@ export class RouteStateTracker {
     return this.#router.checks.usage.isKnown(this.#router.wanted.keyOf(prefix))
   }
 
-  #bypass(prefix: Prefix): RouteBypass | undefined {
+  #bypass(prefix: Prefix): RouteBypassReason | undefined {
     return this.#router.checks.usage.bypass(this.#router.wanted.keyOf(prefix))
   }
 

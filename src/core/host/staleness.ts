@@ -8,7 +8,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 
 /** A piece of cached kernel state, which can be refreshed with one request. */
-export type KernelAssumption =
+export type CachedKernelState =
   | 'fib'
   /** The link that leads to each next hop. Checked by looking up all of them. */
   | 'next-hops'
@@ -55,9 +55,7 @@ export type StalenessCause =
  * When a link, an address or a nexthop object is removed, the routes must be dumped again, because the kernel drops the
  * dependent routes without a notification.
  */
-export const staleAssumptionsByCause: Readonly<
-  Record<StalenessCause, readonly KernelAssumption[]>
-> = {
+export const staleStateByCause: Readonly<Record<StalenessCause, readonly CachedKernelState[]>> = {
   'owned-route': ['usage'],
   'alien-route': ['next-hops', 'usage'],
   'port-left': [],
@@ -95,8 +93,8 @@ interface StaleBelief {
 export class StalenessTracker {
   readonly #context: Context
   readonly #timer: Timer
-  readonly #stale = new Map<KernelAssumption, StaleBelief>()
-  readonly #checkedAt = new Map<KernelAssumption, Millis>()
+  readonly #stale = new Map<CachedKernelState, StaleBelief>()
+  readonly #checkedAt = new Map<CachedKernelState, Millis>()
 
   constructor(context: Context) {
     this.#context = context
@@ -107,7 +105,7 @@ export class StalenessTracker {
    * Marks all cached state that depends on `cause` as stale. `changes` is the number of kernel changes with that cause.
    */
   raise(cause: StalenessCause, changes = 1): void {
-    for (const belief of staleAssumptionsByCause[cause]) {
+    for (const belief of staleStateByCause[cause]) {
       const stale = this.#stale.get(belief)
       if (stale) stale.changes += changes
       else this.#stale.set(belief, { changes, since: this.#context.now })
@@ -116,7 +114,7 @@ export class StalenessTracker {
   }
 
   /** Returns the assumptions to check now, and marks them as checked. */
-  take(): KernelAssumption[] {
+  take(): CachedKernelState[] {
     const { now } = this.#context
     const due = [...this.#stale.keys()].filter((belief) => this.#dueAt(belief) <= now).sort()
     for (const belief of due) this.settle(belief)
@@ -124,7 +122,7 @@ export class StalenessTracker {
   }
 
   /** Marks the cached state as fresh. Also called when it is refreshed for an unrelated reason. */
-  settle(belief: KernelAssumption): void {
+  settle(belief: CachedKernelState): void {
     this.#stale.delete(belief)
     this.#checkedAt.set(belief, this.#context.now)
     this.#schedule()
@@ -136,7 +134,7 @@ export class StalenessTracker {
     this.#timer.dueAt(next)
   }
 
-  #dueAt(belief: KernelAssumption): Millis {
+  #dueAt(belief: CachedKernelState): Millis {
     const stale = this.#stale.get(belief)
     if (!stale) return Number.POSITIVE_INFINITY
     const spacing = stale.changes > calmChangesMax ? spacingMs.churn : spacingMs.calm
@@ -173,9 +171,9 @@ export function classifyKernelChange(
       return link && situation.matters(link) ? ['link-went'] : []
     }
     case 'address-added':
-      return isRelevantAddress(change.address, situation) ? ['address-came'] : []
+      return canAddressAffectRouting(change.address, situation) ? ['address-came'] : []
     case 'address-removed':
-      return isRelevantAddress(change.address, situation) ? ['address-went'] : []
+      return canAddressAffectRouting(change.address, situation) ? ['address-went'] : []
     default:
       return [change.type]
   }
@@ -185,7 +183,7 @@ export function classifyKernelChange(
  * True if the address can affect routing. Ignores link-local addresses on irrelevant links, since every container's
  * link has one.
  */
-export function isRelevantAddress(
+export function canAddressAffectRouting(
   { address, ifindex }: HostAddress,
   situation: StalenessDeps,
 ): boolean {

@@ -1,7 +1,7 @@
 /** The resource that stops a Docker host from forwarding unrelated traffic after starling has enabled IP forwarding. */
 
 import { hostPrefix, outermostPrefixes, type Prefix } from '../ip/prefix.ts'
-import type { TransitPolicy } from '../kernel/resources.ts'
+import type { ForwardPolicyState } from '../kernel/resources.ts'
 import type { NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
@@ -14,11 +14,11 @@ import {
 import type { IpForwardingResource } from './forwarding.ts'
 import type { KernelResource } from './reconciler.ts'
 
-export function transitResource(
+export function forwardPolicyResource(
   context: Context,
   { router, recheck, records, subnets, extras }: FirewallDeps & { readonly records: RecordMap },
   forwarding: IpForwardingResource,
-): KernelResource<TransitPolicy> {
+): KernelResource<ForwardPolicyState> {
   const { self, bridge, firewall } = context.config
   const pools = context.config.pools.map(({ prefix }) => prefix)
   const relay = relayDeviceOf(context)
@@ -33,7 +33,7 @@ export function transitResource(
       return clusterPrefixes([...pools, ...router.reachable, ...routed], others)
     })
   }
-  return firewallResource<TransitPolicy>(context, 'transit', () => {
+  return firewallResource<ForwardPolicyState>(context, 'transit', () => {
     if (!forwarding.links) return 'undecided'
     const { switchedOn } = forwarding
     if (router.mode === 'purged') return { pools, switchedOn, traffic: undefined }

@@ -12,7 +12,7 @@ import type { Context } from '../step/context.ts'
 import { LocalRouteChecks } from './local-route-checks.ts'
 import type { Rib, WantedFib } from './rib.ts'
 import type { StalenessTracker } from './staleness.ts'
-import { isRouteMissing, RouteUsage } from './usage.ts'
+import { isRouteMissing, RouteUsageCache } from './usage.ts'
 
 interface RouteUsageChecksDeps {
   readonly host: HostInterfaces
@@ -29,7 +29,7 @@ interface RouteUsageChecksDeps {
 }
 
 export class RouteUsageChecks {
-  readonly usage: RouteUsage
+  readonly usage: RouteUsageCache
   readonly #context: Context
   readonly #deps: RouteUsageChecksDeps
   readonly #ownRoutes: LocalRouteChecks
@@ -53,7 +53,7 @@ export class RouteUsageChecks {
       isApart,
       poolOf,
     })
-    this.usage = new RouteUsage({
+    this.usage = new RouteUsageCache({
       table: config.table,
       changed: deps.changed,
       aliensWithin: (prefix) => this.#insiders(prefix),

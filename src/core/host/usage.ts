@@ -7,7 +7,7 @@ import type { RouteKey, RouteUsageQuery, RouteUsageResult } from '../kernel/rout
 import { batchSize } from '../step/backlog.ts'
 
 /** Why some packets to a prefix do not take our route. */
-export type RouteBypass =
+export type RouteBypassReason =
   | { readonly type: 'dead' }
   /** Another route overrides ours. `part` says whether it captures all of the tested addresses or only some. */
   | {
@@ -42,7 +42,7 @@ interface RouteUsageDeps {
 /** Limit on the routes inside one prefix that are checked individually. */
 const insidersMax = 4
 
-export class RouteUsage {
+export class RouteUsageCache {
   readonly #surroundings: RouteUsageDeps
   /** The latest lookup results by route key and destination. Undefined while the first lookup is pending. */
   readonly #answers = new Map<string, Map<string, RouteUsageResult['use'] | undefined>>()
@@ -96,7 +96,7 @@ export class RouteUsage {
     return answers !== undefined && ![...answers.values()].includes(undefined)
   }
 
-  bypass(key: RouteKey): RouteBypass | undefined {
+  bypass(key: RouteKey): RouteBypassReason | undefined {
     const answers = [...(this.#answers.get(routeKeyString(key)) ?? [])]
     if (answers.some(([, use]) => use?.type === 'dead')) return { type: 'dead' }
     const taken = answers.filter(([, use]) => use?.type === 'other' || use?.type === 'none')

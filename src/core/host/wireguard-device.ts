@@ -85,7 +85,7 @@ export function wireguardResource(
 }
 
 /** The public key of the peer that carries the candidate's packets. */
-export function peerKeyOf(
+export function wireguardPeerKeyOf(
   { record }: Path,
   candidate: PathCandidate,
   paths: PathTable,
@@ -110,9 +110,11 @@ function peersOf(
   const loads = [...paths.encrypted].flatMap((path) => {
     const { current, trial, testRoute } = path
     return [
-      ...(current ? [{ key: peerKeyOf(path, current, paths), prefixes: routedBy(path) }] : []),
+      ...(current
+        ? [{ key: wireguardPeerKeyOf(path, current, paths), prefixes: routedBy(path) }]
+        : []),
       ...(trial && testRoute
-        ? [{ key: peerKeyOf(path, trial, paths), prefixes: [testRoute] }]
+        ? [{ key: wireguardPeerKeyOf(path, trial, paths), prefixes: [testRoute] }]
         : []),
     ]
   })

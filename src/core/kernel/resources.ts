@@ -11,7 +11,7 @@ export interface DesiredResources {
   readonly forwarding: ForwardingState
   readonly opening: ForwardAcceptRules | undefined
   readonly survey: FirewallSurveyRequest | undefined
-  readonly transit: TransitPolicy
+  readonly transit: ForwardPolicyState
   readonly tunnel: TunnelState | undefined
   readonly wireguard: WireguardState | undefined
 }
@@ -92,7 +92,7 @@ export interface ForwardingState {
  * Restricts forwarding on a Docker host to the cluster's traffic, plus whatever the host would forward without
  * starling.
  */
-export interface TransitPolicy {
+export interface ForwardPolicyState {
   readonly pools: readonly Prefix[]
   /** The families in which this run of the agent has switched forwarding on. */
   readonly switchedOn: readonly (4 | 6)[]

@@ -3,7 +3,7 @@
 import {
   type LegacyListField,
   type ListHead,
-  legacyListOf,
+  legacyListTextOf,
   type NodeRecord,
 } from '../records/record.ts'
 import { linesOf, linesWithinLimit } from './pages.ts'
@@ -12,7 +12,7 @@ import { linesOf, linesWithinLimit } from './pages.ts'
  * Converts a list to and from its legacy form. Agents before 0.3.0 cannot fetch lists in pages. Instead, they read each
  * list from a single string in the node's record, truncated at `bytesMax`.
  */
-export interface ListKind extends LegacyListField {
+export interface ListDefinition extends LegacyListField {
   /** Builds the legacy string. `lines` must be in the order in which the feature set them. */
   toText(lines: readonly string[]): LegacyListText
   fromText(text: string): readonly string[]
@@ -25,7 +25,7 @@ export interface LegacyListText {
 }
 
 /** Defines a list whose legacy form, for older agents, consists of as many of its first lines as fit. */
-export const plainListKind = (field: LegacyListField): ListKind => ({
+export const definePlainList = (field: LegacyListField): ListDefinition => ({
   ...field,
   toText(lines) {
     const fitting = linesWithinLimit(lines, field.bytesMax)
@@ -35,7 +35,12 @@ export const plainListKind = (field: LegacyListField): ListKind => ({
 })
 
 /** True if the node publishes the list, either as pages or as a legacy string. */
-export const hasList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
-  record?.lists?.some(({ name }) => name === list.name) || legacyListOf(record, list) !== undefined
+export const publishesList = (record: NodeRecord | undefined, list: LegacyListField): boolean =>
+  record?.lists?.some(({ name }) => name === list.name) ||
+  legacyListTextOf(record, list) !== undefined
 
-export const headWithoutDelta = (head: ListHead): ListHead => ({ ...head, added: '', removed: '' })
+export const withoutRecentChanges = (head: ListHead): ListHead => ({
+  ...head,
+  added: '',
+  removed: '',
+})

@@ -11,7 +11,7 @@ import type { StoredLists, StoredState } from '../effect.ts'
 import type { Problem } from '../note.ts'
 import type { Peers } from '../records/peers.ts'
 import {
-  isListChange,
+  haveOnlyListsChanged,
   type LegacyListField,
   type NodeId,
   type NodeRecord,
@@ -23,10 +23,10 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { ListMessage } from '../sync-message.ts'
 import { ListCache } from './list-cache.ts'
-import { hasList, type ListKind } from './list-kind.ts'
+import { type ListDefinition, publishesList } from './list-kind.ts'
 import type { PublishedList } from './own-list.ts'
 import { ListPublisher } from './own-lists.ts'
-import { ListPacing, publishSpacingMsMax, recordCost } from './pacing.ts'
+import { ListPublishRateLimiter, longestPublishIntervalMs, rateLimitCostOf } from './pacing.ts'
 import { PageExchange } from './page-exchange.ts'
 import { emptyList, type PagedList, sizeOfChangedPages } from './pages.ts'
 import { ListReplicas, type MissingList } from './replicas.ts'
@@ -69,8 +69,8 @@ const reportedAfterMs = 30_000
 export class ListReplication {
   readonly #context: Context
   readonly #deps: ListsDeps
-  readonly #kinds = new Map<string, ListKind>()
-  readonly #pacing: ListPacing
+  readonly #kinds = new Map<string, ListDefinition>()
+  readonly #pacing: ListPublishRateLimiter
   readonly #own: ListPublisher
   readonly #replicas: ListReplicas
   readonly #exchange: PageExchange
@@ -90,7 +90,7 @@ export class ListReplication {
     this.#context = context
     this.#deps = deps
     this.#timer = context.timer('lists', () => context.wake('lists'))
-    this.#pacing = new ListPacing(context.rng)
+    this.#pacing = new ListPublishRateLimiter(context.rng)
     const published = () => this.#cache.changed(self)
     this.#own = new ListPublisher(context, restored, { records, pacing: this.#pacing, published })
     let isRestored = false
@@ -124,11 +124,11 @@ export class ListReplication {
 
   /** The longest that rate limiting can delay the announcement of a stopped container, however busy the cluster is. */
   get stopDelayMsMax(): Millis {
-    return publishSpacingMsMax(this.#deps.records.size)
+    return longestPublishIntervalMs(this.#deps.records.size)
   }
 
   /** Returns this node's list. The first call for a kind must come while the agent is created. */
-  own(kind: ListKind): PublishedList {
+  own(kind: ListDefinition): PublishedList {
     this.#kinds.set(kind.name, kind)
     return this.#own.open(kind)
   }
@@ -137,7 +137,7 @@ export class ListReplication {
    * Calls `listener` with every other node's list of this kind, and then with each change. A removed list is reported
    * as empty.
    */
-  follow({ name }: ListKind, listener: Follower['listener']): void {
+  follow({ name }: ListDefinition, listener: Follower['listener']): void {
     const follower = { name, listener, shown: new Map(), stale: new Set(this.#replicas.nodes) }
     this.#followers.push(follower)
     if (this.#isInSync) this.#show(follower, Number.POSITIVE_INFINITY)
@@ -147,7 +147,7 @@ export class ListReplication {
   /** True if the node publishes the list, and its current version has been passed to the features. */
   has(record: NodeRecord, list: LegacyListField): boolean {
     const isShown = this.#followers.every(({ stale }) => !stale.has(record.origin))
-    return hasList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
+    return publishesList(record, list) && isShown && !this.#replicas.lacks(record.origin, list.name)
   }
 
   // For the rest of the core
@@ -180,7 +180,8 @@ export class ListReplication {
     const { config, from, now } = this.#context
     this.#own.recordChanged(change)
     if (node === config.self) return
-    if (after && isListChange(change)) this.#pacing.received(node, recordCost(after.envelope), now)
+    if (after && haveOnlyListsChanged(change))
+      this.#pacing.received(node, rateLimitCostOf(after.envelope), now)
     if (!recordIn(after)) this.#pacing.forget(node)
     // Pages are normally fetched from the peer that sent the record. While joining, all records come from one peer, so
     // spread the requests over all peers instead.

@@ -3,7 +3,7 @@
 import type { LegacyListValue, ListHead } from '../records/record.ts'
 import { difference } from '../step/difference.ts'
 import type { Millis } from '../step/rng.ts'
-import { headWithoutDelta, type LegacyListText, type ListKind } from './list-kind.ts'
+import { type LegacyListText, type ListDefinition, withoutRecentChanges } from './list-kind.ts'
 import type { ListChangeUrgency } from './pacing.ts'
 import {
   allLines,
@@ -32,7 +32,7 @@ interface Recent {
 }
 
 export class PublishedList {
-  readonly kind: ListKind
+  readonly kind: ListDefinition
   readonly #hash: StringHasher
   readonly #changed: (urgency: ListChangeUrgency) => void
   #current: PagedList
@@ -50,7 +50,7 @@ export class PublishedList {
 
   /** `stored` is the previous run's list, which is used until the feature calls `set`. */
   constructor(
-    kind: ListKind,
+    kind: ListDefinition,
     stored: PagedList,
     { hash, changed }: { hash: StringHasher; changed: (urgency: ListChangeUrgency) => void },
   ) {
@@ -134,7 +134,7 @@ export class PublishedList {
     if (utf8LengthBound(head.added) + utf8LengthBound(head.removed) <= listLimits.changeBytes)
       return head
     this.#recent.clear()
-    return headWithoutDelta(head)
+    return withoutRecentChanges(head)
   }
 
   get text(): LegacyListText {

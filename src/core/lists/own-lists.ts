@@ -3,7 +3,7 @@
 import type { StoredState } from '../effect.ts'
 import {
   type Entry,
-  legacyListOf,
+  legacyListTextOf,
   type NodeId,
   type NodeRecord,
   recordIn,
@@ -12,9 +12,9 @@ import {
 import type { RecordChange, RecordMap } from '../records/record-map.ts'
 import type { Context } from '../step/context.ts'
 import type { Timer } from '../step/timer.ts'
-import { headWithoutDelta, type ListKind } from './list-kind.ts'
+import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
 import { PublishedList } from './own-list.ts'
-import { type ListChangeUrgency, type ListPacing, recordCost } from './pacing.ts'
+import { type ListChangeUrgency, type ListPublishRateLimiter, rateLimitCostOf } from './pacing.ts'
 import { applyLineChange, emptyList, linesOf, type PagedList, replaceLines } from './pages.ts'
 import { listHeadOf } from './replicas.ts'
 
@@ -23,7 +23,7 @@ const gatherMs = 10
 
 export interface ListPublisherDeps {
   readonly records: RecordMap
-  readonly pacing: ListPacing
+  readonly pacing: ListPublishRateLimiter
   /** Called when a record with changed lists has been signed. */
   published(): void
 }
@@ -51,7 +51,7 @@ export class ListPublisher {
     return this.#lists.map(({ kind, published }) => [kind.name, published])
   }
 
-  open(kind: ListKind): PublishedList {
+  open(kind: ListDefinition): PublishedList {
     const known = this.#lists.find((each) => each.kind.name === kind.name)
     if (known) return known
     const list = new PublishedList(kind, this.#restored(kind), {
@@ -92,16 +92,16 @@ export class ListPublisher {
     }
     const fits = ({ envelope }: Entry) => envelope.length <= recordLimits.recordBytes
     let entry = sealed({ lists })
-    if (!fits(entry)) entry = sealed({ lists: lists.map(headWithoutDelta) })
+    if (!fits(entry)) entry = sealed({ lists: lists.map(withoutRecentChanges) })
     while (!fits(entry) && withText.length > 0) {
       withText = withText.slice(0, -1)
-      entry = sealed({ lists: lists.map(headWithoutDelta) })
+      entry = sealed({ lists: lists.map(withoutRecentChanges) })
     }
     this.#reportTexts(withText)
     this.#timer.dueAt(Number.POSITIVE_INFINITY)
     if (!isChanged) return entry
     const { pacing, records, published } = this.#deps
-    pacing.published({ cost: recordCost(entry.envelope), nodes: records.size }, now)
+    pacing.published({ cost: rateLimitCostOf(entry.envelope), nodes: records.size }, now)
     published()
     return entry
   }
@@ -129,7 +129,7 @@ export class ListPublisher {
    * Restores the previous run's list from its stored pages. If the stored record is newer than the pages, the list is
    * brought up to date from that record.
    */
-  #restored(kind: ListKind): PagedList {
+  #restored(kind: ListDefinition): PagedList {
     const { hash } = this.#context.config
     const { record, lists } = this.#former
     const head = listHeadOf(record, kind.name)
@@ -137,7 +137,7 @@ export class ListPublisher {
     if (head?.root === stored.root) return stored
     const change = head && { added: linesOf(head.added), removed: linesOf(head.removed) }
     const changed = change ? applyLineChange(stored, change, hash) : emptyList
-    const text = legacyListOf(record, kind)
+    const text = legacyListTextOf(record, kind)
     const isTextBetter = text !== undefined && changed.root !== head?.root
     return isTextBetter ? replaceLines(emptyList, kind.fromText(text), hash) : changed
   }

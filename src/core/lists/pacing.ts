@@ -31,17 +31,17 @@ const bytesPerRecord = 6_000
 /** Per-node limit on the changes that are forwarded and counted as load. Correct agents stay below it. */
 const allowance = { burst: 48, perMinute: 16 * 60 }
 
-export const recordCost = (envelope: Uint8Array): number =>
+export const rateLimitCostOf = (envelope: Uint8Array): number =>
   Math.max(1, envelope.length / bytesPerRecord)
 
 /**
  * Returns the interval between one node's publications when the cluster is fully loaded. It keeps the total rate of all
  * nodes slightly below `load.most`.
  */
-export const publishSpacingMsMax = (nodes: number): Millis =>
+export const longestPublishIntervalMs = (nodes: number): Millis =>
   Math.max(spacingMsMin, (1_250 * nodes) / load.most)
 
-export class ListPacing {
+export class ListPublishRateLimiter {
   readonly #rng: Rng
   readonly #origins = new Map<NodeId, { readonly bucket: TokenBucket; isExcessive: boolean }>()
   #load = { perSecond: 0, at: 0 }
@@ -92,13 +92,13 @@ export class ListPacing {
     const perSecond = this.#addLoad(cost, now)
     const pressure = Math.min(1, Math.max(0, (perSecond - load.calm) / (load.most - load.calm)))
     const calmMs = spacingMsMin * Math.max(1, cost / 2)
-    const shareMs = publishSpacingMsMax(nodes) * cost
+    const shareMs = longestPublishIntervalMs(nodes) * cost
     // The jitter keeps nodes that were slowed together from resuming together.
     const extraMs = pressure > 0 ? pressure ** 2 * shareMs * (1 - this.#rng() / 5) : 0
     // Do not let the token count go negative. Stops may exceed the rate, and would otherwise build up unlimited debt.
     const left = Math.max(0, available - 1)
     this.#last = { at: now, tokens: left, spacingMs: Math.max(calmMs, extraMs) }
-    this.#stopWaitMsMax = Math.max(calmMs, publishSpacingMsMax(nodes))
+    this.#stopWaitMsMax = Math.max(calmMs, longestPublishIntervalMs(nodes))
   }
 
   #addLoad(cost: number, now: Millis): number {

@@ -6,12 +6,12 @@
  * only once it matches the signed root, so a partly fetched list is never used.
  */
 
-import { type ListHead, legacyListOf, type NodeId, type NodeRecord } from '../records/record.ts'
+import { type ListHead, legacyListTextOf, type NodeId, type NodeRecord } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { TokenBucket } from '../step/bucket.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { headWithoutDelta, type ListKind } from './list-kind.ts'
+import { type ListDefinition, withoutRecentChanges } from './list-kind.ts'
 import {
   applyLineChange,
   emptyList,
@@ -71,7 +71,7 @@ interface NodeLists {
 
 export interface ListReplicasDeps {
   readonly records: RecordMap
-  readonly kinds: ReadonlyMap<string, ListKind>
+  readonly kinds: ReadonlyMap<string, ListDefinition>
   /** Called after a replica was added, replaced or removed. */
   changed(node: NodeId, name: string): void
 }
@@ -125,7 +125,7 @@ export class ListReplicas {
   review(node: NodeId, source?: NodeId): void {
     const record = this.#deps.records.record(node)
     const withText = [...this.#deps.kinds.values()].filter(
-      (kind) => legacyListOf(record, kind) !== undefined,
+      (kind) => legacyListTextOf(record, kind) !== undefined,
     )
     const names = new Set([...(record?.lists ?? []), ...withText].map(({ name }) => name))
     const known = this.#byNode.get(node)
@@ -184,7 +184,7 @@ export class ListReplicas {
     const { missing: byName, applied } = this.#listsOf(node)
     const { now } = this.#context
     // If the node exceeds its rate limit, ignore the changes in its record. Its pages are fetched later.
-    const usable = applied.owe(0, now) > 0 ? headWithoutDelta(head) : head
+    const usable = applied.owe(0, now) > 0 ? withoutRecentChanges(head) : head
     const before = replica?.list ?? emptyList
     const list = this.#completed(before, usable)
     const known = byName.get(name)
@@ -297,7 +297,7 @@ export class ListReplicas {
 
   #textOf(node: NodeId, name: string): string | undefined {
     const kind = this.#deps.kinds.get(name)
-    return kind && legacyListOf(this.#deps.records.record(node), kind)
+    return kind && legacyListTextOf(this.#deps.records.record(node), kind)
   }
 }
 

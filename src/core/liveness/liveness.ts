@@ -31,7 +31,7 @@ import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import { FailureReports, isHostGone, isNodeDown, type Liveness } from './failure-reports.ts'
 import { StaleReportTracker } from './stale-reports.ts'
-import { type PeerProbeResult, RingWatcher } from './watch.ts'
+import { type PeerProbeResult, RingFailureDetector } from './watch.ts'
 
 /** If a timer fires this late, the process is assumed to have been suspended. */
 const pauseMs = 1_000
@@ -83,7 +83,7 @@ export class LivenessTracker {
   readonly #context: Context
   readonly #deps: LivenessTrackerDeps
   readonly #observations: FailureReports
-  readonly #watch: RingWatcher
+  readonly #watch: RingFailureDetector
   readonly #watchTimer: Timer
   readonly #suspectTimer: Timer
   readonly #refuteTimer: Timer
@@ -106,7 +106,7 @@ export class LivenessTracker {
     this.#deps = deps
     this.sites = new NatSites(self, records)
     this.#observations = new FailureReports(incarnationOf, this.sites)
-    this.#watch = new RingWatcher(
+    this.#watch = new RingFailureDetector(
       {
         self,
         sites: this.sites,

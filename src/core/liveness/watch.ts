@@ -33,7 +33,7 @@ export type PeerProbeResult =
   /** The attempt proves nothing: it could not be made, or this process was suspended meanwhile. */
   | { readonly type: 'unknown' }
 
-export interface RingWatcherDeps {
+export interface RingFailureDetectorDeps {
   readonly self: NodeId
   readonly sites: Pick<NatSites, 'rings' | 'isHidden' | 'canDial' | 'canConnect'>
   /** True if the node is connected and not overdue. */
@@ -113,8 +113,8 @@ const successors = 3
  */
 const reportDamping = { eachMs: 10_000, hungTimeoutMs: 60_000 }
 
-export class RingWatcher {
-  readonly #deps: RingWatcherDeps
+export class RingFailureDetector {
+  readonly #deps: RingFailureDetectorDeps
   readonly #rng: Rng
   readonly #targets = new Map<NodeId, Target>()
   readonly #observed = new Map<NodeId, FailureReport>()
@@ -130,7 +130,7 @@ export class RingWatcher {
   #news: 'reported' | 'retracted' | undefined
   #spanChanged = false
 
-  constructor(deps: RingWatcherDeps, rng: Rng) {
+  constructor(deps: RingFailureDetectorDeps, rng: Rng) {
     this.#deps = deps
     this.#rng = rng
   }

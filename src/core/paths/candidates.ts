@@ -173,8 +173,10 @@ export function commonRelays(...hosts: readonly [UnderlayInfo, UnderlayInfo]): r
 }
 
 /** True if a single fault would break both candidates. */
-export const sharesFate = (a: PathCandidate | undefined, b: PathCandidate | undefined): boolean =>
-  a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
+export const wouldFailTogether = (
+  a: PathCandidate | undefined,
+  b: PathCandidate | undefined,
+): boolean => a?.kind === b?.kind || (isEncrypted(a) && isEncrypted(b))
 
 export const isEncrypted = (
   candidate: PathCandidate | undefined,
@@ -196,7 +198,7 @@ export function endpointsOf({
  * True if the prefix contains the address at which the host is reached. Blocking such a prefix would cut off the host's
  * agent.
  */
-export const containsEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
+export const containsHostEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
   (host.nat ? [host.nat.outside] : endpointsOf(host).slice(0, 1)).some((one) =>
     containsAddress(prefix, one),
   )
@@ -205,7 +207,10 @@ export const containsEndpoint = (prefix: Prefix, host: UnderlayInfo): boolean =>
 export const uplinkMtu = (...hosts: readonly UnderlayInfo[]): number =>
   Math.min(mtuMax, ...hosts.map(({ paths }) => paths?.mtu || mtuMax))
 
-export function isTargetOf(candidate: PathCandidate, target: RouteTarget | undefined): boolean {
+export function matchesRouteTarget(
+  candidate: PathCandidate,
+  target: RouteTarget | undefined,
+): boolean {
   if (candidate.kind === 'direct') return target?.type === 'via'
   if (isEncrypted(candidate)) return target?.type === 'encrypted'
   const { near, far } = candidate

@@ -9,11 +9,11 @@ import type { UnderlayInfo } from '../records/record.ts'
 import type { RecordMap } from '../records/record-map.ts'
 import { areSeparatedByNat } from '../records/sites.ts'
 import { endpointsOf, isEncrypted, mtuMin, uplinkMtu } from './candidates.ts'
-import type { NatFinding, OffLinkNextHop, PathView } from './findings.ts'
+import type { DetectedNat, OffLinkNextHop, PathView } from './findings.ts'
 import type { Path } from './path.ts'
 
 /** Explains a path that needs a tunnel and has none that works. */
-export function diagnoseOffLink(
+export function diagnoseOffLinkNextHop(
   path: Path,
   here: UnderlayInfo | undefined,
 ): Omit<OffLinkNextHop, 'nextHop'> | undefined {
@@ -27,7 +27,7 @@ export function diagnoseOffLink(
     : { lack: 'silent', port, silence: path.silence }
 }
 
-/** Returns the problems that `diagnoseOffLink` does not cover. */
+/** Returns the problems that `diagnoseOffLinkNextHop` does not cover. */
 export function findPathProblem(
   path: Path,
   here: UnderlayInfo | undefined,
@@ -88,9 +88,9 @@ export function pathChangedNote(path: Path, records: RecordMap): Note {
 
 /** Detects NAT by finding a host that is seen at an address missing from its record. This host is checked first. */
 export function detectNat(
-  hosts: Record<NatFinding['nat'], UnderlayInfo | undefined>,
-  seen: Record<NatFinding['nat'], Address | undefined>,
-): NatFinding | undefined {
+  hosts: Record<DetectedNat['nat'], UnderlayInfo | undefined>,
+  seen: Record<DetectedNat['nat'], Address | undefined>,
+): DetectedNat | undefined {
   // Seeing the remote host at an unexpected private address does not prove NAT, because the host may have several
   // interfaces.
   const isUncertain = !!seen.there && isPrivate(seen.there) && !hosts.there?.nat
@@ -146,7 +146,7 @@ function wrappedOf({ current, wrapReason }: Path): EncapsulationReason | undefin
 const relayOf = ({ current }: Path, records: RecordMap): string =>
   current?.kind === 'relay' ? records.nameOf(current.relay) : ''
 
-const hiddenOf = (here: UnderlayInfo | undefined, there: UnderlayInfo): NatFinding => ({
+const hiddenOf = (here: UnderlayInfo | undefined, there: UnderlayInfo): DetectedNat => ({
   nat: here?.nat ? 'here' : 'there',
   seenAt: (here?.nat ?? there.nat)?.outside.text ?? '',
 })

@@ -3,7 +3,7 @@
 import type { Address, Family } from '../ip/address.ts'
 import type { EncapsulationReason } from '../kernel/route.ts'
 import type { NodeId } from '../records/record.ts'
-import type { PathSilenceReason } from './probe.ts'
+import type { ProbeFailureReason } from './probe.ts'
 
 export interface PathProblemSubject {
   readonly node: NodeId
@@ -13,18 +13,18 @@ export interface PathProblemSubject {
 }
 
 /** One of the two hosts is behind NAT, and the other sees it at `seenAt`. */
-export interface NatFinding {
+export interface DetectedNat {
   readonly nat: 'here' | 'there'
   readonly seenAt: string
 }
 
 /** A next hop that is on no link of this host. */
-export interface OffLinkNextHop extends Partial<NatFinding> {
+export interface OffLinkNextHop extends Partial<DetectedNat> {
   readonly nextHop: string
   /** Absent if the kernel itself rejected the next hop. */
   readonly lack?: NoTunnelReason
   readonly port?: number
-  readonly silence?: PathSilenceReason
+  readonly silence?: ProbeFailureReason
   /** The MTU of the underlay, if that is too small. */
   readonly mtu?: number
 }

@@ -7,10 +7,10 @@ import type { Millis } from '../step/rng.ts'
 import type { PathCandidate } from './candidates.ts'
 import { MtuSearch, probeBytesMin } from './mtu-search.ts'
 import type { Path } from './path.ts'
-import type { PathSilenceReason, ProbeEcho, ProbeReadiness } from './probe.ts'
+import type { ProbeEcho, ProbeFailureReason, ProbeReadiness } from './probe.ts'
 
 /** `differs` means that the other host uses a different candidate path, or does not know the tested candidate. */
-export type PathTestResult = 'works' | PathSilenceReason | 'differs' | 'unable' | 'unknown'
+export type PathTestResult = 'works' | ProbeFailureReason | 'differs' | 'unable' | 'unknown'
 
 export interface PathTestPlan {
   readonly path: Path

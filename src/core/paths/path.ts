@@ -8,8 +8,8 @@ import type { NodeId, NodeRecord } from '../records/record.ts'
 import { isEqual } from '../step/equal.ts'
 import type { Millis } from '../step/rng.ts'
 import { mtuMin, type PathCandidate } from './candidates.ts'
-import type { NatFinding, NoEncryptionReason, NoTunnelReason } from './findings.ts'
-import type { PathSilenceReason } from './probe.ts'
+import type { DetectedNat, NoEncryptionReason, NoTunnelReason } from './findings.ts'
+import type { ProbeFailureReason } from './probe.ts'
 
 export class Path {
   readonly family: Family
@@ -55,12 +55,12 @@ export class Path {
   measuredMtu: number | undefined
   /** `searching` means that probes fail, but no problem is reported yet while other candidates are tried. */
   state: 'untested' | 'works' | 'searching' | 'silent' = 'untested'
-  silence: PathSilenceReason = 'dropped'
+  silence: ProbeFailureReason = 'dropped'
   rttMs: Millis | undefined
   answeredAt: Millis | undefined
   /** Why this host could not send the probes of its last test. */
   blockedBy = ''
-  nat: NatFinding | undefined
+  nat: DetectedNat | undefined
   readonly #configuredMtu: number | undefined
 
   constructor(record: NodeRecord, family: Family, configuredMtu: number | undefined) {

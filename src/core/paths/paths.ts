@@ -13,7 +13,7 @@ import { containsAddress, hostPrefix, outermostPrefixes, type Prefix } from '../
 import { PrefixTrie } from '../ip/prefix-trie.ts'
 import type { HostInterfaces } from '../kernel/networks.ts'
 import type { Link, RouteTarget } from '../kernel/route.ts'
-import type { TunnelGuard } from '../kernel/tables/guard.ts'
+import type { TunnelGuardState } from '../kernel/tables/guard.ts'
 import type { Peers } from '../records/peers.ts'
 import {
   hasSameUnderlay,
@@ -24,7 +24,7 @@ import {
 import type { Context } from '../step/context.ts'
 import { isEqual } from '../step/equal.ts'
 import {
-  containsEndpoint,
+  containsHostEndpoint,
   endpointsOf,
   haveCommonFamily,
   isEncrypted,
@@ -170,7 +170,7 @@ export class PathTable {
   }
 
   /** The endpoints that may send into the tunnel, each with its host's prefixes. */
-  get senders(): TunnelGuard['senders'] {
+  get senders(): TunnelGuardState['senders'] {
     const admitted = [...this.#tunnelled].flatMap((path) =>
       admittedBy(path).map((far) => ({ far, prefixes: [...path.prefixes.values()] })),
     )
@@ -274,7 +274,7 @@ export class PathTable {
     const isBarred =
       routed?.refusal || (candidate && 'ifindex' in candidate && candidate.ifindex === 0)
     if (path && isBarred)
-      return this.#context.isInSync && !containsEndpoint(prefix, path.record)
+      return this.#context.isInSync && !containsHostEndpoint(prefix, path.record)
         ? { type: 'unreachable' }
         : undefined
     if (!path || !candidate) return undefined

@@ -30,7 +30,7 @@ export type ProbeReadiness = 'ready' | 'unready' | 'unable'
  * Why probes get no answer. `unrouted`: the other host has no route back. `unreached`: its agent's TCP port does not
  * answer either.
  */
-export type PathSilenceReason = 'dropped' | 'unrouted' | 'unreached'
+export type ProbeFailureReason = 'dropped' | 'unrouted' | 'unreached'
 
 /** docs/internals/protocol.md explains each step. */
 export const pathTestSteps = [

@@ -12,12 +12,12 @@ import type { Prefix } from '../ip/prefix.ts'
 import { type Backoff, backoffMs } from '../step/backoff.ts'
 import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
-import { isEncrypted, type PathCandidate, sharesFate } from './candidates.ts'
+import { isEncrypted, type PathCandidate, wouldFailTogether } from './candidates.ts'
 import { pathChangedNote } from './diagnosis.ts'
 import type { Path } from './path.ts'
 import { PathTest, type PathTestDeps, type PathTestPlan, type PathTestResult } from './path-test.ts'
 import type { PathTestSender, PathTestSenderDeps } from './path-test-sender.ts'
-import type { PathSilenceReason, ProbeBatch, ProbeReadiness } from './probe.ts'
+import type { ProbeBatch, ProbeFailureReason, ProbeReadiness } from './probe.ts'
 import type { PathTestReason, PathTestSchedule } from './test-schedule.ts'
 
 export interface PathTesterDeps extends PathTestSenderDeps {
@@ -157,7 +157,7 @@ export class PathTester {
     )
   }
 
-  fellSilent(path: Path, silence: PathSilenceReason): void {
+  fellSilent(path: Path, silence: ProbeFailureReason): void {
     if (path.isSilent) return this.change(path, { silence })
     this.change(path, { state: 'searching', silence })
     // Give an encrypted path more time, because WireGuard retries a lost handshake only after 5 s.
@@ -165,7 +165,7 @@ export class PathTester {
     this.#testSimilarPaths(
       path,
       'news',
-      (other) => !other.isSilent && sharesFate(other.current, path.current),
+      (other) => !other.isSilent && wouldFailTogether(other.current, path.current),
     )
   }
 

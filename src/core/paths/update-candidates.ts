@@ -10,7 +10,7 @@ import {
   directCandidate,
   encryptedCandidates,
   isEncrypted,
-  isTargetOf,
+  matchesRouteTarget,
   type PathCandidate,
   tunnelCandidates,
 } from './candidates.ts'
@@ -47,7 +47,8 @@ export function updatePathCandidates(path: Path, facts: PathCandidateInputs): vo
   const other = path.record.nat
   path.crossesSites = !!own && !!other && own.site !== other.site
   const mtu = installed && 'mtu' in installed ? installed.mtu : undefined
-  const isFound = isNew && current && mayStay(path, config) && isTargetOf(current, installed)
+  const isFound =
+    isNew && current && mayStay(path, config) && matchesRouteTarget(current, installed)
   if (isFound && mtu && mtu < current.mtu && !config.mtu) path.measuredMtu = mtu
 }
 
@@ -117,7 +118,7 @@ function reviewPlain(path: Path, facts: PathCandidateInputs): void {
   // Keep the current candidate if it still exists, because traffic may move only after a successful probe. After a
   // restart, keep the candidate that matches the installed route.
   const kept = (mayStay(path, config) ? [...direct, ...tunnels] : []).find((one) =>
-    current ? one.id === current.id : isTargetOf(one, installed),
+    current ? one.id === current.id : matchesRouteTarget(one, installed),
   )
   path.choose(kept ?? path.candidates[0])
   if (current && path.better.length > rank) path.hasNewCandidate = true

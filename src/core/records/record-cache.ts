@@ -6,7 +6,7 @@ import type { Context } from '../step/context.ts'
 import type { Millis } from '../step/rng.ts'
 import type { Timer } from '../step/timer.ts'
 import type { EntryWithTtl } from '../sync-message.ts'
-import { isListChange, recordIn } from './record.ts'
+import { haveOnlyListsChanged, recordIn } from './record.ts'
 import type { RecordChange, RecordMap } from './record-map.ts'
 
 /**
@@ -56,7 +56,7 @@ export class RecordCache {
     // it.
     const hasNewList =
       (recordIn(after)?.lists?.length ?? 0) > (recordIn(before)?.lists?.length ?? 0)
-    if (isListChange(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
+    if (haveOnlyListsChanged(change) && !hasNewList) this.#storeTimer.dueIn(listsStoreMs)
     else this.storeSoon(timing.rememberMs)
   }
 

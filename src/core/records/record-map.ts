@@ -13,7 +13,7 @@ import {
   compareVersions,
   type Entry,
   type EntryBody,
-  isSameSite,
+  isSameNatSite,
   type NodeId,
   type NodeRecord,
   type PrefixFence,
@@ -57,7 +57,7 @@ export interface RecordMapLimits {
 }
 
 /** A node that has taken over another node's address. */
-export interface AddressSuccessor {
+export interface AddressTakeover {
   readonly record: NodeRecord
   readonly at: Address
 }
@@ -151,10 +151,10 @@ export class RecordMap {
   }
 
   /** Returns the first other node at the same site that has one of the addresses of `former`. */
-  successorOf(former: NodeRecord): AddressSuccessor | undefined {
+  successorOf(former: NodeRecord): AddressTakeover | undefined {
     const { origin, nextHops } = former
     for (const record of this.records()) {
-      if (record.origin === origin || !isSameSite(former, record)) continue
+      if (record.origin === origin || !isSameNatSite(former, record)) continue
       const at = record.nextHops.find(({ text }) => nextHops.some((hop) => hop.text === text))
       if (at) return { record, at }
     }

@@ -29,7 +29,7 @@ export interface Claim {
 }
 
 /** A node's report about a prefix that several nodes claim. */
-export interface WitnessReport {
+export interface PrefixWitnessReport {
   readonly prefix: Prefix
   /** The node that, in the author's view, held the prefix before the conflict began. */
   readonly holder: NodeId
@@ -166,7 +166,7 @@ export interface NodeRecord {
   /** Parts of the pools that the host cannot route. */
   readonly exclusions: readonly Prefix[]
   /** For each contested prefix, the holder that this node saw before the conflict. Usually empty. */
-  readonly witnessed: readonly WitnessReport[]
+  readonly witnessed: readonly PrefixWitnessReport[]
   /** Failure reports about the nodes that this node monitors, at most one per node. Usually empty. */
   readonly observed: readonly FailureReport[]
   /** Addresses of lost subnets that the node's containers still use. At most one list per prefix, usually none. */
@@ -267,7 +267,7 @@ export type LegacyListValue = readonly [name: string, text: string]
 /**
  * Returns the field's string. An oversized value is treated as absent, because older versions forward values unchecked.
  */
-export function legacyListOf(
+export function legacyListTextOf(
   record: NodeRecord | undefined,
   { name, bytesMax }: LegacyListField,
 ): string | undefined {
@@ -276,7 +276,7 @@ export function legacyListOf(
 }
 
 /** True if only the node's container lists have changed, which happens often. */
-export function isListChange({
+export function haveOnlyListsChanged({
   before,
   after,
 }: Record<'before' | 'after', Entry | undefined>): boolean {
@@ -297,7 +297,7 @@ export function isListChange({
 export const isEarlyVersion = (software: string): boolean => /^0\.[12]\./.test(software)
 
 /** True if two hosts are behind the same NAT. All hosts without NAT count as one site. */
-export const isSameSite = (
+export const isSameNatSite = (
   { nat: a }: Pick<NodeRecord, 'nat'>,
   { nat: b }: Pick<NodeRecord, 'nat'>,
 ): boolean => a?.site === b?.site || a?.outside.text === b?.outside.text

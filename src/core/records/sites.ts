@@ -7,7 +7,7 @@ import {
   isLinkLocal,
   isPrivate,
 } from '../ip/address.ts'
-import { isSameSite, type NodeId, type NodeRecord } from './record.ts'
+import { isSameNatSite, type NodeId, type NodeRecord } from './record.ts'
 import type { RecordMap } from './record-map.ts'
 
 type Place = Pick<NodeRecord, 'nextHops' | 'paths' | 'nat'>
@@ -18,7 +18,7 @@ export function areSeparatedByNat(a: Place, b: Place): boolean {
   // Hosts with the same private address are on different networks even if they share a public address, like VMs on two
   // laptops.
   if (a.nextHops.some((hop) => !isLinkLocal(hop) && includesAddress(b.nextHops, hop))) return true
-  return !isSameSite(a, b) && !includesAddress(ownAddressesOf(b), a.nat.outside)
+  return !isSameNatSite(a, b) && !includesAddress(ownAddressesOf(b), a.nat.outside)
 }
 
 /**

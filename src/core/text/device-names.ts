@@ -2,9 +2,10 @@
 
 export const tunnelDeviceName = (protocol: number): string => `starling-x${suffixOf(protocol)}`
 
-export const wireguardDevice = (protocol: number): string => `starling-w${suffixOf(protocol)}`
+export const wireguardDeviceNameFor = (protocol: number): string =>
+  `starling-w${suffixOf(protocol)}`
 
-export const firewallName = (protocol: number): string =>
+export const firewallTableName = (protocol: number): string =>
   protocol === 83 ? 'starling' : `starling-${protocol}`
 
 /** True if the name marks the bridge as starling's. Any other bridge may belong to the operator. */

@@ -23,13 +23,13 @@ export function parseMissingModules(text: string): MissingModules | undefined {
  * Returns advice for missing modules. It suggests modprobe, which prints why loading fails; the agent cannot see that
  * itself.
  */
-export const missingModulesFix = ({ release, modules }: MissingModules): string =>
+export const missingModulesAdvice = ({ release, modules }: MissingModules): string =>
   `on the host, run modprobe -a ${modules.join(' ')}; if that fails, reboot after a kernel upgrade, or ${moduleInstallAdvice(release)}`
 
 /** Returns the fix if `error` names missing modules. `loss` names what does not work without them. */
-export function moduleFixForError(error: string, loss?: string): string | undefined {
+export function moduleAdviceForError(error: string, loss?: string): string | undefined {
   const lack = parseMissingModules(error)
-  return lack && `${missingModulesFix(lack)}${loss ? `; until then, ${loss}` : ''}`
+  return lack && `${missingModulesAdvice(lack)}${loss ? `; until then, ${loss}` : ''}`
 }
 
 export function moduleInstallAdvice(release: string): string {

@@ -23,7 +23,7 @@ import { deriveWireguardKey } from '../../wire/wireguard-key.ts'
 import { ClusterKeys } from '../cluster-keys.ts'
 import type { LoadedFeatures } from '../feature.ts'
 import type { CoreDeps } from '../wiring.ts'
-import { runTrial, type TrialResult } from './trial.ts'
+import { type SimulatedStartResult, simulateAgentStart } from './trial.ts'
 
 /** Resolves with the exit code: 1 if the agent would refuse to start, 2 if a configured file is invalid. */
 export async function dryRun(
@@ -63,7 +63,7 @@ export async function dryRun(
       const seconds = config.timing.joinTimeoutMs / 1_000
       console.error(`starling: asking the cluster, for ${seconds} s at most`)
     }
-    const plan = planOf(parts, await runTrial({ ...parts, isRunning }, options.stop))
+    const plan = planOf(parts, await simulateAgentStart({ ...parts, isRunning }, options.stop))
     const result = {
       ...plan,
       /** Whether an agent is running on this host's socket. */
@@ -110,7 +110,7 @@ interface Plan {
   /**
    * Who responded with the cluster's state: `peers`, `nobody`, or `not-asked` if the cluster requires a certificate.
    */
-  readonly heard: TrialResult['heard']
+  readonly heard: SimulatedStartResult['heard']
   /** Number of other nodes that are known. */
   readonly nodes: number
   /** Subnets that this node would have. */
@@ -137,7 +137,7 @@ interface Plan {
 
 function planOf(
   { config, snapshot, features }: CoreDeps,
-  { view, heard, commands }: TrialResult,
+  { view, heard, commands }: SimulatedStartResult,
 ): Plan {
   const body = snapshot.own.entry?.body
   const held = body?.kind === 'record' ? body.claims.map(({ prefix }) => prefix.text) : []
@@ -180,7 +180,7 @@ function text(plan: Plan & { readonly agentRuns: boolean }): string[] {
   ]
 }
 
-const answerText: Readonly<Record<TrialResult['heard'], string>> = {
+const answerText: Readonly<Record<SimulatedStartResult['heard'], string>> = {
   peers: 'The cluster answered',
   nobody: 'Nobody answered',
   'not-asked':

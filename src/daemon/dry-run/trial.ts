@@ -8,7 +8,7 @@ import { DryRunKernel } from '../../adapters/netlink/dry-run-kernel.ts'
 import { Agent } from '../../core/agent.ts'
 import type { StoredState } from '../../core/effect.ts'
 import type { DiscoveredHost, Event } from '../../core/event.ts'
-import { firewallName } from '../../core/text/device-names.ts'
+import { firewallTableName } from '../../core/text/device-names.ts'
 import type { AgentView } from '../../core/view.ts'
 import { pollUntil } from '../../ports/clock.ts'
 import type { Kernel } from '../../ports/kernel.ts'
@@ -25,7 +25,7 @@ import {
   transportOptions,
 } from '../wiring.ts'
 
-export interface TrialResult {
+export interface SimulatedStartResult {
   readonly view: AgentView
   readonly heard: 'peers' | 'nobody' | 'not-asked'
   readonly commands: readonly string[]
@@ -38,10 +38,10 @@ const calmMs = 700
 const claimTimeoutMs = 6_000
 
 /** Runs the core until it settles. If `isRunning` is set, the agent on this host may also be queried as a peer. */
-export async function runTrial(
+export async function simulateAgentStart(
   deps: CoreDeps & { readonly isRunning: boolean },
   stop: AbortSignal,
-): Promise<TrialResult> {
+): Promise<SimulatedStartResult> {
   const { config, keys, snapshot, admission, isRunning } = deps
   const asks = admission.mode !== 'signed'
   const commands = new Map<string, string>()
@@ -66,7 +66,7 @@ export async function runTrial(
   )
   const firewall = createFirewall({
     ownTables: deps.features.ownTables,
-    name: firewallName(config.protocol),
+    name: firewallTableName(config.protocol),
     clock: systemClock,
     // Key each script by its first line, which names the table or chain, so that only the latest script for it is kept.
     write: async (words, input = '') =>

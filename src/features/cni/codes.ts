@@ -1,6 +1,6 @@
 /** Codes about CNI's plugins and networks. */
 
-import { defineProblem, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -10,7 +10,7 @@ declare module '../../core/note.ts' {
 
 export const codes = {
   /** `subject`: the directory in which CNI runtimes look for networks. */
-  'network-unwritten': defineProblem<ReportedFacts>({
+  'network-unwritten': defineProblem<ReportedProblemFields>({
     meaning:
       "The agent cannot write its CNI plugin or network: a directory is read-only or not mounted, the plugin `bridge` is missing, or somebody else's file has that name. A Kubernetes node stays `NotReady`.",
     examples: [
@@ -28,7 +28,7 @@ export const codes = {
     fix: 'Mount the directories writable; with systemd, [allow them](../guides/install.md#what-the-service-may-do). Install `containernetworking-plugins`, or set `cniBinDir`.',
   }),
   /** `reason`: the files that runtimes prefer. */
-  'network-preceded': defineProblem<ReportedFacts>({
+  'network-preceded': defineProblem<ReportedProblemFields>({
     meaning:
       "Another file in `cniConfDir` comes before the agent's by name, so most runtimes use that. No route leads to their containers.",
     examples: [{ subject: '/etc/cni/net.d', reason: '/etc/cni/net.d/05-other.conflist' }],

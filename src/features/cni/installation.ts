@@ -14,17 +14,17 @@ import {
   replaceIfChanged,
   withInstallationErrors,
 } from './installed-file.ts'
-import { addedPluginFiles, addMissingPlugins, isLinkOutsideContainer } from './standard-plugins.ts'
+import { addedPluginFiles, addMissingPlugins, isSymlinkOutOfContainer } from './standard-plugins.ts'
 import {
   commonVersions,
   conflistFileName,
-  crashesAtCheck,
+  crashesOnCniCheck,
   formatConflist,
-  ipamPlugin,
+  ipamPluginName,
   type OptionalPlugin,
   optionalPlugins,
-  ownNetworkName,
   parseSupportedVersions,
+  starlingNetworkNameIn,
   whyUnreadable,
 } from './wire/conflist.ts'
 import type { CniVersion } from './wire/netconf.ts'
@@ -90,7 +90,7 @@ export async function install(wanted: CniInstallRequest): Promise<CniInstallResu
 export async function installPlugin(
   directory: string,
   cniSocket: string | undefined,
-  name: string = ipamPlugin,
+  name: string = ipamPluginName,
 ): Promise<string> {
   const source = pluginFile()
   if (!existsSync(source)) {
@@ -115,7 +115,7 @@ export async function removePlugin(directory: string, name: string): Promise<rea
 /** Returns the socket that each installed plugin calls, or undefined for a plugin that uses the default. */
 export function pluginSockets(
   directory: string | undefined,
-  name: string = ipamPlugin,
+  name: string = ipamPluginName,
 ): Promise<(string | undefined)[]> {
   const plugins = (directory === undefined ? usualDirs : [directory])
     .map((each) => join(each, name))
@@ -144,14 +144,14 @@ export async function installedFiles({
 }: CniDirectories): Promise<readonly string[]> {
   const ours: string[] = []
   for (const path of await networkFiles(confDir)) {
-    const name = ownNetworkName(decodeText(await readFile(path)))
+    const name = starlingNetworkNameIn(decodeText(await readFile(path)))
     // If the file name does not match the network's name, someone has edited the network, so keep it.
     if (name !== undefined && path.endsWith(`/${conflistFileName(name)}`)) ours.push(path)
   }
   const binDirs = binDir === undefined ? usualDirs : [binDir]
   for (const directory of [confDir, ...binDirs]) {
     const names = existsSync(directory) ? await readdir(directory) : []
-    const named = directory === confDir ? [] : [ipamPlugin, socketFileOf(ipamPlugin)]
+    const named = directory === confDir ? [] : [ipamPluginName, socketFileOf(ipamPluginName)]
     const found = names.filter((name) => named.includes(name) || isTemporaryFile(name))
     ours.push(...found.map((name) => join(directory, name)))
   }
@@ -194,11 +194,11 @@ export async function inspectCniInstallation({
     const file = await readFile(path)
     const why = whyUnreadable(file)
     if (why !== undefined) unread.push({ path, why })
-    else if (ownNetworkName(decodeText(file)) !== undefined) ours.push(path)
+    else if (starlingNetworkNameIn(decodeText(file)) !== undefined) ours.push(path)
   }
   try {
     const { directory, versions } = await findStandardPlugins(binDir)
-    const plugin = await comparePlugin(join(directory, ipamPlugin))
+    const plugin = await compareWithBundledPlugin(join(directory, ipamPluginName))
     return { files, ours, unread, versions, plugin, directory }
   } catch (thrown) {
     if (!(thrown instanceof InstallationError)) throw thrown
@@ -207,12 +207,12 @@ export async function inspectCniInstallation({
 }
 
 /** Returns the network's name if the file is exactly what `install` writes for an agent without `dns`. */
-export async function uneditedNetworkName(
+export async function networkNameIfUnedited(
   path: string,
   bridge: string,
 ): Promise<string | undefined> {
   const text = decodeText(await readFile(path))
-  const name = ownNetworkName(text)
+  const name = starlingNetworkNameIn(text)
   if (name === undefined || basename(path) !== conflistFileName(name)) return undefined
   const mtu = Number(/"mtu": ([0-9]+)/.exec(text)?.[1]) || undefined
   return text === formatConflist({ ...(await findStandardPlugins(undefined)), name, bridge, mtu })
@@ -220,14 +220,14 @@ export async function uneditedNetworkName(
     : undefined
 }
 
-export async function comparePlugin(path: string): Promise<CniInspection['plugin']> {
+export async function compareWithBundledPlugin(path: string): Promise<CniInspection['plugin']> {
   if (!existsSync(path)) return 'absent'
   if (!existsSync(pluginFile())) return 'unknown'
   return (await readFile(path)).equals(await readFile(pluginFile())) ? 'same' : 'other'
 }
 
 /** Returns the networks that runtimes read before `conflist`. Most use only the first one. */
-export async function precedingNetworks(conflist: string): Promise<readonly string[]> {
+export async function networksSortedBefore(conflist: string): Promise<readonly string[]> {
   return (await networkFiles(dirname(conflist))).filter((path) => path < conflist)
 }
 
@@ -265,7 +265,7 @@ export async function findStandardPlugins(binDir: string | undefined): Promise<S
     further.push(name)
     known.push(plugin.versions)
     failsAtCheck ||=
-      name === 'bandwidth' && crashesAtCheck(await printed(plugin.path, '', 'stderr'))
+      name === 'bandwidth' && crashesOnCniCheck(await printed(plugin.path, '', 'stderr'))
   }
   const versions = commonVersions(known)
   if (versions.length === 0) {
@@ -286,7 +286,7 @@ async function findPlugin(
 > {
   for (const directory of directories) {
     const path = join(directory, name)
-    const versions = isLinkOutsideContainer(path)
+    const versions = isSymlinkOutOfContainer(path)
       ? safeVersions
       : parseSupportedVersions(await printed(path, 'VERSION', 'stdout'))
     if (versions.length > 0) return { directory, path, versions }
@@ -313,13 +313,13 @@ const socketFileOf = (plugin: string): string => `${plugin}.socket`
 const pluginFile = (): string => {
   const dist = extname(import.meta.filename) === '.ts' ? '../../../dist' : '.'
   const platform = `linux-${process.arch}`
-  return join(import.meta.dirname, dist, 'native', platform, ipamPlugin)
+  return join(import.meta.dirname, dist, 'native', platform, ipamPluginName)
 }
 
 async function refuseForeign(path: string): Promise<void> {
   if (!existsSync(path)) return
   const text = decodeText(await readFile(path))
-  if (ownNetworkName(text) !== undefined) return
+  if (starlingNetworkNameIn(text) !== undefined) return
   const parsed = parseJson(text)
   const fault =
     'faultAt' in parsed ? `is not JSON (${parsed.faultAt})` : "is not a network of starling's"

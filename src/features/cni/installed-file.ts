@@ -6,7 +6,7 @@ import { mkdir, readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { createFile, replaceFile } from '../../adapters/host/atomic-file.ts'
 import { CodedError, errorCodeOf } from '../../ports/errors.ts'
-import { ipamPlugin } from './wire/conflist.ts'
+import { ipamPluginName } from './wire/conflist.ts'
 
 /** An installation failed. Files that were already written remain, which is harmless. */
 export class InstallationError extends CodedError<
@@ -46,10 +46,10 @@ export async function withInstallationErrors(write: () => Promise<void>): Promis
 }
 
 export const isTemporaryFile = (name: string): boolean =>
-  /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPlugin
+  /^\.[0-9a-f-]{36}\.(.*)$/.exec(name)?.[1] === ipamPluginName
 
 /** Returns a temporary path next to `path`, with a name that runtimes ignore. */
 async function draftFor(path: string): Promise<string> {
   await mkdir(dirname(path), { recursive: true })
-  return join(dirname(path), `.${randomUUID()}.${ipamPlugin}`)
+  return join(dirname(path), `.${randomUUID()}.${ipamPluginName}`)
 }

@@ -12,7 +12,7 @@ import {
   type CniInstallRequest,
   type CniInstallResult,
   install,
-  precedingNetworks,
+  networksSortedBefore,
 } from './installation.ts'
 
 /**
@@ -44,7 +44,7 @@ export function maintainCniNetwork(options: {
         written = await asWritten(await install({ ...places, ...host, networks: ['starling'] }))
       }
       unwritten(undefined)
-      preceded((await precedingNetworks(written.conflist)).join(', '))
+      preceded((await networksSortedBefore(written.conflist)).join(', '))
     } catch (thrown) {
       unwritten(thrown)
     }

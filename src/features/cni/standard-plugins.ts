@@ -41,7 +41,7 @@ export async function addedPluginFiles(binDir: string): Promise<readonly string[
 }
 
 /** True for a symbolic link that is dangling inside this container but may resolve on the node. */
-export const isLinkOutsideContainer = (path: string): boolean =>
+export const isSymlinkOutOfContainer = (path: string): boolean =>
   existsSync(imagePlugins) && entryAt(path) !== undefined && !existsSync(path)
 
 async function addedPlugins(binDir: string): Promise<readonly string[]> {

@@ -1,6 +1,6 @@
 /** Codes about discovery on the LAN. */
 
-import { defineProblem, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -10,7 +10,7 @@ declare module '../../core/note.ts' {
 
 export const codes = {
   /** `subject`: the interface used for discovery. */
-  'discovery-failed': defineProblem<ReportedFacts>({
+  'discovery-failed': defineProblem<ReportedProblemFields>({
     meaning:
       'Multicast DNS fails: another program holds UDP port 5353, a firewall refuses the packets, or somebody floods the port. Seeds and connections still work.',
     examples: [{ subject: 'eth0', reason: 'EADDRINUSE' }],

@@ -4,7 +4,7 @@ import { basename } from 'node:path'
 import { listenOnSocket } from '../../api/socket.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
 import { readDockerdInstanceId } from './dockerd.ts'
-import type { FindSilentAddresses } from './driver.ts'
+import type { FindUnresponsiveAddresses } from './driver.ts'
 import { createDockerClient } from './engine.ts'
 import type { DockerSettings } from './feature.ts'
 import { listenForDocker } from './listener.ts'
@@ -12,7 +12,7 @@ import { DockerEventWatcher } from './watch.ts'
 
 export async function start(context: DaemonContext<DockerSettings>): Promise<RunningFeature> {
   const { dockerPlugin = '', dockerSocket, stateDir } = context.config
-  const silent: FindSilentAddresses = async (queries) =>
+  const silent: FindUnresponsiveAddresses = async (queries) =>
     (await context.kernel.probeNeighbours(queries)).silent
   const watch =
     dockerSocket === undefined

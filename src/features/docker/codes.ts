@@ -1,7 +1,7 @@
 /** Codes about Docker. */
 
-import { nameserver } from '../../core/addresses/naming.ts'
-import { defineProblem, error, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { clusterNameserver } from '../../core/addresses/naming.ts'
+import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 import { formatShortList } from '../../core/text/listed.ts'
 
 declare module '../../core/note.ts' {
@@ -12,7 +12,7 @@ declare module '../../core/note.ts' {
 
 export const codes = {
   /** `reason`: the names of the containers, separated by spaces. */
-  'docker-containers-down': defineProblem<ReportedFacts>({
+  'docker-containers-down': defineProblem<ReportedProblemFields>({
     meaning:
       'Docker could not restart these containers, because the agent was not there to give them addresses. Docker does not try again.',
     examples: [{ subject: 'Docker', reason: 'shop-db-1 shop-web-1' }],
@@ -25,7 +25,7 @@ export const codes = {
     fix: 'Run the `docker start` command in the message, or remove the containers that you no longer need.',
   }),
   /** `subject` is the network's name. `reason` is `removed`, or the network's outdated subnets. */
-  'docker-network-missing': defineProblem<ReportedFacts>({
+  'docker-network-missing': defineProblem<ReportedProblemFields>({
     meaning:
       "Docker no longer has a network with this host's subnet, so its containers cannot start. `docker system prune` removes the network while no container uses it.",
     examples: [
@@ -43,19 +43,19 @@ export const codes = {
     fix: 'Run `starling docker network NAME`. If the network has an old subnet, first remove it and its containers. If Docker needs no network any more, remove the setting `dockerPlugin`.',
   }),
   /** `subject` is the path of daemon.json. `reason` lists the DNS keys in it. */
-  'docker-dns-global': defineProblem<ReportedFacts>({
+  'docker-dns-global': defineProblem<ReportedProblemFields>({
     meaning:
       "Docker gives the agent's resolver to all containers, also to those that do not use starling. They may reach a stranger's container by name, and lose all names when starling goes.",
     examples: [{ subject: '/etc/docker/daemon.json', reason: '"dns", "dns-search", "dns-opts"' }],
     describe: ({ subject, reason }) =>
       warn(
         `${subject} makes all of Docker's containers depend on starling's resolver`,
-        `remove ${reason} from it and restart Docker; give --dns ${nameserver[4].text} to the containers that need names`,
+        `remove ${reason} from it and restart Docker; give --dns ${clusterNameserver[4].text} to the containers that need names`,
       ),
     check: '`cat /etc/docker/daemon.json`',
     fix: 'For Compose, see [docker.md](../guides/docker.md#compose-across-hosts).',
   }),
-  'docker-names-missing': defineProblem<ReportedFacts>({
+  'docker-names-missing': defineProblem<ReportedProblemFields>({
     meaning:
       "The agent cannot reach Docker's API, which tells the names of its containers. They have addresses, but other hosts cannot look them up.",
     examples: [
@@ -73,7 +73,7 @@ export const codes = {
     fix: 'See [names.md](../guides/names.md#docker). With `dockerSocket: none` the agent does not ask.',
   }),
   /** `reason`: the names of the containers, separated by spaces. */
-  'label-on-shared-network': defineProblem<ReportedFacts>({
+  'label-on-shared-network': defineProblem<ReportedProblemFields>({
     meaning:
       "A container that uses another one's network, as with `network_mode: service:NAME`, has a label of starling. Both have one address, for which only the labels of the network's owner count.",
     examples: [{ subject: 'Docker', reason: 'shop-exporter-1' }],

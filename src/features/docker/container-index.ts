@@ -1,11 +1,11 @@
 /** Indexes Docker's running containers by address, and by name on Docker networks other than starling's. */
 
-import { nameserver } from '../../core/addresses/naming.ts'
+import { clusterNameserver } from '../../core/addresses/naming.ts'
 import { type Address, parseAddress } from '../../core/ip/address.ts'
 import type { DockerContainer } from '../offers.ts'
 import type { DockerEndpoint, InspectedContainer } from './engine.ts'
 
-const commonAddresses = [nameserver[4].text, nameserver[6].text]
+const commonAddresses = [clusterNameserver[4].text, clusterNameserver[6].text]
 
 interface Tables {
   readonly byAddress: Map<string, DockerContainer>

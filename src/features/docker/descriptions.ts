@@ -16,7 +16,7 @@ import {
   ignoreNotFound,
   isDockerErrorResponse,
 } from './engine.ts'
-import { LabelOrigins } from './label-origins.ts'
+import { LabelOriginStore } from './label-origins.ts'
 import { SharedNetworkWarnings } from './shared-networks.ts'
 import {
   containerStateOf,
@@ -45,7 +45,7 @@ export class ContainerDescriber {
   /** The ids of the containers for which Docker returned an error, and which are worth retrying. */
   readonly refused = new Set<string>()
   readonly #deps: ContainerDescriberDeps
-  readonly #origins: LabelOrigins
+  readonly #origins: LabelOriginStore
   /** The time until which each container counts as stopping. Docker reports a stop signal only as an event. */
   readonly #stopping = new Map<string, Millis>()
   /** For each container with a query in flight, the state changes that have arrived since the query was sent. */
@@ -55,7 +55,7 @@ export class ContainerDescriber {
 
   constructor(deps: ContainerDescriberDeps) {
     this.#deps = deps
-    this.#origins = new LabelOrigins(labelOriginsFile(deps.stateDir))
+    this.#origins = new LabelOriginStore(labelOriginsFile(deps.stateDir))
     const isolates = deps.operator.view().isolate === 'projects'
     this.#shared = isolates
       ? new SharedNetworkWarnings(deps.reportProblem, (id) => this.#labelsOf(id))

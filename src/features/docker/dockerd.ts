@@ -2,7 +2,7 @@
 
 import { lstat, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { decodeText } from '../../wire/files/text.ts'
 
@@ -47,11 +47,11 @@ export async function rootlessSocket(): Promise<string | undefined> {
  * string. The search domain is checked too, because the configured resolver may be a gateway address that this host no
  * longer has.
  */
-export async function findGlobalDnsKeys(gateways: readonly string[]): Promise<string> {
+export async function findDaemonWideDnsSettings(gateways: readonly string[]): Promise<string> {
   const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
-  const addresses = [nameserver[4].text, nameserver[6].text, ...gateways]
+  const addresses = [clusterNameserver[4].text, clusterNameserver[6].text, ...gateways]
   if (!has('dns', addresses) && !has('dns-search', [clusterDomain])) return ''
   const keys = ['dns', 'dns-search', 'dns-opts'].filter((key) => key in settings)
   return keys.map((key) => `"${key}"`).join(', ')

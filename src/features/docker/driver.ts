@@ -14,7 +14,7 @@ import { parseJson } from '../../wire/files/json.ts'
 import type { ContainerStartGate } from '../offers.ts'
 
 /** Probes addresses on the bridge, and returns those that do not respond. */
-export type FindSilentAddresses = (
+export type FindUnresponsiveAddresses = (
   questions: readonly NeighbourQuery[],
 ) => Promise<readonly Address[]>
 
@@ -23,7 +23,7 @@ export type DriverHandler = (body: JsonObject) => Promise<object>
 
 export interface DriverDeps {
   readonly operator: AgentControl
-  readonly silent: FindSilentAddresses
+  readonly silent: FindUnresponsiveAddresses
   readonly clock: Clock
   readonly closing: AbortSignal
   readonly startGate?: ContainerStartGate | undefined

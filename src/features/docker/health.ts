@@ -4,7 +4,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import type { ProblemReport } from '../../core/event.ts'
 import type { AgentControl } from '../../ports/agent-control.ts'
 import { problemReporter } from '../../ports/problem-reporter.ts'
-import { daemonJsonPath, findGlobalDnsKeys, networkNameFile } from './dockerd.ts'
+import { daemonJsonPath, findDaemonWideDnsSettings, networkNameFile } from './dockerd.ts'
 import { type DockerEngine, type DockerNetwork, isDockerErrorResponse } from './engine.ts'
 
 export interface DockerHealthDeps {
@@ -49,7 +49,7 @@ export class DockerHealthMonitor {
   async connected(): Promise<void> {
     const { engine, operator, stateDir, driver } = this.#deps
     const gateways = operator.view().ipam.subnets.map(({ gateway }) => gateway.text)
-    this.#reportDns(await findGlobalDnsKeys(gateways))
+    this.#reportDns(await findDaemonWideDnsSettings(gateways))
     // If the file is missing or unreadable, the only consequence is that a removed network is not reported.
     this.#rename((await readFile(networkNameFile(stateDir), 'utf8').catch(() => this.#name)).trim())
     await this.readNetworks()

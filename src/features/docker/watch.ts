@@ -11,7 +11,7 @@ import { problemReporter } from '../../ports/problem-reporter.ts'
 import type { DockerContainer, DockerContainers } from '../offers.ts'
 import type { ContainerIndex } from './container-index.ts'
 import { ContainerDescriber, mayBeDockerLease } from './descriptions.ts'
-import type { FindSilentAddresses } from './driver.ts'
+import type { FindUnresponsiveAddresses } from './driver.ts'
 import type { DockerEngine, DockerEvent } from './engine.ts'
 import { DockerHealthMonitor } from './health.ts'
 import { releaseStaleLeases } from './stale-leases.ts'
@@ -24,7 +24,7 @@ export interface DockerWatchDeps
   /** The name under which Docker knows the agent's IPAM driver. */
   readonly driver: string
   readonly stateDir: string
-  readonly silent: FindSilentAddresses
+  readonly silent: FindUnresponsiveAddresses
 }
 
 const backoff: Backoff = { minMs: 250, maxMs: 10_000 }

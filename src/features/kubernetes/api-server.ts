@@ -10,7 +10,7 @@ import { createGunzip } from 'node:zlib'
 import type { ListMeta, Status } from 'kubernetes-types/meta/v1.d.ts'
 import { parseObjectOrEmpty } from '../../wire/files/foreign-json.ts'
 import { splitLines } from '../../wire/lines.ts'
-import { readList } from './read-list.ts'
+import { parseListStream } from './read-list.ts'
 
 export const requestTimeoutMs = 15_000
 /**
@@ -97,7 +97,7 @@ export class KubernetesClient {
 
   /** Streams a list, calling `take` for each item as it arrives. */
   async list<T>(path: string, take: (item: T) => void): Promise<ListMeta> {
-    return readList(bodyOf(await this.#send(path, { silenceMs: listMs })), take)
+    return parseListStream(bodyOf(await this.#send(path, { silenceMs: listMs })), take)
   }
 
   /**

@@ -1,6 +1,6 @@
 /** Codes about Kubernetes. */
 
-import { defineProblem, error, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { defineProblem, error, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -9,7 +9,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'kubernetes-failed': defineProblem<ReportedFacts>({
+  'kubernetes-failed': defineProblem<ReportedProblemFields>({
     meaning:
       'Requests to the API server fail. Routing goes on, but deleted Nodes keep their subnets, and a new node waits. Network policy keeps its rules, and starts no Pod that it does not know.',
     examples: [
@@ -26,7 +26,7 @@ export const codes = {
     },
     check: '`kubectl auth can-i watch nodes --as system:serviceaccount:starling:starling`',
   }),
-  'policies-ignored': defineProblem<ReportedFacts>({
+  'policies-ignored': defineProblem<ReportedProblemFields>({
     meaning:
       'The cluster has NetworkPolicies, but this installation is older than their enforcement. Every Pod reaches every other.',
     examples: [{ subject: 'NetworkPolicies', reason: 'shop/db' }],
@@ -38,7 +38,7 @@ export const codes = {
     check: '`kubectl get networkpolicies --all-namespaces`',
     fix: 'See [network policy](../guides/policy.md#kubernetes).',
   }),
-  'bridge-netfilter-off': defineProblem<ReportedFacts>({
+  'bridge-netfilter-off': defineProblem<ReportedProblemFields>({
     meaning:
       "Replies between Pods of one node bypass kube-proxy's rules, so a Service fails whenever it picks a Pod on the caller's node.",
     examples: [

@@ -27,7 +27,7 @@ const networkIsUp = {
   reason: 'StarlingIsUp',
 } as const
 
-export const nodeKind: ResourceKind<Node, KubernetesNode> = {
+export const nodeResourceKind: ResourceKind<Node, KubernetesNode> = {
   plural: 'Nodes',
   path: '/api/v1/nodes',
   factsOf,
@@ -43,7 +43,7 @@ export class KubernetesNodes {
 
   constructor(server: KubernetesClient, options: Omit<ReflectorOptions<KubernetesNode>, 'lost'>) {
     this.#server = server
-    this.#reflector = new Reflector(server, nodeKind, {
+    this.#reflector = new Reflector(server, nodeResourceKind, {
       ...options,
       lost: (nodes) => {
         for (const { fullName } of nodes) this.#lost.add(fullName)
@@ -90,7 +90,7 @@ export class KubernetesNodes {
     const conditions = [
       { ...networkIsUp, message, lastHeartbeatTime: now, lastTransitionTime: now },
     ]
-    const path = `${nodeKind.path}/${own.facts.fullName}/status`
+    const path = `${nodeResourceKind.path}/${own.facts.fullName}/status`
     await this.#server.patch(path, { status: { conditions } })
     this.#patched = own.version
   }

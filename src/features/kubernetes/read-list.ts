@@ -9,7 +9,7 @@ import type { ListMeta } from 'kubernetes-types/meta/v1.d.ts'
 const itemDepth = 2
 
 /** Calls `take` for each item, and returns the list's metadata. Rejects if the JSON is truncated. */
-export async function readList<T>(
+export async function parseListStream<T>(
   chunks: AsyncIterable<string> | Iterable<string>,
   take: (item: T) => void,
 ): Promise<ListMeta> {

@@ -22,7 +22,7 @@ import { describeBaseNote } from '../../messages/catalogue.ts'
 import { errorMessageOf } from '../../ports/errors.ts'
 import { systemClock } from '../../ports/system-clock.ts'
 import { KubernetesClient, KubernetesStatusError } from './api-server.ts'
-import { type KubernetesNode, nodeKind } from './nodes.ts'
+import { type KubernetesNode, nodeResourceKind } from './nodes.ts'
 import {
   chooseUnusedNetwork,
   guessPodNetwork,
@@ -155,7 +155,7 @@ async function propose(
     ({ key, from }) => key === 'pool' && from === 'environment',
   )
   if (former && (isConfigured || hasOwnPool)) return former
-  const nodes = await listOnce(server, nodeKind)
+  const nodes = await listOnce(server, nodeResourceKind)
   if (await isAgentAmong(nodes, port)) {
     // Only nodes that have run before know the existing installation's pool.
     if (former || isConfigured) return former ?? {}

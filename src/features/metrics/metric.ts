@@ -26,7 +26,7 @@ export interface ScrapeData
     'claims' | 'convergence' | 'ipam' | 'kept' | 'nodes' | 'own' | 'problems' | 'root' | 'routes'
   > {
   readonly describe: DescribeNote
-  readonly notes: Readonly<ReturnType<typeof countNotes>['counts']>
+  readonly notes: Readonly<ReturnType<typeof countLogEvents>['counts']>
   readonly traffic: TrafficCounters
   readonly applied: DurationHistogram
   readonly linesLost: number
@@ -77,7 +77,7 @@ export function countByLabel<Value extends string, Thing>(
 }
 
 /** Counts notes between scrapes, and the routes that they report as added and removed. */
-export function countNotes(watch: AgentControl['watch']) {
+export function countLogEvents(watch: AgentControl['watch']) {
   const byCode = new Map<Note['code'], number>()
   const down = { 'agent-down': 0, 'host-down': 0, displaced: 0 }
   const counts = { byCode, down, added: 0, removed: 0 }

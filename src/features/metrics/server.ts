@@ -1,7 +1,7 @@
 /** Serves /metrics, /healthz and /readyz. */
 
 import type { RequestListener, ServerResponse } from 'node:http'
-import { listenOnWeb, replyWithText, type WebEndpoint } from '../../adapters/web/listener.ts'
+import { replyWithText, startHttpServer, type WebEndpoint } from '../../adapters/web/listener.ts'
 import type { Millis } from '../../core/step/rng.ts'
 import type { AgentView } from '../../core/view.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
@@ -10,7 +10,7 @@ import type { ClosableListener } from '../../ports/listener.ts'
 import { clusterMetrics } from './cluster.ts'
 import { formatMetrics } from './exposition.ts'
 import { hostMetrics } from './host.ts'
-import { countNotes, type Metric, type ScrapeData } from './metric.ts'
+import { countLogEvents, type Metric, type ScrapeData } from './metric.ts'
 import { pathMetrics } from './paths.ts'
 import { trafficMetrics } from './traffic.ts'
 
@@ -28,7 +28,7 @@ export interface MetricsOptions
 /** Rejects with a WebError if it cannot listen. */
 export async function serveMetrics(options: MetricsOptions): Promise<ClosableListener> {
   const { endpoint, operator, kernelWaitMs } = options
-  const { counts, stop } = countNotes(operator.watch)
+  const { counts, stop } = countLogEvents(operator.watch)
   const isReady = createReadinessCheck(operator.view)
   const scrape = scraper(options, counts, () => isReady() === undefined)
   const exposition = async (accept = '') => {
@@ -51,7 +51,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<ClosableLis
     '/healthz': (_, response) => replyWithHealth(response, checkLiveness(kernelWaitMs())),
     '/readyz': (_, response) => replyWithHealth(response, isReady()),
   }
-  const listener = await listenOnWeb(endpoint, '--metrics-listen', (request, response) => {
+  const listener = await startHttpServer(endpoint, '--metrics-listen', (request, response) => {
     const [path = ''] = (request.url ?? '').split('?')
     const answer = Object.hasOwn(answers, path) ? answers[path] : undefined
     if (answer) answer(request, response)

@@ -1,6 +1,6 @@
 /** Runs the DNS server on this host's gateway addresses, and rebinds it when they change. */
 
-import { clusterDomain, nameserver } from '../../core/addresses/naming.ts'
+import { clusterDomain, clusterNameserver } from '../../core/addresses/naming.ts'
 import type { Address } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import type { DaemonContext, RunningFeature } from '../../daemon/hooks.ts'
@@ -67,7 +67,9 @@ export async function start(
   let reportedRevision = 0
   const following = runRepeatedly(clock, async () => {
     const own = gateways()
-    await resolvers.follow(({ family, text }) => own.has(text) || text === nameserver[family].text)
+    await resolvers.follow(
+      ({ family, text }) => own.has(text) || text === clusterNameserver[family].text,
+    )
     await follow()
     if (docker && docker.revision !== reportedRevision) {
       reportedRevision = docker.revision

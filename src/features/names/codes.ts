@@ -1,6 +1,6 @@
 /** Codes about the names of containers. */
 
-import { defineProblem, type ReportedFacts, warn } from '../../core/codes/code.ts'
+import { defineProblem, type ReportedProblemFields, warn } from '../../core/codes/code.ts'
 import type { FirewallBlockage } from '../../core/kernel/resources.ts'
 import { formatCountedNoun } from '../../core/text/listed.ts'
 
@@ -11,7 +11,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'dns-failed': defineProblem<ReportedFacts>({
+  'dns-failed': defineProblem<ReportedProblemFields>({
     meaning:
       "The agent cannot answer DNS, because another program has its port. Routing goes on, the host's resolver answers outside names, and runtimes are not told of the agent's.",
     examples: [{ subject: 'port 7853', reason: 'cannot listen on 172.16.8.1 (EADDRINUSE)' }],
@@ -24,7 +24,7 @@ export const codes = {
     fix: 'Free the port; the agent tries again every second. Restart the containers that started meanwhile.',
   }),
   /** `subject`: where the resolvers are listed. */
-  'dns-no-resolver': defineProblem<ReportedFacts>({
+  'dns-no-resolver': defineProblem<ReportedProblemFields>({
     meaning:
       'The agent has no resolver that answers, so containers that use it find only the names of the cluster.',
     examples: [

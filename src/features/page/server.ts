@@ -4,8 +4,8 @@ import { existsSync, readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
 import {
-  listenOnWeb,
   replyWithText,
+  startHttpServer,
   type WebEndpoint,
   WebError,
 } from '../../adapters/web/listener.ts'
@@ -32,7 +32,7 @@ export async function servePage(options: PageOptions): Promise<ClosableListener>
   const explain = explainer(options)
   const health = healthSharer(options)
   try {
-    const listener = await listenOnWeb(options.endpoint, '--ui-listen', (request, response) => {
+    const listener = await startHttpServer(options.endpoint, '--ui-listen', (request, response) => {
       for (const [name, value] of Object.entries(securityHeaders)) response.setHeader(name, value)
       const { pathname, searchParams } = new URL(`http://page${request.url ?? '/'}`)
       const file = files.get(pathname)

@@ -29,7 +29,7 @@ export class ConnectedViewers {
 
   add(stream: ViewerStream, messages: readonly Buffer[]): void {
     const bytes = messages.reduce((sum, { length }) => sum + length, 0)
-    const viewer = { bytesMax: bytes + waitingBytesMax, waiting: 0, hasTaken: true }
+    const viewer = { bytesMax: bytes + unsentBytesMax, waiting: 0, hasTaken: true }
     this.#viewers.set(stream, viewer)
     stream.on('close', () => this.#remove(stream))
     for (const message of messages) write(stream, viewer, message)
@@ -76,4 +76,4 @@ function write(stream: ViewerStream, viewer: Viewer, message: Buffer): void {
 }
 
 export const viewersMax = 8
-export const waitingBytesMax = 2 ** 20
+export const unsentBytesMax = 2 ** 20

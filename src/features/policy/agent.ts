@@ -4,7 +4,7 @@ import { isPlaceholderLease } from '../../core/addresses/lease.ts'
 import { includesAddress } from '../../core/ip/address.ts'
 import { gatewayOf } from '../../core/ip/pool.ts'
 import { invariant } from '../../core/step/invariant.ts'
-import { firewallName } from '../../core/text/device-names.ts'
+import { firewallTableName } from '../../core/text/device-names.ts'
 import type { DaemonContext, FeatureMetric, RunningFeature } from '../../daemon/hooks.ts'
 import { runRepeatedly } from '../../ports/clock.ts'
 import type { FlowEvaluator } from '../../ports/inspection.ts'
@@ -59,7 +59,7 @@ export async function start(context: DaemonContext<PolicySettings>): Promise<Run
 
   offers.startGate = (leases) => gate.wait(leases)
   offers.policy = {
-    containers: containerLister(policy, firewallName(config.protocol) + policyTable.suffix),
+    containers: containerLister(policy, firewallTableName(config.protocol) + policyTable.suffix),
     find: (name) => (kubernetes ?? policy.source).find?.(name) ?? [],
   }
   return {

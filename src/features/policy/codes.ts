@@ -1,10 +1,14 @@
 /** Codes about network policy. */
 
 import { debug, defineEvent, defineProblem, error, warn } from '../../core/codes/code.ts'
-import { moduleFixForError } from '../../core/text/kernel-modules.ts'
+import { moduleAdviceForError } from '../../core/text/kernel-modules.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
 import { nftCrashFix } from '../../core/text/nft-crash.ts'
-import { formatObstacle, type PolicyObstacle, policyObstacles } from './core/obstacles.ts'
+import {
+  type EnforcementObstacle,
+  enforcementObstacles,
+  formatEnforcementObstacle,
+} from './core/obstacles.ts'
 
 declare module '../../core/note.ts' {
   interface FeatureCodes {
@@ -13,7 +17,7 @@ declare module '../../core/note.ts' {
 }
 
 export const codes = {
-  'policy-unenforced': defineProblem<{ why: PolicyObstacle; error: string }>({
+  'policy-unenforced': defineProblem<{ why: EnforcementObstacle; error: string }>({
     meaning:
       'This host lacks something that network policy needs. No container starts that should be isolated. Rules that exist stay in force.',
     examples: [
@@ -27,8 +31,8 @@ export const codes = {
     ],
     describe: ({ why, error: detail }) =>
       warn(
-        `this host cannot isolate containers: ${formatObstacle(why, detail)}`,
-        nftCrashFix(detail) ?? moduleFixForError(detail) ?? policyObstacles[why].fix,
+        `this host cannot isolate containers: ${formatEnforcementObstacle(why, detail)}`,
+        nftCrashFix(detail) ?? moduleAdviceForError(detail) ?? enforcementObstacles[why].fix,
       ),
     check: '`ls /proc/sys/net/bridge`; `nft list chains`',
     fix: 'The message names it. See also [what a host needs](../guides/policy.md#before-you-switch-it-on).',

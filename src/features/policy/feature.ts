@@ -3,7 +3,7 @@
 import { groupSettings, scalarSetting } from '../../config/field.ts'
 import { oneOf } from '../../config/parsers.ts'
 import type { DisabledFeatureCheck } from '../../core/feature-part.ts'
-import { hasList } from '../../core/lists/list-kind.ts'
+import { publishesList } from '../../core/lists/list-kind.ts'
 import { defineFeature } from '../feature.ts'
 import { codes } from './codes.ts'
 import { legacyMemberListField } from './core/fields.ts'
@@ -36,7 +36,7 @@ const checkWhileOff: DisabledFeatureCheck = ({ ipam, cluster }) => {
   ]
   const nodes = cluster.records
     .records()
-    .flatMap((record) => (hasList(record, legacyMemberListField) ? record.name : []))
+    .flatMap((record) => (publishesList(record, legacyMemberListField) ? record.name : []))
   return [
     ...(containers.length > 0 ? [{ code: 'label-ignored', containers } as const] : []),
     ...(nodes.length > 0 ? [{ code: 'isolation-differs', nodes, isOnHere: false } as const] : []),

@@ -12,17 +12,17 @@ import type { IpBlock } from './core/blocks.ts'
 import type { Protocol } from './core/isolation.ts'
 import {
   type NetworkPolicy,
-  type PackedPairs,
+  type PackedKeyValues,
   type Pod,
   type PodProfile,
   type PodSelection,
   type PolicyRule,
-  packPairs,
+  packKeyValues,
   type Selector,
 } from './core/objects.ts'
 
-export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedPairs =>
-  packPairs(Object.entries(metadata?.labels ?? {}))
+export const extractNamespaceLabels = ({ metadata }: core.Namespace): PackedKeyValues =>
+  packKeyValues(Object.entries(metadata?.labels ?? {}))
 
 /** Returns a function that reduces a Pod to the fields that policy needs. `node` is this node's name. */
 export function createPodConverter(node: string): (pod: core.Pod) => Pod {
@@ -31,8 +31,8 @@ export function createPodConverter(node: string): (pod: core.Pod) => Pod {
   const nodes = new QuickLRU<string, string>({ maxSize: 4_096 })
   return ({ metadata = {}, spec, status }) => {
     const { namespace = '', creationTimestamp = '', annotations, uid = '' } = metadata
-    const labels = packPairs(Object.entries(metadata.labels ?? {}))
-    const ports = packPairs(namedPorts(spec))
+    const labels = packKeyValues(Object.entries(metadata.labels ?? {}))
+    const ports = packKeyValues(namedPorts(spec))
     const key = `${namespace}${labels} ${ports}`
     const profile = profiles.get(key) ?? { namespace, labels, ports }
     profiles.set(key, profile)

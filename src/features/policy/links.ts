@@ -11,7 +11,7 @@ import { RequestSocket } from '../../adapters/netlink/socket.ts'
 import type { Lease } from '../../core/addresses/lease.ts'
 import { type Address, address } from '../../core/ip/address.ts'
 import { containsAddress, type Prefix } from '../../core/ip/prefix.ts'
-import { isNameUsableInRules } from '../../core/kernel/tables/table.ts'
+import { isInterfaceNameUsableInRules } from '../../core/kernel/tables/table.ts'
 import { isEqual } from '../../core/step/equal.ts'
 import type { DaemonContext } from '../../daemon/hooks.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
@@ -94,12 +94,13 @@ async function readLinks(
     expectedMacs: leases.filter(isExpected).map(({ mac }) => mac),
   })
   const { links: all, bridge, macs } = found
-  const attached = found.ports.filter((link) => isNameUsableInRules(link.name))
+  const attached = found.ports.filter((link) => isInterfaceNameUsableInRules(link.name))
   const present = new Set(attached.map((link) => link.name))
   const unbound = leases.filter(({ port }) => !present.has(port?.name ?? ''))
   const unnamed = unbound.flatMap(({ mac, address }) => (mac === '' ? address : []))
   const elsewhere = all.filter(
-    (link) => link.peer && link.master !== bridge?.ifindex && isNameUsableInRules(link.name),
+    (link) =>
+      link.peer && link.master !== bridge?.ifindex && isInterfaceNameUsableInRules(link.name),
   )
   const siblings = Map.groupBy(elsewhere, ({ peer }) => peer?.namespaceId)
   const others = attached.filter(({ kind }) => kind !== 'veth')

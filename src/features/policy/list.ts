@@ -6,7 +6,7 @@ import { compareStrings } from '../../core/text/order.ts'
 import { coalesceRuns } from '../../ports/coalesce-runs.ts'
 import type { ContainerPolicyLookup } from './api.ts'
 import { type DirectionName, isolatedSetName } from './core/connection-rules.ts'
-import { describePeer, formatPorts, openDirection } from './core/isolation.ts'
+import { describePeer, formatPorts, unrestrictedPolicy } from './core/isolation.ts'
 import type { LocalContainer } from './core/layout.ts'
 import type { PolicyView } from './core/policy.ts'
 import type { DirectionPolicyMessage } from './proto/starling.ts'
@@ -16,7 +16,7 @@ export const containerLister = (
   table: string,
 ): ContainerPolicyLookup['containers'] =>
   coalesceRuns(async () => {
-    const waiting = openDirection('isolation waits until all hosts can follow')
+    const waiting = unrestrictedPolicy('isolation waits until all hosts can follow')
     const containers = policy.isStaged
       ? policy.containers.map((each) => ({ ...each, ingress: waiting }))
       : policy.containers

@@ -5,7 +5,7 @@ import type { Millis } from '../../core/step/rng.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { ConntrackCleaner } from './conntrack.ts'
 import type { PolicyView } from './core/policy.ts'
-import { decideStart } from './core/start.ts'
+import { decideContainerStart } from './core/start.ts'
 
 /** Shorter than the two seconds for which the CNI plugin waits for its reply. */
 const timeoutMs = 1_500
@@ -34,7 +34,7 @@ export class PolicyStartGate {
     const addresses = leases.map(({ address }) => address)
     const startedAt = clock.now()
     while (true) {
-      const { isFinal, refusal } = decideStart(policy, lease, conntrack.errorOf(addresses))
+      const { isFinal, refusal } = decideContainerStart(policy, lease, conntrack.errorOf(addresses))
       const admittedAt = refusal ? 0 : (policy.source.admittedAt?.(lease.address.text) ?? 0)
       const replyAt =
         isFinal && !conntrack.isBusy

@@ -5,7 +5,7 @@ import {
   defineEvent,
   defineProblem,
   info,
-  type ReportedFacts,
+  type ReportedProblemFields,
   warn,
 } from '../../core/codes/code.ts'
 import { formatCountedNoun, formatShortList } from '../../core/text/listed.ts'
@@ -153,7 +153,7 @@ export const codes = {
       ),
     check: '`starling services` on another host',
   }),
-  'services-failed': defineProblem<ReportedFacts>({
+  'services-failed': defineProblem<ReportedProblemFields>({
     meaning: 'The kernel refuses something that service addresses need. The agent tries again.',
     examples: [
       {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { openForwardScript, ownRulesOf } from '../../../src/adapters/firewall/filter.ts'
+import { addAcceptRulesScript, ownIptablesRulesFor } from '../../../src/adapters/firewall/filter.ts'
 
-const ours = ownRulesOf('starling')
+const ours = ownIptablesRulesFor('starling')
 
 for (const [targets, inserted] of [
   ['KUBE-SERVICES KUBE-FORWARD other', 'FORWARD 3'],
@@ -18,7 +18,7 @@ for (const [targets, inserted] of [
       ['FORWARD', forward],
       [ours.chain, ['-i b -j ACCEPT', '-o b -j ACCEPT']],
     ])
-    const lines = openForwardScript({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
+    const lines = addAcceptRulesScript({ chains: new Map([['DOCKER-USER', '-']]), rules }, ours, {
       bridge: 'b',
       families: [4],
     })

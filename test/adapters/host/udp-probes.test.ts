@@ -9,7 +9,7 @@ import { setImmediate } from 'node:timers/promises'
 import { until } from '../../../simulations/lab/poll.ts'
 import { UdpProbes } from '../../../src/adapters/host/udp-probes.ts'
 import type { ProbeEvent } from '../../../src/ports/probes.ts'
-import { addressOf, nodeOf } from '../../core/fixtures.ts'
+import { addressOf, testNode } from '../../core/fixtures.ts'
 
 const loopback = addressOf('127.0.0.1')
 
@@ -25,7 +25,14 @@ async function sent(t: TestContext, isTaken = false) {
     other.close()
   })
   const send = () =>
-    probes.send({ node: nodeOf(1).id, test: 7, from: loopback, to: loopback, port, sizes: [1_400] })
+    probes.send({
+      node: testNode(1).id,
+      test: 7,
+      from: loopback,
+      to: loopback,
+      port,
+      sizes: [1_400],
+    })
   send()
   return { other, events, send }
 }

@@ -18,11 +18,11 @@ export type EventOf<T extends TransportEvent['type']> = Extract<TransportEvent, 
 export const deadlineMs = 30_000
 
 /** Returns the n-th key pair, which is the same in every run. */
-export const keysOf = (n: number): KeyPair => keyPairFromSeed(new Uint8Array(32).fill(n + 1))
+export const testKeyPair = (n: number): KeyPair => keyPairFromSeed(new Uint8Array(32).fill(n + 1))
 
 /** Returns key pairs with ascending node ids. The first node dials all others. */
 export const keyPairsInIdOrder = (count: number): KeyPair[] =>
-  Array.from({ length: count }, (_, n) => keysOf(n)).sort((a, b) => (a.id < b.id ? -1 : 1))
+  Array.from({ length: count }, (_, n) => testKeyPair(n)).sort((a, b) => (a.id < b.id ? -1 : 1))
 
 export class TestNode {
   readonly keys: KeyPair

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FairSlots } from '../../../src/adapters/libp2p/fair-slots.ts'
+import { FairConcurrencyLimiter } from '../../../src/adapters/libp2p/fair-slots.ts'
 
 const holder = (name: string) => ({ name })
 
 function filled(loser: 'first' | 'last') {
-  const shares = new FairSlots<{ name: string }>({ most: 4, mostEach: 3, loser })
+  const shares = new FairConcurrencyLimiter<{ name: string }>({ most: 4, mostEach: 3, loser })
   const names = ['a1', 'a2', 'a3', 'b1']
   for (const name of names) {
     assert.deepEqual(shares.take(name.charAt(0), holder(name)), {
@@ -39,14 +39,18 @@ test('if all places are taken, the address with the most gives one to the others
 })
 
 test('if nobody has more than the newcomer, nobody gives way', () => {
-  const shares = new FairSlots({ most: 2, mostEach: 2, loser: 'last' })
+  const shares = new FairConcurrencyLimiter({ most: 2, mostEach: 2, loser: 'last' })
   shares.take('a', holder('a1'))
   shares.take('b', holder('b1'))
   assert.equal(shares.take('b', holder('b2')).admitted, false)
 })
 
 test('below the limit there is room again', () => {
-  const shares = new FairSlots<{ name: string }>({ most: 1, mostEach: 1, loser: 'last' })
+  const shares = new FairConcurrencyLimiter<{ name: string }>({
+    most: 1,
+    mostEach: 1,
+    loser: 'last',
+  })
   const first = holder('a')
   shares.take('a', first)
   assert.equal(shares.take('a', holder('b')).admitted, false)

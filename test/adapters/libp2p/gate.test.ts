@@ -9,7 +9,7 @@ import { PeerRateLimiters, peerRateLimits } from '../../../src/adapters/libp2p/a
 import { ConnectionGate, gateLimits, rateLimitKeyOf } from '../../../src/adapters/libp2p/gate.ts'
 import type { ProblemReport } from '../../../src/core/event.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
-import { nodeOf, recordOf } from '../../core/fixtures.ts'
+import { recordOf, testNode } from '../../core/fixtures.ts'
 import { FakeClock } from './fake-clock.ts'
 
 class FakeConnection extends EventTarget {
@@ -163,10 +163,10 @@ test('more forgeries than an accident explains block a node for a minute, but no
 })
 
 test('unknown identities per minute are limited, and known ones do not count', async () => {
-  const known = nodeOf(1)
+  const known = testNode(1)
   const { clock, accounts } = world([known.id])
   const account = accounts.of('p' as NodeId, '10.0.1.9')
-  const stranger = recordOf(nodeOf(2))
+  const stranger = recordOf(testNode(2))
   for (let index = 0; index < peerRateLimits.identities.burst; index += 1) {
     assert.ok(account.mayCheck(stranger, 1))
   }
@@ -181,7 +181,7 @@ test('while a node joins, peers may introduce a whole cluster, and later only a 
   const { accounts } = world([], phase)
   const brings = (address: string, count: number, signatures: number) =>
     Array.from({ length: count }).every(() =>
-      accounts.of('p' as NodeId, address).mayCheck(recordOf(nodeOf(2)), signatures),
+      accounts.of('p' as NodeId, address).mayCheck(recordOf(testNode(2)), signatures),
     )
   assert.ok(brings('10.0.1.9', nodesMax, 1))
   assert.ok(brings('10.0.1.9', 4 * nodesMax, 2))
@@ -191,7 +191,7 @@ test('while a node joins, peers may introduce a whole cluster, and later only a 
 })
 
 test('signature checks per minute are limited, for known nodes too', async () => {
-  const known = nodeOf(1)
+  const known = testNode(1)
   const { clock, accounts } = world([known.id])
   const account = accounts.of(known.id, '10.0.1.9')
   for (let index = 0; index < peerRateLimits.checks.burst; index += 1) {

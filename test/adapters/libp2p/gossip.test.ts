@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/wire/body.ts'
 import {
   keyPairsInIdOrder,
-  keysOf,
   startTestNode,
   type TestNode,
+  testKeyPair,
   waitForGossip,
 } from './cluster.ts'
 import { connectRoguePeer } from './stranger.ts'
@@ -62,12 +62,12 @@ test("an entry arrives as it was sent, with its sender's signature", async (t) =
 })
 
 test('malformed bytes and forged entries never reach the core, and close no connection', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const bad = await connectRoguePeer(t, keysOf(1), a)
+  const a = await startTestNode(t, testKeyPair(0))
+  const bad = await connectRoguePeer(t, testKeyPair(1), a)
   await a.connected(bad)
   await waitForGossip(bad, a)
   const envelope = decodeEnvelope(bad.entry(1).envelope)
-  const forged = encodeEnvelope({ ...envelope, publicKey: keysOf(2).publicKey })
+  const forged = encodeEnvelope({ ...envelope, publicKey: testKeyPair(2).publicKey })
   const torn = bad.entry(2).envelope.subarray(0, 100)
   const long = new Uint8Array(20_000)
   for (const bytes of [forged, torn, long, new Uint8Array(0), new Uint8Array([0xc1])]) {
@@ -80,11 +80,11 @@ test('malformed bytes and forged entries never reach the core, and close no conn
 })
 
 test('a suspended peer does not delay gossip with others', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const suspended = await connectRoguePeer(t, keysOf(1), a, 'mute')
+  const a = await startTestNode(t, testKeyPair(0))
+  const suspended = await connectRoguePeer(t, testKeyPair(1), a, 'mute')
   const { unanswered } = suspended
   await suspended.incoming
-  const b = await startTestNode(t, keysOf(2), { seeds: [`127.0.0.1:${a.port}`] })
+  const b = await startTestNode(t, testKeyPair(2), { seeds: [`127.0.0.1:${a.port}`] })
   await waitForGossip(a, b)
   assert.ok(unanswered.length > 0, 'a speaks to the suspended one')
   assert.ok(
@@ -94,8 +94,8 @@ test('a suspended peer does not delay gossip with others', async (t) => {
 })
 
 test('a record reaches a peer that gossip does not reach yet, and no other peer twice', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
+  const a = await startTestNode(t, testKeyPair(0))
+  const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${a.port}`] })
   const deltas = () =>
     a
       .of('sync-received')
@@ -115,10 +115,10 @@ test('a record reaches a peer that gossip does not reach yet, and no other peer 
 })
 
 test('publishing without connections is silent', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
+  const a = await startTestNode(t, testKeyPair(0))
   a.transport.publish(a.entry(1))
   a.transport.publish(a.entry(1))
-  const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${a.port}`] })
+  const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${a.port}`] })
   await waitForGossip(a, b)
   assert.deepEqual(seqnosOf(b, a), [])
 })
@@ -151,6 +151,6 @@ test('sent and received messages are counted, whatever happens to them', async (
   )
   assert.deepEqual(b.traffic.sync.received.probe, a.traffic.sync.sent.probe)
   assert.equal(b.traffic.sync.received.probe.messages, 1)
-  a.transport.send(keysOf(9).id, { type: 'probe', root: '0123456789abcdef' })
+  a.transport.send(testKeyPair(9).id, { type: 'probe', root: '0123456789abcdef' })
   assert.equal(a.traffic.sync.sent.probe.messages, 1, 'to nobody is not sent')
 })

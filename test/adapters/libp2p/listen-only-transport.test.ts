@@ -5,10 +5,10 @@ import { describe, it } from 'node:test'
 import { createListenOnlyTransport } from '../../../src/adapters/libp2p/listen-only-transport.ts'
 import type { SyncMessage } from '../../../src/core/sync-message.ts'
 import type { Transport, TransportEvent } from '../../../src/ports/transport.ts'
-import { nodeOf, recordOf } from '../../core/fixtures.ts'
+import { recordOf, testNode } from '../../core/fixtures.ts'
 
-const self = nodeOf(1)
-const other = nodeOf(2)
+const self = testNode(1)
+const other = testNode(2)
 const own = self.seal(recordOf(self))
 const root = '0123456789abcdef'
 

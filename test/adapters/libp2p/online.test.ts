@@ -4,12 +4,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { keyPairsInIdOrder, keysOf, startTestNode } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode, testKeyPair } from './cluster.ts'
 
 test('a node that looks for its own identity elsewhere finds it, and is noticed there', async (t) => {
-  const original = await startTestNode(t, keysOf(1))
-  const copy = await startTestNode(t, keysOf(1))
-  const stranger = await startTestNode(t, keysOf(2))
+  const original = await startTestNode(t, testKeyPair(1))
+  const copy = await startTestNode(t, testKeyPair(1))
+  const stranger = await startTestNode(t, testKeyPair(2))
   const probe = (addresses: readonly string[]) => copy.transport.probe(copy.id, addresses)
   probe(original.wanted.addresses)
   assert.deepEqual((await copy.event('peer-probed')).answer, { type: 'connected' })

@@ -5,7 +5,7 @@ import type { ProblemReport } from '../../../src/core/event.ts'
 import { CodedError } from '../../../src/ports/errors.ts'
 import { describe } from '../../product.ts'
 import { freePort } from '../free-port.ts'
-import { keyPairsInIdOrder, keysOf, startTestNode, TestNode } from './cluster.ts'
+import { keyPairsInIdOrder, startTestNode, TestNode, testKeyPair } from './cluster.ts'
 
 const keyA = new Uint8Array(32).fill(1)
 const keyB = new Uint8Array(32).fill(2)
@@ -23,9 +23,11 @@ suite('troubles', { concurrency: 8 }, () => {
     [keyA, undefined],
   ] as const) {
     test(`${keyNames.get(ours)} against ${keyNames.get(theirs)}: no peer, one trouble`, async (t) => {
-      const a = await startTestNode(t, keysOf(0), { clusterKeys: () => (theirs ? [theirs] : []) })
+      const a = await startTestNode(t, testKeyPair(0), {
+        clusterKeys: () => (theirs ? [theirs] : []),
+      })
       const seed = `127.0.0.1:${a.port}`
-      const b = await startTestNode(t, keysOf(1), {
+      const b = await startTestNode(t, testKeyPair(1), {
         clusterKeys: () => (ours ? [ours] : []),
         seeds: [seed],
       })
@@ -51,8 +53,11 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('nodes of two clusters do not become peers', async (t) => {
-    const a = await startTestNode(t, keysOf(0), { cluster: 'one' })
-    const b = await startTestNode(t, keysOf(1), { cluster: 'two', seeds: [`127.0.0.1:${a.port}`] })
+    const a = await startTestNode(t, testKeyPair(0), { cluster: 'one' })
+    const b = await startTestNode(t, testKeyPair(1), {
+      cluster: 'two',
+      seeds: [`127.0.0.1:${a.port}`],
+    })
     const isReported = ({ report }: { report: ProblemReport }) =>
       /another cluster/.test(report.reason)
     const { report } = await b.event('problem-reported', isReported)
@@ -103,7 +108,7 @@ suite('troubles', { concurrency: 8 }, () => {
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     t.after(() => server.close())
     const { port } = server.address() as AddressInfo
-    const a = await startTestNode(t, keysOf(0), { seeds: [`127.0.0.1:${port}`] })
+    const a = await startTestNode(t, testKeyPair(0), { seeds: [`127.0.0.1:${port}`] })
     await a.event('problem-reported', () => true, 2)
     const [long, failed] = a.of('problem-reported').map(({ report }) => report)
     assert.match(long?.reason ?? '', /has not answered the handshake yet/)
@@ -117,7 +122,10 @@ suite('troubles', { concurrency: 8 }, () => {
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       t.after(() => server.close())
       const seeds = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
-      const a = await startTestNode(t, keysOf(0), { seeds, clusterKeys: () => (key ? [key] : []) })
+      const a = await startTestNode(t, testKeyPair(0), {
+        seeds,
+        clusterKeys: () => (key ? [key] : []),
+      })
       await a.event('problem-reported', () => true, 2)
       const notes = a.of('problem-reported').map(({ report }) => report)
       assert.match(notes[1]?.reason ?? '', /timed out/)
@@ -131,13 +139,13 @@ suite('troubles', { concurrency: 8 }, () => {
   test('if all seeds are this node itself, that is reported once', async (t) => {
     const port = await freePort()
     // 127.0.0.1 is an address of this host. The node finds out that 127.0.0.2 leads to itself only by dialling it.
-    const a = await startTestNode(t, keysOf(0), {
+    const a = await startTestNode(t, testKeyPair(0), {
       port,
       listen: ['0.0.0.0'],
       seeds: [`127.0.0.1:${port}`, `127.0.0.2:${port}`],
     })
     await a.event('seeds-are-self')
-    const b = await startTestNode(t, keysOf(1), { seeds: [`127.0.0.1:${port}`] })
+    const b = await startTestNode(t, testKeyPair(1), { seeds: [`127.0.0.1:${port}`] })
     await b.connected(a)
     assert.equal(a.of('seeds-are-self').length, 1)
     assert.deepEqual(a.of('problem-reported'), [])
@@ -163,7 +171,7 @@ suite('troubles', { concurrency: 8 }, () => {
     t.after(() => server.close())
     const taken = server.address()
     assert.ok(taken && typeof taken === 'object')
-    const made = new TestNode(keysOf(0), taken.port)
+    const made = new TestNode(testKeyPair(0), taken.port)
     await assert.rejects(made.start(), (error) => {
       assert.ok(error instanceof CodedError)
       assert.equal(error.code, 'listen-failed')
@@ -173,7 +181,7 @@ suite('troubles', { concurrency: 8 }, () => {
   })
 
   test('an address that the host does not have fails the start', async () => {
-    const made = new TestNode(keysOf(0), await freePort(), { listen: ['192.0.2.1'] })
+    const made = new TestNode(testKeyPair(0), await freePort(), { listen: ['192.0.2.1'] })
     await assert.rejects(made.start(), /no such address/)
   })
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseSeed, SeedResolver, tcpMultiaddr } from '../../../src/adapters/libp2p/seeds.ts'
-import { keysOf } from './cluster.ts'
+import { testKeyPair } from './cluster.ts'
 
-const peer = keysOf(0).id
+const peer = testKeyPair(0).id
 
 const understood: [text: string, host: string, port: number, family?: 4 | 6, peer?: string][] = [
   ['10.0.1.70', '10.0.1.70', 7871],

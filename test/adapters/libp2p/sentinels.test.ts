@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { describe, type TestContext, test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { rerunInNamespace } from '../netlink/in-namespace.ts'
-import { keysOf, startTestNode } from './cluster.ts'
+import { startTestNode, testKeyPair } from './cluster.ts'
 
 /** Returns a function that probes the stopped process. Its backlog holds two connections. */
 async function hanging(t: TestContext, port: number) {
@@ -16,10 +16,10 @@ async function hanging(t: TestContext, port: number) {
   t.after(() => agent.kill('SIGKILL'))
   await once(agent.stdout, 'data')
   agent.kill('SIGSTOP')
-  const watcher = await startTestNode(t, keysOf(0), { port: port + 100 })
+  const watcher = await startTestNode(t, testKeyPair(0), { port: port + 100 })
   const probe = async (): Promise<string> => {
     const count = watcher.of('peer-probed').length
-    watcher.transport.probe(keysOf(1).id, [`/ip4/127.0.0.1/tcp/${port}`])
+    watcher.transport.probe(testKeyPair(1).id, [`/ip4/127.0.0.1/tcp/${port}`])
     return (await watcher.event('peer-probed', () => true, count + 1)).answer.type
   }
   for (let count = 0; count < 3; count += 1) assert.equal(await probe(), 'hung')

@@ -9,10 +9,10 @@ import { createEntrySigner, keyPairFromSeed } from '../../../src/wire/signature.
 import {
   type EventOf,
   keyPairsInIdOrder,
-  keysOf,
   recordOf,
   startTestNode,
   type TestNode,
+  testKeyPair,
 } from './cluster.ts'
 import { connectRoguePeer } from './stranger.ts'
 
@@ -99,7 +99,7 @@ test('a joining node hears of all nodes of a large cluster at once, later only o
 
 test('a message that is too long or has no receiver is dropped without harm', async (t) => {
   const [a, b] = await pair(t)
-  a.transport.send(keysOf(9).id, probe(1))
+  a.transport.send(testKeyPair(9).id, probe(1))
   a.transport.send(b.id, {
     type: 'delta',
     carried: Array.from({ length: 20 }, (_, n) => ({
@@ -116,8 +116,8 @@ test('a message that is too long or has no receiver is dropped without harm', as
 })
 
 test('the queue for a peer that does not read is limited, and the rest keeps its order', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const slow = await connectRoguePeer(t, keysOf(1), a)
+  const a = await startTestNode(t, testKeyPair(0))
+  const slow = await connectRoguePeer(t, testKeyPair(1), a)
   const incoming = await slow.incoming
   incoming.pause()
   await a.connected(slow)
@@ -145,8 +145,8 @@ test('the queue for a peer that does not read is limited, and the rest keeps its
 })
 
 test('an unknown message is ignored, and a frame above the limit ends only the stream', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const rude = await connectRoguePeer(t, keysOf(1), a)
+  const a = await startTestNode(t, testKeyPair(0))
+  const rude = await connectRoguePeer(t, testKeyPair(1), a)
   const stream = await rude.openStream()
   const frames = lpStream(stream)
   await frames.write(new Uint8Array([0xc1, 1, 2, 3]))
@@ -163,9 +163,9 @@ test('an unknown message is ignored, and a frame above the limit ends only the s
 })
 
 test('a node asked for a sign of life answers, and both exchange their digests', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
+  const a = await startTestNode(t, testKeyPair(0))
   a.transport.digest('00112233445566ff')
-  const asking = await connectRoguePeer(t, keysOf(1), a)
+  const asking = await connectRoguePeer(t, testKeyPair(1), a)
   const answers = lpStream(await asking.incoming)
   const frames = lpStream(await asking.openStream())
   const ping = [1, 0xab, 0xcd, 0, 0, 0, 0, 0, 0x12]
@@ -185,8 +185,8 @@ test('a node asked for a sign of life answers, and both exchange their digests',
 })
 
 test('a watched peer that falls silent is overdue within seconds', async (t) => {
-  const a = await startTestNode(t, keysOf(0))
-  const mute = await connectRoguePeer(t, keysOf(1), a)
+  const a = await startTestNode(t, testKeyPair(0))
+  const mute = await connectRoguePeer(t, testKeyPair(1), a)
   await a.connected(mute)
   a.transport.connect([{ id: mute.id, addresses: [], watched: true }])
   await a.event('peer-overdue', ({ peer }) => peer === mute.id)

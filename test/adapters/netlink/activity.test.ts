@@ -8,12 +8,12 @@ import { test } from 'node:test'
 import { until } from '../../../simulations/lab/poll.ts'
 import { prefixOf } from '../../../simulations/literal.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
-import { ActivityReader } from '../../../src/adapters/netlink/activity.ts'
-import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
+import { TrafficActivityReader } from '../../../src/adapters/netlink/activity.ts'
+import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
 import { rerunInNamespace } from './in-namespace.ts'
 
 const probePort = 7_871
-const contents = activityTable.contents({
+const contents = trafficActivityTable.contents({
   bridge: 'starling0',
   probePort,
   groups: [
@@ -46,7 +46,7 @@ async function send(from: string, to: string, port = 9_000): Promise<void> {
 if (await rerunInNamespace(import.meta.url)) {
   test('the kernel collects subnets and announced prefixes, but no probes, and forgets them', async (t) => {
     execFileSync('ip', ['link', 'set', 'lo', 'up'])
-    const reader = new ActivityReader(83)
+    const reader = new TrafficActivityReader(83)
     t.after(() => reader.close())
     await assert.rejects(reader.read([4]), /ENOENT/)
     const table = new ManagedTable(['inet starling-paths'])

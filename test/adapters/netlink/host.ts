@@ -14,13 +14,13 @@ import type { UplinkOptions } from '../../../src/adapters/netlink/uplink.ts'
 import { type Address, parseAddress } from '../../../src/core/ip/address.ts'
 import { type Prefix, parsePrefix } from '../../../src/core/ip/prefix.ts'
 import type { RouteChange, RouteKey, RouteResult } from '../../../src/core/kernel/route.ts'
-import type { Kernel, KernelScope } from '../../../src/ports/kernel.ts'
+import type { Kernel, KernelRouteScope } from '../../../src/ports/kernel.ts'
 import type { ConformanceHost, ExternalChanges, ExternalRoute } from '../../conformance/kernel.ts'
 
 const execute = promisify(execFile)
 
 export const uplinkName = 'uplink0'
-export const scope: KernelScope = {
+export const scope: KernelRouteScope = {
   table: 254,
   protocol: 83,
   interest: [prefixOf('172.16.0.0/12'), prefixOf('fd00:10::/40')],

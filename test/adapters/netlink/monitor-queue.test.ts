@@ -18,7 +18,7 @@ import {
 import { writeRouteChange } from '../../../src/adapters/netlink/route-message.ts'
 import { messageType } from '../../../src/adapters/netlink/rtnetlink.ts'
 import {
-  ScopeFilter,
+  RouteScopeFilter,
   serializeKernelScope,
   watchedPrefixKey,
 } from '../../../src/adapters/netlink/scope.ts'
@@ -121,7 +121,7 @@ function hopsOf(...messages: Buffer[]): GatewayProbe {
 
 function textsOf(news: NotificationBatch, watched: readonly string[] = []): string[] {
   const { protocol } = scope
-  const filter = new ScopeFilter(serializeKernelScope(scope))
+  const filter = new RouteScopeFilter(serializeKernelScope(scope))
   for (const key of watched) filter.watch(key)
   return readNotifications(news.notifications, {
     interner: new AddressInterner(),

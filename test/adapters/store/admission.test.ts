@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import { describe, it } from 'node:test'
 import { loadAdmissionConfig } from '../../../src/adapters/store/admission.ts'
 import { formatCredential, formatOperatorKey, formatToken } from '../../../src/wire/credential.ts'
-import { certificateFor, operatorKeyPair, tokenOf } from '../../core/admission/operator.ts'
-import { nodeOf, testClusterName } from '../../core/fixtures.ts'
+import { certificateFor, operatorKeyPair, testJoinToken } from '../../core/admission/operator.ts'
+import { testClusterName, testNode } from '../../core/fixtures.ts'
 import { textEncodings } from '../../wire/files/text-encodings.ts'
 import { withTempDirectory } from './scratch.ts'
 
-const node = nodeOf(1)
+const node = testNode(1)
 const certificate = certificateFor(node)
 
 /** Returns the certificate that the node starts with, or the problem. */
@@ -42,7 +42,7 @@ describe('the papers of a node', () => {
         await writeFile(certificateFile, save(`# h1\n${formatCredential(certificate)}\n`))
         assert.deepEqual(await admitted({ certificateFile }), certificate)
         const joinTokenFile = join(directory, 'token')
-        await writeFile(joinTokenFile, save(`"${formatToken(tokenOf(1))}" \n`))
+        await writeFile(joinTokenFile, save(`"${formatToken(testJoinToken(1))}" \n`))
         assert.ok((await admitted({ joinTokenFile })) instanceof Uint8Array)
       }))
   }

@@ -12,7 +12,10 @@ import {
   packOwnState,
 } from '../../../src/adapters/store/frame.ts'
 import { credentialLimits } from '../../../src/core/admission/credential.ts'
-import { answerBuckets, answerSummary } from '../../../src/core/gossip/anti-entropy-messages.ts'
+import {
+  answerBucketDigests,
+  answerVersionSummary,
+} from '../../../src/core/gossip/anti-entropy-messages.ts'
 import { addressBits } from '../../../src/core/ip/address.ts'
 import { prefix } from '../../../src/core/ip/prefix.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
@@ -20,11 +23,11 @@ import { RecordMap } from '../../../src/core/records/record-map.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { decodeEntry, decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { anyEntry, anyPrefix } from '../../core/arbitraries.ts'
-import { addressOf, claimOf, nodeOf, recordOf } from '../../core/fixtures.ts'
+import { addressOf, claimOf, recordOf, testNode } from '../../core/fixtures.ts'
 import { fc } from '../../seed.ts'
 import { anyBodyBy } from '../../wire/arbitraries.ts'
 
-const self = nodeOf(1)
+const self = testNode(1)
 
 /** Writes the file and reads it back. */
 function stored(contents: unknown): unknown {
@@ -114,10 +117,10 @@ test("a record set can always be stored and sent within its readers' limits", ()
       const all = set.allCarried(0)
       assert.deepEqual(decodeKnownEntries(stored(packKnownEntries(all))), all)
       const empty = new RecordMap(60_000)
-      for (const summary of answerBuckets(empty, set.buckets)) {
+      for (const summary of answerBucketDigests(empty, set.buckets)) {
         assert.ok(decodeMessage(encodeMessage(summary)).ok)
         assert.ok(summary.type === 'summary')
-        for (const delta of answerSummary(set, summary, 0)) {
+        for (const delta of answerVersionSummary(set, summary, 0)) {
           const bytes = encodeMessage(delta)
           assert.ok(bytes.length <= syncLimits.messageBytes)
           assert.deepEqual(decodeMessage(bytes), { ok: true, value: delta })
@@ -130,7 +133,7 @@ test("a record set can always be stored and sent within its readers' limits", ()
 
 test('a list of known nodes at its limit is read whole, and a longer one as far as it fits, so that the agent starts', () => {
   const one = self.seal(recordOf(self))
-  const another = nodeOf(2).seal(recordOf(nodeOf(2)))
+  const another = testNode(2).seal(recordOf(testNode(2)))
   const item = { entry: one, remainMs: Number.POSITIVE_INFINITY }
   const full = Array.from({ length: knownEntriesMax }, () => item)
   const beyond = [...full, { ...item, entry: another }]

@@ -11,7 +11,7 @@ import { until } from '../../../simulations/lab/poll.ts'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { selfKeys } from '../../conformance/store.ts'
-import { outputOf, spawnWriter, spawnWriterOn, withTempDirectory } from './scratch.ts'
+import { outputOf, spawnWriter, spawnWriterOnTmpfs, withTempDirectory } from './scratch.ts'
 
 describe('store under kill -9', () => {
   it('has the last state that was written, or the one being written', () =>
@@ -54,7 +54,7 @@ describe('store on a disk that fails', () => {
   it('says what to do if the filesystem is read-only', () =>
     withTempDirectory(async (directory) => {
       const output = await outputOf(
-        spawnWriterOn({ options: 'size=1m,ro', mode: 'once' }, directory),
+        spawnWriterOnTmpfs({ options: 'size=1m,ro', mode: 'once' }, directory),
       )
       assert.match(output, /^identity: unwritable: .*identity cannot be written \(EROFS\): mount/m)
       assert.match(output, /^own: unwritable: .*own cannot be written \(EROFS\)/m)
@@ -62,7 +62,9 @@ describe('store on a disk that fails', () => {
 
   it('says what to do if the disk is full, and continues with what fits', () =>
     withTempDirectory(async (directory) => {
-      const output = await outputOf(spawnWriterOn({ options: 'size=64k', mode: 'once' }, directory))
+      const output = await outputOf(
+        spawnWriterOnTmpfs({ options: 'size=64k', mode: 'once' }, directory),
+      )
       assert.match(output, /^known: unwritable: .*known cannot be written \(ENOSPC\): free space/m)
       for (const step of ['identity', 'own', 'own again']) {
         assert.match(output, new RegExp(`^${step}: ok$`, 'm'))

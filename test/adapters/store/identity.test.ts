@@ -7,7 +7,7 @@ import { describe, it } from 'node:test'
 import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
-import { keysOf, ownState, selfKeys } from '../../conformance/store.ts'
+import { sampleOwnState, selfKeys, testKeyPair } from '../../conformance/store.ts'
 import { withTempDirectory } from './scratch.ts'
 
 const seed = () => selfKeys.seed
@@ -38,7 +38,7 @@ describe('identity', () => {
     withTempDirectory(async (directory) => {
       const opened = await Promise.all(
         Array.from({ length: 8 }, (_, index) =>
-          loadOrCreateIdentity(directory, () => keysOf(index + 10).seed),
+          loadOrCreateIdentity(directory, () => testKeyPair(index + 10).seed),
         ),
       )
       assert.equal(new Set(opened.map(({ id }) => id)).size, 1)
@@ -83,7 +83,7 @@ describe('identity', () => {
     it(`is not created again if \`${name}\` of a former one is left`, () =>
       withTempDirectory(async (directory) => {
         const store = await openStore(directory, (await loadOrCreateIdentity(directory, seed)).id)
-        if (name === 'own') await store.persistOwn(ownState(1))
+        if (name === 'own') await store.persistOwn(sampleOwnState(1))
         else await store.persistKnown([])
         await rm(join(directory, 'identity'))
         const error = await refusal(directory)

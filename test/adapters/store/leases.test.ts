@@ -11,9 +11,9 @@ import { type OpenedLeaseStore, openLeaseStore } from '../../../src/adapters/sto
 import type { Lease, LeaseChange, StoredLeases } from '../../../src/core/addresses/lease.ts'
 import { type DnsNames, toDnsNames } from '../../../src/core/addresses/naming.ts'
 import type { Workload } from '../../../src/core/addresses/workload.ts'
-import { addressOf, nodeOf, prefixOf } from '../../core/fixtures.ts'
+import { addressOf, prefixOf, testNode } from '../../core/fixtures.ts'
 
-const owner = nodeOf(1).id
+const owner = testNode(1).id
 
 describe('the file of the leases', () => {
   let directory: string
@@ -161,7 +161,7 @@ describe('the file of the leases', () => {
     await store.commit(many.map((lease): LeaseChange => ({ type: 'grant', lease })))
     await closeAll()
     const file = join(directory, 'leases')
-    const foreign = await opened(true, nodeOf(2).id)
+    const foreign = await opened(true, testNode(2).id)
     assert.match(String(foreign.stored), /belongs to another identity .*starling ip adopt/)
     await closeAll()
     const database = new DatabaseSync(file)

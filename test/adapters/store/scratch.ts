@@ -24,7 +24,7 @@ export const spawnWriter = (mode: string, directory: string): ChildProcess =>
   spawn(process.execPath, [writer, mode, directory], { stdio: ['ignore', 'pipe', 'inherit'] })
 
 /** Like `spawnWriter`, but on a tmpfs that is mounted at `directory` for that process only. */
-export const spawnWriterOn = (
+export const spawnWriterOnTmpfs = (
   mount: { readonly options: string; readonly mode: string },
   directory: string,
 ): ChildProcess =>

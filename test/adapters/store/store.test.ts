@@ -9,15 +9,15 @@ import { crc32 } from 'node:zlib'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import {
-  keysOf,
-  ownState,
+  sampleOwnState,
   selfKeys,
   signedRecordOf,
-  storeConformance,
+  testKeyPair,
+  testStoreConformance,
 } from '../../conformance/store.ts'
 import { withTempDirectory } from './scratch.ts'
 
-storeConformance('a directory', async () => {
+testStoreConformance('a directory', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'starling-store-'))
   return {
     store: await openStore(directory, selfKeys.id),
@@ -30,8 +30,8 @@ const files = ['own', 'known'] as const
 
 async function fill(directory: string): Promise<void> {
   const store = await openStore(directory, selfKeys.id)
-  await store.persistOwn(ownState(3))
-  await store.persistKnown([{ entry: signedRecordOf(keysOf(2), 1), remainMs: 5_000 }])
+  await store.persistOwn(sampleOwnState(3))
+  await store.persistKnown([{ entry: signedRecordOf(testKeyPair(2), 1), remainMs: 5_000 }])
 }
 
 /** Returns the error with which the directory is refused. */
@@ -96,7 +96,7 @@ describe('state files', () => {
       withTempDirectory(async (directory) => {
         await fill(directory)
         await rm(join(directory, name === 'own' ? 'known' : 'own'))
-        const error = await refusal(directory, keysOf(9).id)
+        const error = await refusal(directory, testKeyPair(9).id)
         assert.equal(error.code, 'foreign-key')
         assert.equal(error.file, join(directory, name))
         assert.ok(error.message.includes(selfKeys.id))
@@ -119,7 +119,7 @@ describe('state files', () => {
   it('refuses an own state whose record another node wrote', () =>
     withTempDirectory(async (directory) => {
       const store = await openStore(directory, selfKeys.id)
-      await store.persistOwn({ ...ownState(1), entry: signedRecordOf(keysOf(2), 1) })
+      await store.persistOwn({ ...sampleOwnState(1), entry: signedRecordOf(testKeyPair(2), 1) })
       assert.equal((await refusal(directory)).code, 'foreign-key')
     }))
 
@@ -149,9 +149,9 @@ describe('state files', () => {
     withTempDirectory(async (directory) => {
       const state = join(directory, 'state')
       const store = await openStore(state, selfKeys.id)
-      await assert.rejects(async () => store.persistOwn(ownState(1)), { code: 'unwritable' })
+      await assert.rejects(async () => store.persistOwn(sampleOwnState(1)), { code: 'unwritable' })
       await mkdir(state)
-      await store.persistOwn(ownState(2))
+      await store.persistOwn(sampleOwnState(2))
       assert.equal((await store.load()).own.incarnation, 2)
     }))
 })

@@ -7,7 +7,7 @@ import { loadOrCreateIdentity } from '../../../src/adapters/store/identity.ts'
 import { openStore } from '../../../src/adapters/store/store.ts'
 import { StoreError } from '../../../src/adapters/store/store-error.ts'
 import type { AsyncResult } from '../../../src/ports/async-result.ts'
-import { ownState, selfKeys } from '../../conformance/store.ts'
+import { sampleOwnState, selfKeys } from '../../conformance/store.ts'
 
 const [mode, directory] = process.argv.slice(2)
 if (mode === undefined || directory === undefined) throw new Error('writer.ts MODE DIRECTORY')
@@ -21,7 +21,7 @@ async function loop(state: string): Promise<void> {
   const first = (await store.load()).own.incarnation
   process.stdout.write('ready\n')
   for (let incarnation = first + 1; ; incarnation += 1) {
-    await store.persistOwn(ownState(incarnation))
+    await store.persistOwn(sampleOwnState(incarnation))
     process.stdout.write(`${incarnation}\n`)
   }
 }
@@ -30,13 +30,13 @@ async function loop(state: string): Promise<void> {
 async function once(state: string): Promise<void> {
   const keys = await attempt('identity', () => loadOrCreateIdentity(state, seed))
   const store = await openStore(state, keys?.id ?? selfKeys.id)
-  await attempt('own', () => store.persistOwn(ownState(1)))
+  await attempt('own', () => store.persistOwn(sampleOwnState(1)))
   const big = Array.from({ length: 400 }, (_, index) => ({
-    entry: ownState(index).entry,
+    entry: sampleOwnState(index).entry,
     remainMs: 1,
   })).flatMap(({ entry, remainMs }) => (entry ? [{ entry, remainMs }] : []))
   await attempt('known', () => store.persistKnown(big))
-  await attempt('own again', () => store.persistOwn(ownState(2)))
+  await attempt('own again', () => store.persistOwn(sampleOwnState(2)))
   const { own } = await store.load()
   process.stdout.write(`loaded ${own.incarnation}\n`)
 }

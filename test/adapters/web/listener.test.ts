@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { request } from 'node:http'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
-import { listenOnWeb, WebError } from '../../../src/adapters/web/listener.ts'
+import { startHttpServer, WebError } from '../../../src/adapters/web/listener.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { freePort } from '../free-port.ts'
 
@@ -13,7 +13,7 @@ let listener: ClosableListener
 
 before(async () => {
   port = await freePort()
-  listener = await listenOnWeb(endpoint(port), '--ui-listen', ({ url }, response) => {
+  listener = await startHttpServer(endpoint(port), '--ui-listen', ({ url }, response) => {
     if (url === '/broken') throw new Error('secret <b>')
     response.end('hello')
   })
@@ -64,7 +64,7 @@ describe('the listener', () => {
 
 test('ends at once while somebody still reads', async () => {
   const own = await freePort()
-  const other = await listenOnWeb(endpoint(own), '--ui-listen', (_, response) => {
+  const other = await startHttpServer(endpoint(own), '--ui-listen', (_, response) => {
     response.write('first')
   })
   const reader = connect(own, '127.0.0.1')
@@ -78,7 +78,7 @@ test('ends at once while somebody still reads', async () => {
 
 test('reports a port in use, with the setting to change', async () => {
   await assert.rejects(
-    listenOnWeb(endpoint(port), '--metrics-listen', () => {}),
+    startHttpServer(endpoint(port), '--metrics-listen', () => {}),
     (thrown) =>
       thrown instanceof WebError &&
       /EADDRINUSE.*set --metrics-listen to another one/.test(thrown.message),
@@ -88,7 +88,7 @@ test('reports a port in use, with the setting to change', async () => {
 test('reports a certificate that cannot be read', async () => {
   const tls = { certificate: '/absent.pem', key: '/absent.key', clientCa: undefined }
   await assert.rejects(
-    listenOnWeb({ ...endpoint(0), tls }, '--ui-listen', () => {}),
+    startHttpServer({ ...endpoint(0), tls }, '--ui-listen', () => {}),
     /cannot read \/absent.pem/,
   )
 })

@@ -6,7 +6,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { type FakeAgent, startFakeAgent, troubledView } from '../fake-agent.ts'
+import { type FakeAgent, startFakeAgent, viewWithProblems } from '../fake-agent.ts'
 import { runCliProcess } from '../run.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'starling-bundle-'))
@@ -16,7 +16,7 @@ const id = '77ab01c0ffee'
 
 let agent: FakeAgent
 before(async () => {
-  const view = troubledView()
+  const view = viewWithProblems()
   agent = await startFakeAgent({ ...view, name: 'a-node-of-ours' })
   agent.recent = [
     { note: { code: 'node-joined', node: view.self, name: 'long-gone' }, timeMs: 0 },

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  availabilityOf,
   type KernelFiles,
   type ModuleAvailability,
+  moduleAvailabilityOf,
 } from '../../../src/adapters/doctor/modules.ts'
 
 const blind: KernelFiles = {
@@ -49,4 +49,4 @@ const cases: readonly (readonly [string, Partial<KernelFiles>, ModuleAvailabilit
 
 for (const [name, files, presence] of cases)
   test(`${name}: ${presence}`, () =>
-    assert.equal(availabilityOf('nf_conntrack', { ...blind, ...files }), presence))
+    assert.equal(moduleAvailabilityOf('nf_conntrack', { ...blind, ...files }), presence))

@@ -15,7 +15,7 @@ import type { ReservedRange } from '../../../src/core/addresses/reserve.ts'
 import type { CommandResult, Effect } from '../../../src/core/effect.ts'
 import type { Address, Family } from '../../../src/core/ip/address.ts'
 import { Context, type ProblemsByTopic, problemsIn } from '../../../src/core/step/context.ts'
-import { addressOf, configOf, nodeOf, prefixOf } from '../fixtures.ts'
+import { addressOf, configOf, prefixOf, testNode } from '../fixtures.ts'
 
 export interface AllocationOptions {
   readonly name?: string
@@ -152,7 +152,7 @@ export class AllocatorFixture {
   #open(now: number): Context {
     const own = { reserve: this.#reserve, wallOffsetMs: 1e12, bootId: this.bootId }
     this.#problems.clear()
-    return new Context({ ...configOf(nodeOf(1)), ...own }, this.#rng, now, this.#problems)
+    return new Context({ ...configOf(testNode(1)), ...own }, this.#rng, now, this.#problems)
   }
 
   #make(stored: StoredLeases | string): Ipam {

@@ -4,7 +4,7 @@ import type { Certificate } from '../../../src/core/admission/credential.ts'
 import type { AdmissionConfig } from '../../../src/core/config.ts'
 import {
   certifyWithToken,
-  credentialReader,
+  createCredentialVerifier,
   type JoinToken,
   makeToken,
   signCertificate,
@@ -16,7 +16,7 @@ import { type NodeFixture, testClusterName } from '../fixtures.ts'
 export const operatorKeyPair = keyPairFromSeed(new Uint8Array(32).fill(200))
 export const untrustedOperator = keyPairFromSeed(new Uint8Array(32).fill(201))
 
-export const readTestCredential = credentialReader([operatorKeyPair.publicKey])
+export const readTestCredential = createCredentialVerifier([operatorKeyPair.publicKey])
 
 type Content = Omit<Certificate, 'kind' | 'token'>
 
@@ -43,7 +43,7 @@ export const revocationOf = (
   by = operatorKeyPair,
 ): Uint8Array => signRevocation({ cluster: testClusterName, serial, subject: node.id }, by)
 
-export const tokenOf = (
+export const testJoinToken = (
   number: number,
   more: { names?: string; notAfterMs?: number } = {},
 ): JoinToken =>

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { activityTable } from '../../../src/core/kernel/tables/activity.ts'
-import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
+import { trafficActivityTable } from '../../../src/core/kernel/tables/activity.ts'
+import { claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 const recordNumber = (number: number) =>
-  recordOf(nodeOf(number), {
+  recordOf(testNode(number), {
     addresses: [],
     claims: [claimOf(`172.${16 + number}.0.0/22`)],
     extras: number === 2 ? [prefixOf('192.168.7.0/24')] : [],
@@ -15,9 +15,9 @@ const recordNumber = (number: number) =>
 
 function amongFour() {
   const cluster = new TestCluster()
-  const host = cluster.running(nodeOf(1), {})
+  const host = cluster.running(testNode(1), {})
   const join = (number: number) => {
-    host.receive(nodeOf(number).seal(recordNumber(number)))
+    host.receive(testNode(number).seal(recordNumber(number)))
     cluster.pass(20_000)
   }
   for (const number of [2, 3, 4]) join(number)
@@ -26,15 +26,18 @@ function amongFour() {
 
 it('the activity table exists only from five nodes on, and covers announced prefixes', () => {
   const { table, host, join } = amongFour()
-  assert.deepEqual([host.desired(activityTable), host.of('read-activity')], [[undefined], []])
+  assert.deepEqual(
+    [host.desired(trafficActivityTable), host.of('read-activity')],
+    [[undefined], []],
+  )
   join(5)
-  assert.deepEqual(host.desired(activityTable).at(-1)?.groups, [
+  assert.deepEqual(host.desired(trafficActivityTable).at(-1)?.groups, [
     { within: [prefixOf('172.16.0.0/12')], length: 22 },
     { within: [prefixOf('192.168.7.0/24')], length: 24 },
   ])
-  host.receive(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(testNode(5).seal(tombstoneOf(recordNumber(5))))
   table.pass(60_000)
-  assert.equal(host.desired(activityTable).at(-1), undefined)
+  assert.equal(host.desired(trafficActivityTable).at(-1), undefined)
   assert.equal(host.of('read-activity').length, 5)
 })
 
@@ -75,6 +78,6 @@ it('sets that cannot be read twice in a row are a problem, until they can or the
     ],
     [0, 1, 0, 1],
   )
-  host.receive(nodeOf(5).seal(tombstoneOf(recordNumber(5))))
+  host.receive(testNode(5).seal(tombstoneOf(recordNumber(5))))
   assert.equal(problemsAfter(1, 'fail'), 0)
 })

@@ -10,17 +10,17 @@ import {
   readTestCredential,
   revocationOf,
   signedAdmissionConfig,
-  tokenOf,
+  testJoinToken,
   untrustedOperator,
 } from '../admission/operator.ts'
 import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -278,7 +278,7 @@ describe('a cluster of certified nodes', () => {
     const [, , third] = hosts as [TestHost, TestHost, TestHost]
     const { entry } = third.stored.own
     assert.ok(entry && isRecord(entry))
-    const forger = nodeOf(950)
+    const forger = testNode(950)
     third.receive(forger.seal(endOf(entry, { reason: 'evicted', author: forger.id })))
     table.pass(60_000)
     third.restart()
@@ -527,7 +527,7 @@ describe('a revocation', () => {
 
 describe('a join token', () => {
   it('admits one node, the same everywhere, and warns if two used it', () => {
-    const token = tokenOf(7)
+    const token = testJoinToken(7)
     const outcomes = [
       [b, c],
       [c, b],
@@ -559,7 +559,7 @@ describe('a join token', () => {
   })
 
   it("admits none once it is revoked, and a node's own certificate takes precedence", () => {
-    const token = tokenOf(8)
+    const token = testJoinToken(8)
     const { table, hosts } = cluster([a, b], (node) =>
       node === a ? certificateFor(a) : certificateFromToken(token, node),
     )

@@ -5,7 +5,7 @@ import { it } from 'node:test'
 import { formatIpRoute } from '../../../src/core/kernel/route-text.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
+import { addressOf, claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -23,7 +23,7 @@ const change = fc.record({
 
 function started(): { table: TestCluster; host: TestHost } {
   const cluster = new TestCluster()
-  const host = cluster.running(nodeOf(1), { tunnel })
+  const host = cluster.running(testNode(1), { tunnel })
   cluster.pass(1_000)
   return { table: cluster, host }
 }
@@ -54,7 +54,7 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
         seqno,
         { index, kind, lan, isClaiming, extras, offer, pauseMs },
       ] of changes.entries()) {
-        const node = nodeOf(300 + index)
+        const node = testNode(300 + index)
         const record = recordOf(node, {
           version: { incarnation: 1 + seqno, seqno: 1 },
           nextHops: [addressOf(`${lan}.${1 + index}`)],
@@ -63,7 +63,7 @@ it('next hops, tunnels and evictions equal those built afresh', () => {
           ...(offer && { tunnel: { port: 4790, ...offer } }),
         })
         const entries: Entry[] = [node.seal(record)]
-        const author = kind === 'left' ? node : nodeOf(400)
+        const author = kind === 'left' ? node : testNode(400)
         if (kind !== 'record')
           entries.push(author.seal({ ...tombstoneOf(record), reason: kind, author: author.id }))
         latest.set(index, entries)

@@ -8,12 +8,12 @@ import type { Entry, NodeId } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
 import { anySyncMessage } from '../../wire/arbitraries.ts'
 import { anyEntry, anyOverlappingSubnet, anyPrefix, plainObjectArbitrary } from '../arbitraries.ts'
-import { addressOf, nodeOf, poolOf } from '../fixtures.ts'
+import { addressOf, poolOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** One of the eight nodes of the generated entries, so that some entries are about this one. */
-const self = nodeOf(3)
-const peer = fc.integer({ min: 1, max: 8 }).map((number) => nodeOf(number).id)
+const self = testNode(3)
+const peer = fc.integer({ min: 1, max: 8 }).map((number) => testNode(number).id)
 
 const target: fc.Arbitrary<RouteTarget> = fc.oneof(
   fc

@@ -5,11 +5,11 @@ import { describe, it } from 'node:test'
 import {
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   poolOf,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -157,7 +157,7 @@ const subnet = (index: number) => `172.${16 + (index >> 6)}.${(index & 63) * 4}.
 
 describe('a tentative claim', () => {
   const rival = (host: TestHost, more: Parameters<typeof claimOf>[1] = {}) => {
-    const node = [nodeOf(500), nodeOf(501), nodeOf(502)].find(({ id }) => id !== host.node.id)
+    const node = [testNode(500), testNode(501), testNode(502)].find(({ id }) => id !== host.node.id)
     assert.ok(node)
     return node.seal(recordOf(node, { claims: [claimOf('172.16.0.0/22', more)] }))
   }
@@ -193,7 +193,7 @@ describe('a tentative claim', () => {
     const rivals = rival(host)
     host.receive(rivals)
     cluster.pass(5)
-    const node = nodeOf(500)
+    const node = testNode(500)
     host.receive(node.seal(tombstoneOf(recordOf(node, { claims: [] }))))
     cluster.pass(400)
     assert.ok(!host.claims.includes('172.16.0.0/22'), 'confirmed by the time before it was lost')
@@ -349,7 +349,7 @@ describe('local networks inside the pool', () => {
     const exclusions = Array.from({ length: 10 }, (_, bit) =>
       prefixOf(subnet(2 ** bit).replace('/22', `/${22 - bit}`)),
     )
-    host.receive(nodeOf(60).seal(recordOf(nodeOf(60), { exclusions })))
+    host.receive(testNode(60).seal(recordOf(testNode(60), { exclusions })))
     const other = cluster.running(b, { seeded: true })
     cluster.connectAll()
     cluster.pass(2_000)
@@ -390,7 +390,7 @@ describe('local networks inside the pool', () => {
     const host = cluster.running(a)
     host.receive(
       ...['172.16.0.0/13', '172.24.0.0/13'].map((half, index) => {
-        const node = nodeOf(60 + index)
+        const node = testNode(60 + index)
         return node.seal(recordOf(node, { exclusions: [prefixOf(half)] }))
       }),
     )
@@ -400,7 +400,7 @@ describe('local networks inside the pool', () => {
     cluster.pass(2_000)
     assert.equal(other.claims.length, 1)
     const [note] = other.notes('exclusions-overridden')
-    assert.deepEqual([note?.prefix, note?.names], [other.claims[0], nodeOf(60).name])
+    assert.deepEqual([note?.prefix, note?.names], [other.claims[0], testNode(60).name])
     assert.ok(other.agent.view().problems.some(({ code }) => code === 'exclusions-overridden'))
   })
 })
@@ -433,7 +433,7 @@ describe('the networks that other nodes exclude', () => {
     host.receive(excluding(b, '172.16.0.0/21'), excluding(c, '172.16.8.0/22'))
     cluster.pass(3_000)
     assert.deepEqual(host.claims, ['172.16.12.0/22'])
-    const next = cluster.host(nodeOf(7), { pools: [small], seeded: true }).start()
+    const next = cluster.host(testNode(7), { pools: [small], seeded: true }).start()
     cluster.connectAll()
     cluster.pass(5_000)
     assert.deepEqual(next.claims, ['172.16.0.0/22'], 'nothing else is left')
@@ -449,7 +449,7 @@ describe('the networks that other nodes exclude', () => {
     host.receive(b.seal(recordOf(b, { pools: [half], claims })))
     cluster.pass(5_000)
     assert.deepEqual(host.claims, held)
-    const late = cluster.host(nodeOf(7), { seeded: true }).start()
+    const late = cluster.host(testNode(7), { seeded: true }).start()
     cluster.connectAll()
     cluster.pass(5_000)
     assert.deepEqual(late.claims, ['172.16.4.0/22'])
@@ -476,7 +476,7 @@ it('a host whose clock is ten years behind is told so, as are its peers, and use
   const hosts = [a, b, c].map((node) => cluster.running(node))
   cluster.connectAll()
   cluster.pass(5_000)
-  const stray = cluster.host(nodeOf(40), {
+  const stray = cluster.host(testNode(40), {
     seeded: true,
     wallOffsetMs: 1_700_000_000_000 - tenYears,
   })

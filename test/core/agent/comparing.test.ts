@@ -6,10 +6,10 @@ import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
@@ -118,11 +118,11 @@ describe('agents that compare', () => {
   it('forward news from comparisons faster than they compare by themselves', () => {
     const { table, hosts } = chain()
     const [first, second, third] = hosts
-    const far = nodeOf(800)
+    const far = testNode(800)
     const entry = far.seal(recordOf(far, { claims: [claimOf('172.20.0.0/22')] }))
     const carried = [{ entry, remainMs: Number.POSITIVE_INFINITY }]
     const message = { type: 'delta', carried, want: [], last: true } as const
-    first.push({ type: 'sync-received', peer: nodeOf(801).id, message })
+    first.push({ type: 'sync-received', peer: testNode(801).id, message })
     table.pass(1_500)
     for (const host of [first, second, third]) {
       assert.ok(host.agent.view().nodes.some(({ record }) => record.origin === far.id))
@@ -168,7 +168,7 @@ describe('agents that compare', () => {
   it('reject invalid entries, which is a problem while the sender is connected', () => {
     const { table, hosts } = chain()
     const [first] = hosts
-    const node = nodeOf(800)
+    const node = testNode(800)
     const bad: Entry = node.seal(recordOf(node, { claims: [claimOf('172.20.0.0/24')] }))
     first.push({ type: 'peer-connected', peer: node.id, address: 'x' })
     for (let times = 0; times < 3; times += 1) first.gossip(bad, node.id)
@@ -192,7 +192,7 @@ describe('the verdict on gossip', () => {
   it('accepts news, and ignores old entries and its own', () => {
     const { table, hosts } = chain()
     const [first] = hosts
-    const node = nodeOf(800)
+    const node = testNode(800)
     const at = (seqno: number) => node.seal(recordOf(node, { version: { incarnation: 1, seqno } }))
     const own = first.stored.own.entry
     assert.ok(own)

@@ -5,7 +5,14 @@ import { describe, it } from 'node:test'
 import { earliestValidClockMs } from '../../../src/core/claims/ownership.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { recordLimits } from '../../../src/core/records/record.ts'
-import { claimOf, type NodeFixture, nodeOf, nodesInOrder, prefixOf, recordOf } from '../fixtures.ts'
+import {
+  claimOf,
+  type NodeFixture,
+  nodesInOrder,
+  prefixOf,
+  recordOf,
+  testNode,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const minute = 60_000
@@ -31,9 +38,9 @@ function cluster(
   return hosts
 }
 
-const stranger = nodeOf(900)
+const stranger = testNode(900)
 const strangers = (count: number): NodeFixture[] =>
-  Array.from({ length: count }, (_, index) => nodeOf(901 + index))
+  Array.from({ length: count }, (_, index) => testNode(901 + index))
 
 /** Claims the subnet of `victim` with a false time. */
 const thief = (node: NodeFixture, victim: TestHost) =>
@@ -195,8 +202,8 @@ describe('a claim that pretends to be first', () => {
     const [one, two] = cluster(testCluster, nodesInOrder(2), 0) as [TestHost, TestHost]
     const count = recordLimits.witnessed + 8
     const subnets = Array.from({ length: count }, (_, index) => subnetAt(index))
-    const holders = Array.from({ length: count }, (_, index) => nodeOf(1_000 + index))
-    const thieves = Array.from({ length: count }, (_, index) => nodeOf(2_000 + index))
+    const holders = Array.from({ length: count }, (_, index) => testNode(1_000 + index))
+    const thieves = Array.from({ length: count }, (_, index) => testNode(2_000 + index))
     const reported = (nodes: readonly NodeFixture[], more: object) =>
       nodes.map((node, index) =>
         node.seal(recordOf(node, { claims: [claimOf(subnets[index] ?? '', more)] })),
@@ -270,7 +277,7 @@ describe('the two sides of a partition', () => {
     for (const a of sides[0]) for (const b of sides[1]) testCluster.cut(a, b)
     // The newcomer on the smaller side is older.
     const [ofFew, ofMany] = sides.map((side, index) => {
-      const newcomer = testCluster.running(nodeOf(50 + index), { seeded: true })
+      const newcomer = testCluster.running(testNode(50 + index), { seeded: true })
       for (const host of side) testCluster.connect(newcomer, host)
       testCluster.pass(2_000)
       side.push(newcomer)

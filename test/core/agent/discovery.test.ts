@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { DiscoveredHost } from '../../../src/core/event.ts'
-import { nodeOf } from '../fixtures.ts'
+import { testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const a = nodeOf(1)
-const b = nodeOf(2)
+const a = testNode(1)
+const b = testNode(2)
 const neighbour: DiscoveredHost = { address: '10.0.1.9', port: 7871 }
 
 const receive = (host: TestHost, ...neighbours: readonly DiscoveredHost[]) =>

@@ -6,10 +6,10 @@ import type { Entry } from '../../../src/core/records/record.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { type DeliveryFaults, TestCluster, type TestHost } from './harness.ts'
@@ -26,7 +26,7 @@ const at = (seqno: number) => ({ version: { incarnation: 1, seqno } })
 
 /** Entries from some time in the life of a cluster: moves, conflicts, a leave and an eviction. */
 function history(): Entry[] {
-  const [first, second, third, fourth] = [601, 602, 603, 604].map(nodeOf) as [
+  const [first, second, third, fourth] = [601, 602, 603, 604].map(testNode) as [
     NodeFixture,
     NodeFixture,
     NodeFixture,

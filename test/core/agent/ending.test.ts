@@ -9,10 +9,10 @@ import { decodeEntry } from '../../../src/wire/codec.ts'
 import {
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -276,7 +276,7 @@ describe('an eviction', () => {
   it('is forwarded by nodes that never met the victim, and takes as long there', () => {
     const { table, hosts } = cluster([a, b])
     const [first, second] = hosts as [TestHost, TestHost]
-    const far = nodeOf(300)
+    const far = testNode(300)
     const record = recordOf(far, { claims: [claimOf('172.16.40.0/22')] })
     for (const host of hosts) host.receive(far.seal(record))
     table.pass(1_000)
@@ -284,7 +284,7 @@ describe('an eviction', () => {
     const carried = [{ entry, remainMs: 1_000_000 }]
     first.push({
       type: 'sync-received',
-      peer: nodeOf(999).id,
+      peer: testNode(999).id,
       message: { type: 'delta', carried, want: [], last: true },
     })
     table.pass(50_000)
@@ -530,7 +530,7 @@ it('an eviction after a reinstall under the same name ends when its node answers
     b.seal({
       ...own,
       version: { incarnation: 99, seqno: 1 },
-      nextHops: [nodeOf(77).nextHop],
+      nextHops: [testNode(77).nextHop],
       addresses: [],
     }),
   )

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
-import { addressOf, nodeOf } from '../fixtures.ts'
+import { addressOf, testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 /** Starts two hosts. The first has a feature that calls `read` at each notification, and remembers the result. */
@@ -18,8 +18,8 @@ function startObserving<Value>(read: (base: Base) => Value) {
     conditionsChanged: () => void seen.push(read(base)),
   })
   const cluster = new TestCluster()
-  const host = cluster.running(nodeOf(1), { parts: [observer], seeded: true })
-  const peer = cluster.running(nodeOf(2))
+  const host = cluster.running(testNode(1), { parts: [observer], seeded: true })
+  const peer = cluster.running(testNode(2))
   cluster.connectAll()
   cluster.pass(5_000)
   return { cluster, host, peer, seen }

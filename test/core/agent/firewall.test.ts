@@ -9,10 +9,10 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
@@ -108,7 +108,7 @@ describe('masquerading', () => {
       // The first two subnets belong to the hosts.
       const number = index + 2
       const claims = [claimOf(`172.${16 + (number >> 6)}.${(number & 63) * 4}.0/22`)]
-      const node = nodeOf(100 + index)
+      const node = testNode(100 + index)
       return { node, record: recordOf(node, { claims }) }
     })
     for (const { node, record } of others) {

@@ -45,7 +45,7 @@ import type { EffectRunnerDeps } from '../../../src/runtime/effect-runner.ts'
 import { EffectRunner } from '../../../src/runtime/effect-runner.ts'
 import { EventLoop } from '../../../src/runtime/event-loop.ts'
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
-import { configOf, defaultPool, findNodeFixture, type NodeFixture, nodeOf } from '../fixtures.ts'
+import { configOf, defaultPool, findNodeFixture, type NodeFixture, testNode } from '../fixtures.ts'
 import { AgentInvariants } from './contract.ts'
 
 /** The limit on steps without time passing. No test needs this many, so reaching it indicates an endless loop. */
@@ -192,7 +192,7 @@ export class TestHost {
 
   /** Delivers entries to the agent as gossip from another node. */
   receive(...entries: readonly Entry[]): this {
-    for (const entry of entries) this.gossip(entry, nodeOf(999).id)
+    for (const entry of entries) this.gossip(entry, testNode(999).id)
     return this
   }
 

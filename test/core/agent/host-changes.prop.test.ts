@@ -8,7 +8,7 @@ import type { Prefix } from '../../../src/core/ip/prefix.ts'
 import { sameRouteTarget } from '../../../src/core/kernel/kernel-routes.ts'
 import type { KernelRoute, RouteTarget } from '../../../src/core/kernel/route.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, claimOf, nodeOf, prefixOf, recordOf } from '../fixtures.ts'
+import { addressOf, claimOf, prefixOf, recordOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /**
@@ -16,7 +16,7 @@ import { TestCluster, type TestHost } from './harness.ts'
  * another 400 ms.
  */
 const quietMs = 1_600
-const other = nodeOf(300)
+const other = testNode(300)
 const theirs = ['172.16.20.0/22', '192.168.7.0/24']
 
 type Change = (host: TestHost) => void
@@ -104,7 +104,7 @@ test("after any changes and a quiet period, the agent's beliefs are true", () =>
   fc.assert(
     fc.property(steps, (happenings) => {
       const cluster = new TestCluster()
-      const host = cluster.running(nodeOf(3), {})
+      const host = cluster.running(testNode(3), {})
       const extras = [prefixOf('192.168.7.0/24')]
       host.receive(other.seal(recordOf(other, { claims: [claimOf('172.16.20.0/22')], extras })))
       cluster.pass(2_000)

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { addressOf, nodeOf } from '../fixtures.ts'
+import { addressOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const a = nodeOf(1)
-const b = nodeOf(2)
-const c = nodeOf(3)
+const a = testNode(1)
+const b = testNode(2)
+const c = testNode(3)
 const home = a.nextHop
 const away = addressOf('10.0.9.9')
 
@@ -168,7 +168,7 @@ describe('a host with a new address', () => {
   it('continues at once if somebody else has the old one', () => {
     const { table, original, copy } = cloned({ isStarted: false })
     original.end()
-    table.running(nodeOf(4), { place: home })
+    table.running(testNode(4), { place: home })
     copy.start()
     table.pass(100)
     assert.equal(isOnline(copy), true)

@@ -2,18 +2,18 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { InventoryHost } from '../../../src/core/event.ts'
 import { parsePrefix } from '../../../src/core/ip/prefix.ts'
-import { nodeOf } from '../fixtures.ts'
+import { testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const listed = (number: number, state: InventoryHost['state'], subnet = ''): InventoryHost => ({
   name: `n${number}`,
-  addresses: [nodeOf(number).nextHop.text],
+  addresses: [testNode(number).nextHop.text],
   subnets: [parsePrefix(subnet) ?? []].flat(),
   state,
 })
 const serving = (...numbers: number[]) => numbers.map((number) => listed(number, 'serving'))
 const start = (testCluster: TestCluster, number: number): TestHost =>
-  testCluster.host(nodeOf(number), { name: `n${number}`, hasInventory: true }).start()
+  testCluster.host(testNode(number), { name: `n${number}`, hasInventory: true }).start()
 const list = (host: TestHost, hosts: readonly InventoryHost[]) =>
   host.push({ type: 'hosts-listed', hosts })
 const sought = (host: TestHost) =>
@@ -21,7 +21,7 @@ const sought = (host: TestHost) =>
     .of('seek')
     .at(-1)
     ?.neighbours.map(({ address }) => address) ?? []
-const addresses = (...numbers: number[]) => numbers.map((number) => nodeOf(number).nextHop.text)
+const addresses = (...numbers: number[]) => numbers.map((number) => testNode(number).nextHop.text)
 const members = (host: TestHost) =>
   host.agent
     .view()
@@ -64,7 +64,7 @@ describe('a new node with an inventory', () => {
   it('claims nothing before it has the list, even if it is its own seed', () => {
     const testCluster = new TestCluster()
     const host = testCluster
-      .host(nodeOf(1), { name: 'n1', hasInventory: true, seeded: true })
+      .host(testNode(1), { name: 'n1', hasInventory: true, seeded: true })
       .start()
     host.push({ type: 'seeds-are-self' })
     testCluster.pass(100_000)
@@ -169,7 +169,7 @@ describe('a member with an inventory', () => {
 
   it('keeps silent hosts that are listed, listed again, or never were', () => {
     const testCluster = new TestCluster()
-    const outsider = testCluster.host(nodeOf(9), { name: 'n9' }).start()
+    const outsider = testCluster.host(testNode(9), { name: 'n9' }).start()
     const hosts = cluster(testCluster, 1, 2, 3, 4)
     for (const host of hosts) list(list(host, serving(1, 2, 3)), serving(1, 2, 3, 4))
     for (const host of [outsider, ...hosts.slice(2)]) host.end()

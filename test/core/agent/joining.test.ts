@@ -13,15 +13,15 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const [a, b, c] = nodesInOrder(3) as [NodeFixture, NodeFixture, NodeFixture]
-const other = nodeOf(400)
+const other = testNode(400)
 
 const ownedRoute = (prefix: string, nextHop: string): KernelRoute => ({
   prefix: prefixOf(prefix),
@@ -216,7 +216,7 @@ describe('an agent that has not joined', () => {
     const host = testCluster.host(a, { seeded: true }).start()
     const member = new RecordMap(60_000)
     for (const index of [1, 2]) {
-      member.merge({ entry: subnetOf(nodeOf(300 + index), index), remainMs: never }, 0)
+      member.merge({ entry: subnetOf(testNode(300 + index), index), remainMs: never }, 0)
     }
     const [first, second] = everyBucket.flatMap((bucket) => member.stamps(bucket)) as [
       VersionStamp,
@@ -259,7 +259,7 @@ describe('an agent that has not joined', () => {
       .host(a, { seeded: true, snapshot: knowing(subnetOf(other, 1)) })
       .start()
     testCluster.settle()
-    const stamps = [{ id: nodeOf(301).id, version: [1, 1] as const, hash: '00' }]
+    const stamps = [{ id: testNode(301).id, version: [1, 1] as const, hash: '00' }]
     const peer = b.id
     host.push({
       type: 'sync-received',

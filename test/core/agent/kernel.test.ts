@@ -11,15 +11,15 @@ import {
   claimOf,
   defaultPool,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInOrder(1) as [NodeFixture]
-const other = nodeOf(300)
+const other = testNode(300)
 const theirs = prefixOf('172.16.20.0/22')
 const key = { prefix: theirs, metric: 0 }
 /** Doubts are resolved within this time. */
@@ -188,7 +188,7 @@ describe('an owned route', () => {
 
   it('that the kernel refuses stops no other route', () => {
     const { table, host } = settled()
-    const nodes = [301, 302, 303].map(nodeOf)
+    const nodes = [301, 302, 303].map(testNode)
     host.kernel.failWrites(1)
     host.receive(...nodes.map((node, index) => subnetOf(node, `172.16.${24 + index * 4}.0/22`)))
     table.settle()
@@ -201,7 +201,7 @@ describe('an owned route', () => {
   it('that the kernel refused is tried again at once when an address changes', () => {
     const { table, host } = settled()
     host.kernel.failWrites(1)
-    host.receive(subnetOf(nodeOf(301), '172.16.24.0/22'))
+    host.receive(subnetOf(testNode(301), '172.16.24.0/22'))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'failed')
     host.kernel.addAddress({ ifindex: 2, address: addressOf('10.9.0.2'), length: 24 })
@@ -334,7 +334,7 @@ describe('a link that goes down and up', () => {
 describe('a next hop that is not on-link', () => {
   it('is reported, not installed, and used as soon as a link leads there', () => {
     const { table, host } = settled()
-    const far = nodeOf(302)
+    const far = testNode(302)
     host.receive(subnetOf(far, '172.16.24.0/22', { nextHops: [addressOf('10.9.0.1')] }))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'not-on-link')
@@ -349,7 +349,7 @@ describe('a next hop that is not on-link', () => {
 
   it('that is an address of this host is refused', () => {
     const { table, host } = settled()
-    host.receive(subnetOf(nodeOf(302), '172.16.24.0/22', { nextHops: [a.nextHop] }))
+    host.receive(subnetOf(testNode(302), '172.16.24.0/22', { nextHops: [a.nextHop] }))
     table.settle()
     assert.equal(stateOf(host, '172.16.24.0/22'), 'refused')
     assert.deepEqual(
@@ -682,7 +682,7 @@ describe('a purge', () => {
     table.settle()
     assert.equal(host.replies.get(id)?.ok, true)
     assert.deepEqual(host.routes, [])
-    host.receive(subnetOf(nodeOf(301), '172.16.24.0/22'))
+    host.receive(subnetOf(testNode(301), '172.16.24.0/22'))
     table.pass(600_000)
     assert.deepEqual(host.routes, [])
     assert.ok(host.agent.view().problems.some(({ code }) => code === 'purged'))

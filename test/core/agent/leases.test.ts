@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
 import { formatAllocationResult, requestOf } from '../addresses/allocator-fixture.ts'
-import { nodeOf } from '../fixtures.ts'
+import { testNode } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 
 it('grants only from a confirmed subnet, marks the claim as used, and knows its leases after a crash', () => {
   const cluster = new TestCluster()
-  const host = cluster.host(nodeOf(1)).start()
+  const host = cluster.host(testNode(1)).start()
   const ask = () => {
     const asked = host.command({ type: 'allocate', request: requestOf('a', {}) })
     cluster.settle()

@@ -2,12 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { claimOf, type NodeFixture, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
+import {
+  claimOf,
+  type NodeFixture,
+  prefixOf,
+  recordOf,
+  testNode,
+  tombstoneOf,
+} from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
-const self = nodeOf(1)
+const self = testNode(1)
 const others = (from: number, count: number): NodeFixture[] =>
-  Array.from({ length: count }, (_, index) => nodeOf(from + index))
+  Array.from({ length: count }, (_, index) => testNode(from + index))
 
 const subnet = (index: number): string => `172.${20 + (index >> 6)}.${(index & 63) * 4}.0/22`
 
@@ -44,7 +51,7 @@ describe('known nodes', () => {
       [[strangers[0]?.id, 16]],
     )
     // News of known nodes still arrives.
-    const known = nodeOf(10)
+    const known = testNode(10)
     host.receive(
       known.seal(recordOf(known, { name: 'other', version: { incarnation: 1, seqno: 2 } })),
     )
@@ -55,13 +62,13 @@ describe('known nodes', () => {
   it('have room again when one of them is gone', () => {
     const cluster = new TestCluster()
     const host = cluster.running(self, { limits })
-    host.receive(...joined(others(10, 15)), ...joined([nodeOf(100)]))
+    host.receive(...joined(others(10, 15)), ...joined([testNode(100)]))
     cluster.pass(1_000)
     assert.ok(codes(host).includes('nodes-full'))
-    host.receive(nodeOf(10).seal(tombstoneOf(recordOf(nodeOf(10)))))
+    host.receive(testNode(10).seal(tombstoneOf(recordOf(testNode(10)))))
     cluster.pass(1_000)
     assert.ok(!codes(host).includes('nodes-full'))
-    host.receive(...joined([nodeOf(100)]))
+    host.receive(...joined([testNode(100)]))
     cluster.pass(1_000)
     assert.equal(host.agent.view().nodes.length, 16)
     assert.ok(!codes(host).includes('nodes-full'))
@@ -74,7 +81,7 @@ describe('known nodes', () => {
     cluster.pass(1_000)
     assert.equal(host.agent.view().tombstones, 32)
     // When a known node leaves, the agent still remembers it.
-    const leaver = nodeOf(200)
+    const leaver = testNode(200)
     const record = recordOf(leaver, { claims: [claimOf('172.20.0.0/22')] })
     host.receive(leaver.seal(record))
     cluster.pass(1_000)
@@ -88,7 +95,7 @@ describe('known nodes', () => {
     const cluster = new TestCluster()
     const full = cluster.running(self, { limits })
     full.receive(...joined(others(10, 14)))
-    const rich = cluster.running(nodeOf(2), { seeded: true })
+    const rich = cluster.running(testNode(2), { seeded: true })
     rich.receive(...joined(others(10, 14)), ...joined(others(100, 20)))
     cluster.pass(1_000)
     cluster.connect(full, rich)
@@ -109,7 +116,7 @@ describe('routes to announced prefixes', () => {
     const cluster = new TestCluster()
     const host = cluster.running(self, { limits: { routes: 4 } })
     const extras = (count: number, seqno: number) => {
-      const node = nodeOf(10)
+      const node = testNode(10)
       const prefixes = Array.from({ length: count }, (_, at) => prefixOf(`10.50.${at}.0/24`))
       return node.seal(recordOf(node, { extras: prefixes, version: { incarnation: 1, seqno } }))
     }
@@ -129,7 +136,7 @@ describe('routes to announced prefixes', () => {
     )
     assert.ok(codes(host).includes('routes-full') && !codes(host).includes('route-refused'))
     // Subnets do not count as announced prefixes.
-    host.receive(...joined([nodeOf(11)]))
+    host.receive(...joined([testNode(11)]))
     cluster.pass(1_000)
     assert.equal(host.routes.length, 5)
     host.receive(extras(3, 3), extras(4, 4))

@@ -10,7 +10,7 @@ import { tunnelGuardTable } from '../../../src/core/kernel/tables/guard.ts'
 import { type NodeRecord, recordIn } from '../../../src/core/records/record.ts'
 import { describe as describeNote } from '../../product.ts'
 import { requestOf } from '../addresses/allocator-fixture.ts'
-import { addressOf, claimOf, defaultPool, nodeOf, prefixOf, recordOf } from '../fixtures.ts'
+import { addressOf, claimOf, defaultPool, prefixOf, recordOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
@@ -19,9 +19,9 @@ const behindRouter = { place: addressOf('10.9.0.1') }
 /** The conditions and options are those of the second host. */
 function pair(conditions: UnderlayConditions = {}, options: TestHostOptions = {}) {
   const cluster = new TestCluster()
-  const a = cluster.running(nodeOf(1), { tunnel })
+  const a = cluster.running(testNode(1), { tunnel })
   cluster.pass(1_000)
-  const b = cluster.running(nodeOf(2), { tunnel, seeded: true, ...options })
+  const b = cluster.running(testNode(2), { tunnel, seeded: true, ...options })
   b.kernel.conditions = conditions
   cluster.connect(a, b)
   cluster.pass(10_000)
@@ -115,7 +115,7 @@ describe('a path that works', () => {
     const cluster = new TestCluster()
     const pools = [defaultPool, { prefix: prefixOf('fd00:10::/63'), subnetLength: 64 }]
     const hosts = [1, 2, 3, 4, 5].map((n) => {
-      const host = cluster.host(nodeOf(n), { tunnel, pools, seeded: n > 1 })
+      const host = cluster.host(testNode(n), { tunnel, pools, seeded: n > 1 })
       host.kernel.addAddress({ ifindex: 2, address: addressOf(`fd00:a::${n}`), length: 64 })
       host.start()
       cluster.connectAll()
@@ -255,9 +255,9 @@ describe('a path that works', () => {
 
   it('is not tested from a gateway that the kernel does not have yet', () => {
     const cluster = new TestCluster()
-    const a = cluster.running(nodeOf(1), { tunnel })
+    const a = cluster.running(testNode(1), { tunnel })
     cluster.pass(1_000)
-    const b = cluster.running(nodeOf(2), { tunnel, seeded: true })
+    const b = cluster.running(testNode(2), { tunnel, seeded: true })
     b.failing.add('bridge')
     cluster.connect(a, b)
     cluster.pass(5_000)
@@ -306,7 +306,7 @@ describe('a network that drops pool addresses', () => {
 
   it('is not called converged before packets pass', () => {
     const cluster = new TestCluster()
-    const [a, b] = [1, 2].map((number) => cluster.running(nodeOf(number), { tunnel })) as [
+    const [a, b] = [1, 2].map((number) => cluster.running(testNode(number), { tunnel })) as [
       TestHost,
       TestHost,
     ]
@@ -428,7 +428,10 @@ describe('the MTU', () => {
 describe('a path between a host that keeps the gateway of a lost subnet and its holder', () => {
   function merged() {
     const cluster = new TestCluster()
-    const [a, b] = [1, 2].map((n) => cluster.running(nodeOf(n), { tunnel })) as [TestHost, TestHost]
+    const [a, b] = [1, 2].map((n) => cluster.running(testNode(n), { tunnel })) as [
+      TestHost,
+      TestHost,
+    ]
     cluster.pass(6_000)
     for (const [at, host] of [a, b].entries())
       host.command({
@@ -481,7 +484,7 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
     assert.ok(paths)
     const claims = (n: number) => [claimOf(`172.17.${4 * n}.0/22`)]
     const seal = (n: number, more: Partial<NodeRecord> = {}) =>
-      nodeOf(n).seal(recordOf(nodeOf(n), { addresses: [], paths, claims: claims(n), ...more }))
+      testNode(n).seal(recordOf(testNode(n), { addresses: [], paths, claims: claims(n), ...more }))
     table.close(a, b)
     a.receive(...Array.from({ length: 40 }, (_, at) => seal(10 + at)))
     const { incarnation } = b.agent.view().own.version
@@ -521,9 +524,9 @@ describe('a path that needed a tunnel, to a host that returns to a large cluster
 
 it('a newcomer that is slow to write its gateway causes no silence, and is tested once it has it', () => {
   const cluster = new TestCluster()
-  const a = cluster.running(nodeOf(1), { tunnel })
+  const a = cluster.running(testNode(1), { tunnel })
   cluster.pass(1_000)
-  const b = cluster.running(nodeOf(2), { tunnel, seeded: true })
+  const b = cluster.running(testNode(2), { tunnel, seeded: true })
   cluster.connect(a, b)
   while (b.routes.length === 0) for (const host of [a, b]) host.turn()
   b.kernelIsSlow = true

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Entry, NodeId, NodeRecord } from '../../../src/core/records/record.ts'
-import { countSteps } from '../../steps.ts'
-import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../fixtures.ts'
+import { countExecutedBlocks } from '../../steps.ts'
+import { addressOf, claimOf, poolOf, prefixOf, recordOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 const count = 4_095
@@ -15,7 +15,7 @@ function entryOf(index: number, seqno: number): Entry {
   const number = (index * 2_654_435_761) >>> 0
   const origin = `12D3KooW${number.toString(36).padStart(44, 'x')}` as NodeId
   const hash = (number ^ (seqno << 8)).toString(16).replace('-', '').padStart(64, '7')
-  const body = recordOf(nodeOf(1), {
+  const body = recordOf(testNode(1), {
     name: `node ${index}`,
     version: { incarnation: 1, seqno },
     nextHops: [addressOf(`10.0.${1 + (index >> 8)}.${index & 255}`)],
@@ -28,7 +28,7 @@ function entryOf(index: number, seqno: number): Entry {
 
 describe(`an agent among ${count} others`, () => {
   const cluster = new TestCluster()
-  const host: TestHost = cluster.running(nodeOf(9_000), { pools, seeded: true })
+  const host: TestHost = cluster.running(testNode(9_000), { pools, seeded: true })
   // The invented nodes have no hosts that could be dialled.
   cluster.answers = () => 'unknown'
   let id = 0
@@ -37,7 +37,7 @@ describe(`an agent among ${count} others`, () => {
     host.agent.step({ type: 'gossip-received', id, from: entry.body.origin, entry }, cluster.now)
   }
   // The remaining free subnet becomes its own. The table steps deadlines and answers of the kernel.
-  const filling = countSteps(() => {
+  const filling = countExecutedBlocks(() => {
     for (let index = 0; index < count; index += 1) receive(entryOf(index, 1))
     host.push({ type: 'seeds-are-self' })
     cluster.settle()
@@ -97,19 +97,19 @@ describe(`an agent among ${count} others`, () => {
 
   it('processes a changed record in less than a five-hundredth of the steps for all', (t) => {
     const changes = Array.from({ length: 200 }, (_, index) => entryOf(index * 20, 2))
-    const each = countSteps(() => changes.forEach(receive)) / changes.length
+    const each = countExecutedBlocks(() => changes.forEach(receive)) / changes.length
     t.diagnostic(`${filling} steps for ${count} records, ${each.toFixed(0)} steps for one more`)
     assert.ok(each < filling / 500, `${each} steps for one, ${filling} steps for all`)
   })
 
   it('that has no subnet searches the full pool once for a burst of news', () => {
     const cluster = new TestCluster()
-    const waiting = cluster.running(nodeOf(9_001), { pools, seeded: true })
+    const waiting = cluster.running(testNode(9_001), { pools, seeded: true })
     waiting.receive(...Array.from({ length: count + 1 }, (_, index) => entryOf(index, 1)))
     waiting.push({ type: 'seeds-are-self' })
     cluster.settle()
     assert.equal(waiting.notes('pool-full').length, 1)
-    const each = countSteps(() => {
+    const each = countExecutedBlocks(() => {
       for (let index = 0; index < 200; index += 1) {
         const entry = entryOf(index * 20, 2)
         const gossip = {
@@ -136,7 +136,7 @@ describe(`an agent among ${count} others`, () => {
 
 it('leaves a seed to its watchers only among more than 32 nodes', () => {
   const cluster = new TestCluster()
-  const host = cluster.running(nodeOf(9_000), { pools })
+  const host = cluster.running(testNode(9_000), { pools })
   const address = '/ip4/10.0.1.0/tcp/7871'
   const seed = entryOf(0, 1)
   host.receive({ ...seed, body: { ...seed.body, addresses: [address] } as NodeRecord })

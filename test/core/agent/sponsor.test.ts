@@ -3,16 +3,16 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { fullMeshMax } from '../../../src/core/records/peers.ts'
-import { nodeOf, prefixOf } from '../fixtures.ts'
+import { prefixOf, testNode } from '../fixtures.ts'
 import { TestCluster, type TestHost } from './harness.ts'
 
 /** A full mesh whose sponsorships have ended. */
 function cluster(size: number) {
   const testCluster = new TestCluster()
-  const seed = testCluster.running(nodeOf(1))
+  const seed = testCluster.running(testNode(1))
   const members = [seed]
   const join = (): TestHost => {
-    const host = testCluster.running(nodeOf(members.length + 1), { seeded: true })
+    const host = testCluster.running(testNode(members.length + 1), { seeded: true })
     members.push(host)
     return host
   }
@@ -73,9 +73,9 @@ describe('a newcomer', () => {
 
   it('ignores an agreement about other records', () => {
     const testCluster = new TestCluster()
-    const host = testCluster.running(nodeOf(1))
+    const host = testCluster.running(testNode(1))
     const message = { type: 'agreed', root: '0123456789abcdef' } as const
-    host.push({ type: 'sync-received', peer: nodeOf(2).id, message })
+    host.push({ type: 'sync-received', peer: testNode(2).id, message })
     testCluster.pass(100)
     assert.deepEqual(host.claims, ['(172.16.0.0/22)'])
   })
@@ -142,7 +142,7 @@ describe('a sponsor', () => {
 
   it('offers a subnet before any message that may let the newcomer choose one', () => {
     const { table, seed } = cluster(1)
-    const peers = [2, 3, 4, 5, 6, 7].map((number) => nodeOf(number).id)
+    const peers = [2, 3, 4, 5, 6, 7].map((number) => testNode(number).id)
     for (const peer of peers) seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
     table.settle()
     const sentTo = (to: string) =>
@@ -154,7 +154,7 @@ describe('a sponsor', () => {
   it('offers a subnet again if its newcomer went without it, and sponsors no crowd', () => {
     const { table, seed } = cluster(1)
     for (let stranger = 0; stranger < 100; stranger += 1) {
-      const peer = nodeOf(100 + stranger).id
+      const peer = testNode(100 + stranger).id
       seed.push({ type: 'peer-connected', peer, address: '10.0.9.9' })
       seed.push({ type: 'peer-disconnected', peer })
     }

@@ -6,10 +6,10 @@ import {
   addressOf,
   claimOf,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   prefixOf,
   recordOf,
+  testNode,
 } from '../fixtures.ts'
 import { TestCluster } from './harness.ts'
 import { transcriptOf } from './transcript.ts'
@@ -20,7 +20,7 @@ const names = new Map([
   [a.id, 'node-a'],
   [b.id, 'node-b'],
   [c.id, 'node-c'],
-  [nodeOf(999).id, 'somebody'],
+  [testNode(999).id, 'somebody'],
 ])
 const asText = { serializers: [(value: unknown) => String(value)] }
 

@@ -13,16 +13,16 @@ import {
   claimOf,
   defaultPool,
   type NodeFixture,
-  nodeOf,
   nodesInOrder,
   poolOf,
   prefixOf,
   recordOf,
+  testNode,
 } from '../fixtures.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from './harness.ts'
 
 const [a] = nodesInOrder(1) as [NodeFixture]
-const far = nodeOf(300)
+const far = testNode(300)
 const outer = addressOf('10.9.0.1')
 const tunnel = { device: 'starling-x', id: 83, port: 4790, isAlways: false }
 const offer = { port: 4790, isAlways: false, hasGateway: true }
@@ -126,7 +126,7 @@ describe('a host behind a router', () => {
     const pools = [poolOf('172.16.20.0/23', 24)]
     const cluster = new TestCluster()
     const host = cluster.running(a, { tunnel, pools })
-    const rival = nodeOf(301)
+    const rival = testNode(301)
     const record = recordOf(rival, { claims: [claimOf('172.16.21.0/24')], pools })
     host.receive(wordOf({ claims: [claimOf('172.16.20.0/24')], pools }), rival.seal(record))
     cluster.pass(10_000)

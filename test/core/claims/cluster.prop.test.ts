@@ -19,23 +19,23 @@ import {
   claimOf,
   configOf,
   type NodeFixture,
-  nodeOf,
   prefixOf,
   recordOf,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 
 const subnets = ['172.16.0.0/22', '172.16.4.0/22', '172.16.0.0/21'].map(prefixOf)
 const extras = ['10.1.0.0/16', '10.1.2.0/24', '10.0.0.0/8', '172.16.4.0/24'].map(prefixOf)
 const addresses = ['172.16.0.9', '172.16.4.9'].map(addressOf)
-const nodes = [1, 2, 3, 4, 5, 6].map(nodeOf)
+const nodes = [1, 2, 3, 4, 5, 6].map(testNode)
 const tombstoneMs = 100
 
 const config: CoreConfig = {
-  ...configOf(nodeOf(9)),
-  ...signedAdmissionConfig(certificateFor(nodeOf(9))),
+  ...configOf(testNode(9)),
+  ...signedAdmissionConfig(certificateFor(testNode(9))),
   // This excludes what the node has observed itself, which depends on time and not on the records.
-  timing: { ...configOf(nodeOf(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
+  timing: { ...configOf(testNode(9)).timing, tenureMs: Number.POSITIVE_INFINITY },
 }
 
 /** The state that an agent derives from records. Its limits are low, so that some records give way to others. */
@@ -152,7 +152,7 @@ const change = fc.oneof(
       const known = to.records.record(body.origin) ?? body
       const { certificate = new Uint8Array() } = known
       const ender = nodes.find(({ id }) => id === body.origin)
-      to.receive((ender ?? nodeOf(1)).seal({ ...tombstoneOf(known), certificate }))
+      to.receive((ender ?? testNode(1)).seal({ ...tombstoneOf(known), certificate }))
     }),
   },
   { weight: 1, arbitrary: fc.constant((to: Derived) => to.pass(tombstoneMs)) },

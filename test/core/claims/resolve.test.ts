@@ -6,11 +6,11 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
   type ClaimRankingRules,
-  type ClaimStanding,
   compareClaims,
   type OwnedClaim,
   type PrecedenceRule,
   PrefixOwnership,
+  type ResolvedClaim,
   resolveClaims,
 } from '../../../src/core/claims/ownership.ts'
 import { overlaps, type Prefix } from '../../../src/core/ip/prefix.ts'
@@ -55,7 +55,7 @@ const rulesOf = (raised: readonly { prefix: Prefix; fence: number }[]): ClaimRan
 /** A time from a clock that is set. */
 const at = (ms: number): number => 1_700_000_000_000 + ms
 
-const textOf = ({ origin, claim, standing }: ClaimStanding) =>
+const textOf = ({ origin, claim, standing }: ResolvedClaim) =>
   `${origin} ${claim.prefix.text} ${claim.fence} ${claim.state} ${standing}`
 
 describe('the winners among overlapping claims', () => {
@@ -332,7 +332,7 @@ describe('ownership', () => {
     )
   })
 
-  function byPrefix(standings: readonly ClaimStanding[]): Map<string, string[]> {
+  function byPrefix(standings: readonly ResolvedClaim[]): Map<string, string[]> {
     const lines = new Map<string, string[]>()
     for (const standing of standings) {
       const { text } = standing.claim.prefix
@@ -343,7 +343,7 @@ describe('ownership', () => {
 
   function assertAnswers(
     ownership: PrefixOwnership,
-    standings: readonly ClaimStanding[],
+    standings: readonly ResolvedClaim[],
     asked: readonly Prefix[],
   ): void {
     const winners = standings.filter(({ standing }) => standing === 'winner')

@@ -9,7 +9,7 @@ import {
   exclusionTrie,
   findFreeSubnet,
   poolUsage,
-  rankAmongLosers,
+  rankAmongLosingClaims,
 } from '../../../src/core/claims/subnets.ts'
 import { type Pool, subnetAt, subnetCount } from '../../../src/core/ip/pool.ts'
 import {
@@ -85,7 +85,7 @@ describe('the free subnet', () => {
     const losers = nodesInOrder(40).map(({ id }) => id)
     const taken = occupied('172.16.0.0/22', '172.16.12.0/22')
     const chosen = losers.map((self) =>
-      findFreeSubnet(defaultPool, rankAmongLosers(losers, self), taken),
+      findFreeSubnet(defaultPool, rankAmongLosingClaims(losers, self), taken),
     )
     assert.equal(new Set(chosen.map((subnet) => subnet?.text)).size, losers.length)
   })
@@ -95,10 +95,10 @@ describe('the rank of a node', () => {
   const [first, second, newcomer] = nodesInOrder(3).map(({ id }) => id) as [never, never, never]
 
   it('is its place among the losers, and after them all for a newcomer', () => {
-    assert.equal(rankAmongLosers([], newcomer), 0)
-    assert.equal(rankAmongLosers([first, second], first), 0)
-    assert.equal(rankAmongLosers([first, second], second), 1)
-    assert.equal(rankAmongLosers([first, second], newcomer), 2)
+    assert.equal(rankAmongLosingClaims([], newcomer), 0)
+    assert.equal(rankAmongLosingClaims([first, second], first), 0)
+    assert.equal(rankAmongLosingClaims([first, second], second), 1)
+    assert.equal(rankAmongLosingClaims([first, second], newcomer), 2)
   })
 })
 

@@ -11,16 +11,16 @@ import {
 } from '../../../src/core/records/record.ts'
 import {
   claimOf,
-  nodeOf,
   poolOf,
   prefixOf,
   recordOf,
   testClusterName,
+  testNode,
   tombstoneOf,
 } from '../fixtures.ts'
 
-const node = nodeOf(1)
-const author = nodeOf(2)
+const node = testNode(1)
+const author = testNode(2)
 const record = recordOf(node, { claims: [claimOf('172.16.4.0/22', { fence: 2 })] })
 
 function judge(

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import {
-  answerBuckets,
+  answerBucketDigests,
   answerDigestProbe,
   answerEntryRequest,
-  answerSummary,
+  answerVersionSummary,
   digestProbeMessage,
 } from '../../../src/core/gossip/anti-entropy-messages.ts'
 import type { Entry } from '../../../src/core/records/record.ts'
@@ -15,7 +15,7 @@ import { type EntryWithTtl, type SyncMessage, syncLimits } from '../../../src/co
 import { decodeMessage, encodeMessage } from '../../../src/wire/codec.ts'
 import { fc } from '../../seed.ts'
 import { anyEntry } from '../arbitraries.ts'
-import { claimOf, nodeOf, recordOf, tombstoneOf } from '../fixtures.ts'
+import { claimOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
@@ -66,9 +66,9 @@ function answersOf(set: RecordMap, message: SyncMessage): SyncMessage[] {
     case 'agreed':
       return []
     case 'buckets':
-      return answerBuckets(set, message.buckets)
+      return answerBucketDigests(set, message.buckets)
     case 'summary':
-      return answerSummary(set, message, 0)
+      return answerVersionSummary(set, message, 0)
     case 'delta':
       for (const item of message.carried) set.merge(item, 0)
       return message.want.length > 0 ? answerEntryRequest(set, message, 0) : []
@@ -151,7 +151,7 @@ describe('a comparison', () => {
   })
 
   it('brings an old fence whose tombstone was collected', () => {
-    const node = nodeOf(1)
+    const node = testNode(1)
     const record = recordOf(node, { claims: [claimOf('172.16.4.0/22')] })
     const a = setOf([node.seal(tombstoneOf(record))])
     a.collect(tombstoneMs)
@@ -164,7 +164,7 @@ describe('a comparison', () => {
 
 describe('a comparison in a cluster of 4096 nodes', () => {
   const everybody = Array.from({ length: 4_096 }, (_, index) => {
-    const node = nodeOf(index + 1)
+    const node = testNode(index + 1)
     return node.seal(recordOf(node, { claims: [claimOf('172.16.4.0/22')] }))
   })
 
@@ -217,7 +217,7 @@ describe('a comparison in a cluster of 4096 nodes', () => {
   it('sends one changed record, and a summary of its bucket alone', () => {
     const a = setOf(everybody)
     const b = setOf(everybody)
-    const node = nodeOf(7)
+    const node = testNode(7)
     const changed = node.seal(recordOf(node, { version: { incarnation: 1, seqno: 2 } }))
     a.merge(carried(changed), 0)
     for (const [one, other] of [

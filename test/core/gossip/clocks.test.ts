@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import { PeerClocks } from '../../../src/core/gossip/clocks.ts'
 import { TestCluster } from '../agent/harness.ts'
-import { nodeOf, recordOf } from '../fixtures.ts'
+import { recordOf, testNode } from '../fixtures.ts'
 
 const year = 31_536_000_000
 
 function clocksOf(...ahead: number[]): PeerClocks {
   const clocks = new PeerClocks()
   for (const [index, each] of ahead.entries()) {
-    const { id } = nodeOf(index)
+    const { id } = testNode(index)
     // This is the answer to a question.
     if (clocks.read(id, each, 0)) clocks.read(id, each, 0)
   }
@@ -19,7 +19,7 @@ function clocksOf(...ahead: number[]): PeerClocks {
 }
 
 const odd = (clocks: PeerClocks, count: number): number[] =>
-  Array.from({ length: count }, (_, index) => clocks.aheadMs(nodeOf(index).id))
+  Array.from({ length: count }, (_, index) => clocks.aheadMs(testNode(index).id))
 
 describe('clocks', () => {
   it('that differ by seconds are all believed', () => {
@@ -47,7 +47,7 @@ describe('clocks', () => {
 
   it('are right if a first message was late, and nobody is suspected meanwhile', () => {
     const clocks = new PeerClocks()
-    const { id } = nodeOf(0)
+    const { id } = testNode(0)
     assert.equal(clocks.read(id, -6_000, 0), true)
     assert.deepEqual([clocks.aheadMs(id), clocks.ownAheadMs], [0, 0])
     assert.equal(clocks.read(id, -20, 0), false)
@@ -58,29 +58,29 @@ describe('clocks', () => {
 
   it('are sent to nodes that ask, but not to the answer to an answer', () => {
     const clocks = clocksOf(10)
-    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) => clocks.read(nodeOf(0).id, 10, now))
+    const answers = [0, 20, 4_000, 5_000, 5_020].map((now) => clocks.read(testNode(0).id, 10, now))
     assert.deepEqual(answers, [true, false, false, true, false])
   })
 
   it('of two that heard each other late are compared once more, and both are content', () => {
     const one = new PeerClocks()
     const other = new PeerClocks()
-    const { id } = nodeOf(0)
+    const { id } = testNode(0)
     assert.deepEqual([one.read(id, -7_000, 0), other.read(id, -8_000, 0)], [true, true])
     assert.deepEqual([one.read(id, -30, 0), other.read(id, -30, 0)], [false, false])
   })
 
   it('of a peer that is gone no longer count', () => {
     const clocks = clocksOf(year, year)
-    clocks.disconnected(nodeOf(0).id)
-    clocks.disconnected(nodeOf(1).id)
+    clocks.disconnected(testNode(0).id)
+    clocks.disconnected(testNode(1).id)
     assert.equal(clocks.ownAheadMs, 0)
   })
 })
 
 it('a host asks again for a clock that seems behind, because two messages may have been late', () => {
-  const a = nodeOf(0)
-  const b = nodeOf(1)
+  const a = testNode(0)
+  const b = testNode(1)
   const cluster = new TestCluster()
   const host = cluster.running(a)
   const receiveClock = (lateMs: number) => {
@@ -107,7 +107,7 @@ it('a host asks again for a clock that seems behind, because two messages may ha
 })
 
 it('a late reading is checked again if it causes a report, although it is within the limit of the own clock', () => {
-  const ids = [1, 2, 3, 4].map((n) => nodeOf(n).id)
+  const ids = [1, 2, 3, 4].map((n) => testNode(n).id)
   for (const readings of [
     [-4_950, 100, 100, 100],
     [-4_950, -4_950, -4_950, 100],

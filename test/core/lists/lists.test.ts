@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
 import type { Event } from '../../../src/core/event.ts'
 import type { Base, FeaturePartFactory } from '../../../src/core/feature-part.ts'
-import { plainListKind } from '../../../src/core/lists/list-kind.ts'
+import { definePlainList } from '../../../src/core/lists/list-kind.ts'
 import { allLines, type PagedList } from '../../../src/core/lists/pages.ts'
 import { type NodeId, recordIn } from '../../../src/core/records/record.ts'
 import { encodeMessage } from '../../../src/wire/codec.ts'
 import { TestCluster, type TestHost, type TestHostOptions } from '../agent/harness.ts'
-import { type NodeFixture, nodeOf, nodesInOrder, recordOf } from '../fixtures.ts'
+import { type NodeFixture, nodesInOrder, recordOf, testNode } from '../fixtures.ts'
 import { storedLines } from './stored-lines.ts'
 
-const kind = plainListKind({ name: 'test', bytesMax: 1_000 })
+const kind = definePlainList({ name: 'test', bytesMax: 1_000 })
 
 interface Feature {
   readonly lists: Base['lists']
@@ -250,7 +250,7 @@ describe('a list', () => {
 
 it('a member that floods is not forwarded, and takes nothing from the share of the others', () => {
   const [cluster, host] = chain({})
-  const others = Array.from({ length: 40 }, (_, at) => nodeOf(100 + at))
+  const others = Array.from({ length: 40 }, (_, at) => testNode(100 + at))
   const [hostile = assert.fail(), ...honest] = others
   const forwarded = (changes: readonly (readonly [NodeFixture, number])[]): number => {
     for (const [node, seqno] of changes) {
@@ -274,7 +274,7 @@ describe('a joining node', () => {
   it('has its routes before it asks for pages, and is in sync only once it has them', () => {
     const [cluster, a] = chain({})
     set(cluster, a, linesFrom(0, 1_000))
-    const b = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
+    const b = cluster.running(testNode(50), { parts: [createPart], seeded: true })
     b.loses = isPages
     cluster.connect(a, b)
     cluster.pass(500)
@@ -289,10 +289,10 @@ describe('a joining node', () => {
 
   it('does not wait for ever for a list that no peer has', () => {
     const [cluster, a] = chain({})
-    const dead = nodeOf(51)
+    const dead = testNode(51)
     const lists = [{ name: 'test', root: 'unknown', added: '', removed: '' }]
     a.receive(dead.seal(recordOf(dead, { lists })))
-    const b = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
+    const b = cluster.running(testNode(50), { parts: [createPart], seeded: true })
     cluster.connect(a, b)
     cluster.pass(4_000)
     assert.ok(!featureOf(b).lists.isInSync)
@@ -321,7 +321,7 @@ describe('beside an agent that knows no pages', () => {
   it('a text that is the whole list needs no request', () => {
     const [cluster, , b] = chain({ isEarlier: true }, {})
     for (const count of [3, 4]) set(cluster, b, linesFrom(0, count), 5_000)
-    const c = cluster.running(nodeOf(50), { parts: [createPart], seeded: true })
+    const c = cluster.running(testNode(50), { parts: [createPart], seeded: true })
     cluster.connect(b, c)
     cluster.pass(10_000)
     assert.deepEqual([known(c, b), requestsOf(c)], [linesFrom(0, 4), 0])

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { type PeerProbeResult, RingWatcher } from '../../../src/core/liveness/watch.ts'
+import { type PeerProbeResult, RingFailureDetector } from '../../../src/core/liveness/watch.ts'
 import type { NodeId } from '../../../src/core/records/record.ts'
 import { nodesInOrder } from '../fixtures.ts'
 
@@ -21,7 +21,7 @@ class Surroundings {
   isDialable = true
   now = 1_000
   readonly members: NodeId[] = [self, a, b, c]
-  readonly watch = new RingWatcher(
+  readonly watch = new RingFailureDetector(
     {
       self,
       sites: {

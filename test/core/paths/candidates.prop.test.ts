@@ -5,14 +5,14 @@ import { it } from 'node:test'
 import { encryptedCandidates, tunnelCandidates } from '../../../src/core/paths/candidates.ts'
 import type { UnderlayInfo } from '../../../src/core/records/record.ts'
 import { fc } from '../../seed.ts'
-import { addressOf, nodeOf } from '../fixtures.ts'
+import { addressOf, testNode } from '../fixtures.ts'
 
 const tunnel = { port: 4790, isAlways: false, hasGateway: true }
 const some = (...texts: string[]) => fc.shuffledSubarray(texts.map(addressOf))
 
 const host = (n: number): fc.Arbitrary<UnderlayInfo> =>
   fc.record({
-    origin: fc.constant(nodeOf(n).id),
+    origin: fc.constant(testNode(n).id),
     tunnel: fc.constant(tunnel),
     nextHops: some(`10.${n}.0.1`, `fd00:${n}::1`),
     paths: fc.record({
@@ -53,10 +53,10 @@ const hidden = (n: number): fc.Arbitrary<UnderlayInfo> =>
     .tuple(
       fc.constantFrom(10, 11),
       fc.nat(2),
-      fc.shuffledSubarray([5, 6, 7, 8].map((relay) => nodeOf(relay).id)),
+      fc.shuffledSubarray([5, 6, 7, 8].map((relay) => testNode(relay).id)),
     )
     .map(([last, site, relays]) => ({
-      origin: nodeOf(n).id,
+      origin: testNode(n).id,
       nextHops: [addressOf(`192.168.1.${last}`)],
       nat: { outside: addressOf(`203.0.113.${site}`), site },
       wireguard: {

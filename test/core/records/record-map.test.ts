@@ -12,9 +12,9 @@ import { RecordMap, supersedes } from '../../../src/core/records/record-map.ts'
 import type { EntryWithTtl } from '../../../src/core/sync-message.ts'
 import { syncLimits } from '../../../src/core/sync-message.ts'
 import { fc } from '../../seed.ts'
-import { countSteps } from '../../steps.ts'
+import { countExecutedBlocks } from '../../steps.ts'
 import { anyEntry, anyOverlappingSubnet } from '../arbitraries.ts'
-import { claimOf, nodeOf, prefixOf, recordOf, tombstoneOf } from '../fixtures.ts'
+import { claimOf, prefixOf, recordOf, testNode, tombstoneOf } from '../fixtures.ts'
 
 const tombstoneMs = 60_000
 const never = Number.POSITIVE_INFINITY
@@ -156,7 +156,7 @@ describe('the order of two entries of one origin', () => {
     )
   })
 
-  const node = nodeOf(1)
+  const node = testNode(1)
   const at = (incarnation: number, seqno: number, name = 'a') =>
     node.seal(recordOf(node, { name, version: { incarnation, seqno } }))
 
@@ -167,7 +167,7 @@ describe('the order of two entries of one origin', () => {
 
   it('puts a tombstone before a record of the same version', () => {
     const record = recordOf(node)
-    const tombstone = nodeOf(2).seal(tombstoneOf(record, nodeOf(2).id))
+    const tombstone = testNode(2).seal(tombstoneOf(record, testNode(2).id))
     assert.ok(supersedes(tombstone, node.seal(record)))
     assert.ok(!supersedes(node.seal(record), tombstone))
   })
@@ -191,7 +191,7 @@ describe('the order of two entries of one origin', () => {
 })
 
 describe('a tombstone', () => {
-  const node = nodeOf(1)
+  const node = testNode(1)
   const record = recordOf(node, { claims: [claimOf('172.16.4.0/22')] })
   const left = node.seal(tombstoneOf(record))
 
@@ -261,15 +261,15 @@ describe('a tombstone', () => {
 
 describe('a record set of 4096 nodes', () => {
   it('accepts one changed record in a small part of the steps that it took to fill', () => {
-    const full = Array.from({ length: 4096 }, (_, index) => nodeOf(index + 1)).map((node) =>
+    const full = Array.from({ length: 4096 }, (_, index) => testNode(index + 1)).map((node) =>
       entryOf(node.id, 1),
     )
     const set = new RecordMap(tombstoneMs)
-    const fill = countSteps(() => {
+    const fill = countExecutedBlocks(() => {
       for (const entry of full) set.merge(carried(entry), 0)
     })
-    const changes = Array.from({ length: 50 }, (_, index) => entryOf(nodeOf(1).id, index + 2))
-    const change = countSteps(() => {
+    const changes = Array.from({ length: 50 }, (_, index) => entryOf(testNode(1).id, index + 2))
+    const change = countExecutedBlocks(() => {
       for (const entry of changes) set.merge(carried(entry), 0)
     })
     assert.equal(set.size, 4096)
@@ -279,7 +279,7 @@ describe('a record set of 4096 nodes', () => {
 
   /** Signing would cost more than what is measured. */
   function entryOf(origin: Entry['body']['origin'], seqno: number): Entry {
-    const body = { ...recordOf(nodeOf(1)), origin, version: { incarnation: 1, seqno } }
+    const body = { ...recordOf(testNode(1)), origin, version: { incarnation: 1, seqno } }
     const hash = (seqno * 2 ** 20 + origin.charCodeAt(20)).toString(16).padStart(64, '7')
     return { body, envelope: new Uint8Array(), hash }
   }
@@ -288,7 +288,7 @@ describe('a record set of 4096 nodes', () => {
 describe('a set of the maximum size', () => {
   const limits = { nodes: 2, remembered: 2, isOurs: ({ length }: Prefix) => length === 22 }
   const ended = (number: number, prefix: string, fence = 0) => {
-    const node = nodeOf(number)
+    const node = testNode(number)
     return node.seal(tombstoneOf(recordOf(node, { claims: [claimOf(prefix, { fence })] })))
   }
 
@@ -296,11 +296,11 @@ describe('a set of the maximum size', () => {
     const set = new RecordMap(tombstoneMs, limits)
     assert.ok(set.hasRoom('record') && set.hasRoom('tombstone'))
     for (const number of [1, 2])
-      set.merge(carried(nodeOf(number).seal(recordOf(nodeOf(number)))), 0)
+      set.merge(carried(testNode(number).seal(recordOf(testNode(number)))), 0)
     assert.ok(!set.hasRoom('record'))
-    assert.ok(set.takes(nodeOf(1).id) && set.takes('172.16.0.0/22') && !set.takes(nodeOf(3).id))
-    set.forget(nodeOf(1).id)
-    assert.ok(set.hasRoom('record') && set.takes(nodeOf(3).id))
+    assert.ok(set.takes(testNode(1).id) && set.takes('172.16.0.0/22') && !set.takes(testNode(3).id))
+    set.forget(testNode(1).id)
+    assert.ok(set.hasRoom('record') && set.takes(testNode(3).id))
   })
 
   it('replaces the oldest tombstones, and keeps the fences', () => {
@@ -309,7 +309,7 @@ describe('a set of the maximum size', () => {
       set.merge(carried(ended(number, '172.16.0.0/22', index), 1_000 + index), 0)
     }
     assert.deepEqual([set.tombstones, set.fences], [2, 1])
-    assert.equal(set.get(nodeOf(1).id), undefined)
+    assert.equal(set.get(testNode(1).id), undefined)
     assert.equal(set.fenceOf(prefixOf('172.16.0.0/22')), 3)
     assert.deepEqual(
       set.root,

@@ -20,7 +20,7 @@ import { listenForCni } from '../../../src/features/cni/listener.ts'
 import type { AgentControl } from '../../../src/ports/agent-control.ts'
 import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { healthyView } from '../../cli/fake-agent.ts'
-import { configOf, nodeOf, prefixOf } from '../../core/fixtures.ts'
+import { configOf, prefixOf, testNode } from '../../core/fixtures.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 import { type EnvOverrides, encodeCallBody } from './wire/calls.ts'
 
@@ -151,7 +151,7 @@ export class CniListenerFixture {
     given?: EnvOverrides,
   ): Promise<FakePluginClient> {
     const caller = new FakePluginClient(connect(this.socket))
-    await caller.send(timestampedBody(command, config, given))
+    await caller.send(timestampedCallBody(command, config, given))
     return caller
   }
 
@@ -169,7 +169,7 @@ export class CniListenerFixture {
   }
 
   #open(): Context {
-    const config = { ...configOf(nodeOf(1)), wallOffsetMs, bootId: hostBootId }
+    const config = { ...configOf(testNode(1)), wallOffsetMs, bootId: hostBootId }
     this.#problems.clear()
     return new Context(config, () => 0, performance.now(), this.#problems)
   }
@@ -202,7 +202,7 @@ export class CniListenerFixture {
   }
 }
 
-export const timestampedBody = (
+export const timestampedCallBody = (
   command: string,
   config?: object | string,
   given: EnvOverrides = {},

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, describe, it } from 'node:test'
 import {
   CniListenerFixture,
   FakePluginClient,
-  timestampedBody,
+  timestampedCallBody,
   until,
   uptimeMs,
 } from './listener-fixture.ts'
@@ -223,7 +223,9 @@ describe('a DEL', () => {
 
     await fixture.ask('ADD')
     const late = new FakePluginClient(connect(fixture.socket))
-    await late.send(timestampedBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(5_000) }))
+    await late.send(
+      timestampedCallBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(5_000) }),
+    )
     await late.die()
     await fixture.ask('STATUS')
     assert.equal(fixture.held().length, 1)
@@ -238,7 +240,7 @@ describe('a DEL', () => {
 
 describe('a DEL that no agent answered', () => {
   const kept = (ago: number, reported: Record<string, string> = {}) =>
-    timestampedBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(ago), ...reported })
+    timestampedCallBody('DEL', netconfWith(), { STARLING_UPTIME_MS: uptimeMs(ago), ...reported })
 
   it('is done before the next agent listens', async () => {
     await fixture.ask('ADD')
@@ -317,10 +319,10 @@ describe('a DEL that no agent answered', () => {
   })
 
   it('that is invalid is removed: another command, half a body, or no end', async () => {
-    fixture.queueDelete('1', timestampedBody('ADD'))
-    fixture.queueDelete('2', timestampedBody('DEL').subarray(0, 40))
+    fixture.queueDelete('1', timestampedCallBody('ADD'))
+    fixture.queueDelete('2', timestampedCallBody('DEL').subarray(0, 40))
     fixture.queueDelete('3', Buffer.alloc(2_000_000))
-    fixture.queueDelete('4', timestampedBody('DEL', '{'))
+    fixture.queueDelete('4', timestampedCallBody('DEL', '{'))
     fixture.clock.pass(30_000)
     await until('all are gone', () => fixture.aside.length === 0)
     assert.deepEqual(fixture.commands, [])
@@ -329,7 +331,7 @@ describe('a DEL that no agent answered', () => {
   it('that is longer than any real one is not done', async () => {
     await fixture.ask('ADD')
     const config = `${JSON.stringify(netconfWith())}${' '.repeat(1_400_000)}`
-    fixture.queueDelete('0123', timestampedBody('DEL', config))
+    fixture.queueDelete('0123', timestampedCallBody('DEL', config))
     fixture.clock.pass(30_000)
     await until('its file is gone', () => fixture.aside.length === 0)
     assert.equal(fixture.held().length, 1)
@@ -462,7 +464,7 @@ describe('a caller that is not the plugin', () => {
 
   it('may send its call in any number of pieces', async () => {
     const caller = new FakePluginClient(connect(fixture.socket))
-    const body = timestampedBody('STATUS')
+    const body = timestampedCallBody('STATUS')
     const head = Buffer.alloc(4)
     head.writeUInt32BE(body.length)
     for (const byte of Buffer.concat([head, body])) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { it } from 'node:test'
-import { readList } from '../../../src/features/kubernetes/read-list.ts'
+import { parseListStream } from '../../../src/features/kubernetes/read-list.ts'
 import { fc } from '../../seed.ts'
 
 const tricky = fc.string({ unit: fc.constantFrom(...'{}[]"\\,a') })
@@ -23,7 +23,7 @@ it('reads any list, however it is cut into chunks', () =>
         const text = JSON.stringify(list, undefined, indent)
         const taken: unknown[] = []
         const chunks = text.match(new RegExp(`.{1,${size + 1}}`, 'gs')) ?? []
-        const read = await readList(chunks, (each) => taken.push(each))
+        const read = await parseListStream(chunks, (each) => taken.push(each))
         const parsed = JSON.parse(text)
         assert.deepEqual([read, taken], [parsed.metadata, parsed.items ?? []])
       },
@@ -33,5 +33,5 @@ it('reads any list, however it is cut into chunks', () =>
 it('rejects a list that ends early, wherever it does', async () => {
   const text = '{"metadata":{"resourceVersion":"1"},"items":[{"a":[1]},{"b":"]}"}]}'
   for (let end = 0; end < text.length; end += 1)
-    await assert.rejects(readList([text.slice(0, end)], () => {}))
+    await assert.rejects(parseListStream([text.slice(0, end)], () => {}))
 })

@@ -3,7 +3,7 @@
 import { test } from 'node:test'
 import type { Metric } from '../../../src/features/metrics/metric.ts'
 import { alertRules } from '../../deploy/alert-rules.ts'
-import { assertGenerated } from '../../docs/generated.ts'
+import { assertGeneratedSectionIsCurrent } from '../../docs/generated.ts'
 import { allMetricGroups } from './all.ts'
 
 const path = new URL('../../../docs/reference/metrics.md', import.meta.url)
@@ -13,7 +13,7 @@ for (const [what, make] of [
   ['alerts', alertTable],
 ] as const) {
   test(`the documentation of ${what} equals what the code says`, () => {
-    assertGenerated(path, make(), `: ${what}`)
+    assertGeneratedSectionIsCurrent(path, make(), `: ${what}`)
   })
 }
 

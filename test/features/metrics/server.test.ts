@@ -15,7 +15,7 @@ import type { ClosableListener } from '../../../src/ports/listener.ts'
 import { countMessages, emptyTrafficCounters } from '../../../src/ports/traffic.ts'
 import { freePort } from '../../adapters/free-port.ts'
 import { clusterView } from '../../cli/cluster-view.ts'
-import { healthyView, prefixOf, troubledView } from '../../cli/fake-agent.ts'
+import { healthyView, prefixOf, viewWithProblems } from '../../cli/fake-agent.ts'
 import { catalogue } from '../../product.ts'
 import { allMetrics, featureMetrics } from './all.ts'
 
@@ -65,7 +65,7 @@ after(() => server.close())
 
 describe('/metrics', () => {
   it('is valid Prometheus text for promtool', async () => {
-    view = troubledView()
+    view = viewWithProblems()
     report({ code: 'in-sync', by: 'peer' })
     const { status, headers, body } = await ask('/metrics')
     assert.equal(status, 200)
@@ -102,7 +102,7 @@ describe('/metrics', () => {
 
   it('has only labels with few and known values, whatever nodes call themselves', async () => {
     view = {
-      ...troubledView(),
+      ...viewWithProblems(),
       name: hostile,
       cluster: hostile,
       nodes: healthyView().nodes.map((node) => ({
@@ -184,7 +184,7 @@ describe('/metrics', () => {
 
   it("shows the agent's current state", async () => {
     view = {
-      ...troubledView(),
+      ...viewWithProblems(),
       nodes: healthyView().nodes.map((node) => ({
         ...node,
         record: { ...node.record, exclusions: [prefixOf('172.17.0.0/16')] },
@@ -210,7 +210,7 @@ describe('/metrics', () => {
 
   it('says since when the node has or has not converged', async () => {
     const age = async () => (await numbers()).get('starling_converged_age_seconds')
-    view = troubledView()
+    view = viewWithProblems()
     await age()
     now += 5_000
     assert.equal(await age(), 5)
@@ -232,7 +232,7 @@ describe('/metrics', () => {
 describe('/healthz', () => {
   it('is fine while the kernel answers, and otherwise says for how long it has not', async () => {
     assert.deepEqual(await answer('/healthz'), [200, 'ok\n'])
-    view = troubledView()
+    view = viewWithProblems()
     assert.deepEqual(await answer('/healthz'), [200, 'ok\n'], 'what ails the node is no matter')
     kernelWaitMs = 40_000
     const [status, body] = await answer('/healthz')
@@ -249,11 +249,11 @@ describe('/readyz', () => {
     await open()
     const { convergence } = healthyView()
     const unequal = { ...convergence, kernelEqual: false }
-    const leftovers = troubledView().routes.filter(({ state }) => state === 'leftover')
+    const leftovers = viewWithProblems().routes.filter(({ state }) => state === 'leftover')
     const stages: [Partial<AgentView>, RegExp][] = [
       [{ phase: 'joining' }, /it is joining/],
       [{ convergence: { ...unequal, claimed: false } }, /no confirmed subnet/],
-      [{ ...troubledView(), convergence: unequal }, /4 of 5 routes/],
+      [{ ...viewWithProblems(), convergence: unequal }, /4 of 5 routes/],
       [{ routes: leftovers, convergence: unequal }, /routes that are not wanted/],
     ]
     for (const [stage, why] of stages) {
@@ -265,7 +265,7 @@ describe('/readyz', () => {
     // Readiness does not depend on other nodes' agreement.
     view = { ...healthyView(), convergence: { ...convergence, digestsEqual: false } }
     assert.deepEqual(await answer('/readyz'), [200, 'ok\n'])
-    view = { ...troubledView(), convergence: unequal }
+    view = { ...viewWithProblems(), convergence: unequal }
     assert.deepEqual(await answer('/readyz'), [200, 'ok\n'])
     assert.equal((await numbers()).get('starling_ready'), 1)
   })

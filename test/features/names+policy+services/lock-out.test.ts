@@ -9,12 +9,12 @@ import { SimulatedCluster } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { distributeClusterKey, rotateKey } from '../../../simulations/sim/keys.ts'
 import { uplinkAddressesOf } from '../../../simulations/sim/make-host.ts'
-import { widePool } from '../../../simulations/sim/scenario.ts'
+import { defaultScenarioPool } from '../../../simulations/sim/scenario.ts'
 import { placeBehindOneRouter } from '../../../simulations/sim/sites.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Command } from '../../../src/core/event.ts'
 import { seed as firstSeed } from '../../seed.ts'
-import { backendOf, featureParts } from './parts.ts'
+import { describeServiceBackend, featureParts } from './parts.ts'
 
 interface Layout {
   readonly name: string
@@ -36,7 +36,7 @@ const layouts: readonly Layout[] = [
 
 const startContainer = (job: string): Command => ({
   type: 'allocate',
-  request: { ...leaseRequest(job), ...backendOf(job) },
+  request: { ...leaseRequest(job), ...describeServiceBackend(job) },
 })
 
 /** Each makes other hosts update some tables, whose next update then has to wait. */
@@ -49,7 +49,7 @@ function startCluster({ arrange }: Layout, seed: number): SimulatedCluster {
   const swarm = new SimulatedCluster({
     world: new SimulatedWorld(seed),
     nodes: 3,
-    pool: widePool(),
+    pool: defaultScenarioPool(),
     seeds: [0],
     timing: {},
     isSigned: false,

@@ -13,12 +13,12 @@ import { startStoppedHosts } from '../../../simulations/sim/faults.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { Random } from '../../../simulations/sim/random.ts'
 import { ScenarioAborted } from '../../../simulations/sim/referee.ts'
-import { stormScenario } from '../../../simulations/sim/storm.ts'
+import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Lease } from '../../../src/core/addresses/lease.ts'
 import type { AgentView } from '../../../src/core/view.ts'
 import { seed as first } from '../../seed.ts'
-import { backendOf, featureParts } from './parts.ts'
+import { describeServiceBackend, featureParts } from './parts.ts'
 
 const jobs = ['shop', 'blog', 'wiki']
 /** Containers change for this long after each fault. */
@@ -75,7 +75,7 @@ class ListSwarm extends SimulatedCluster {
 
   #start(host: SimulatedHost, job = jobs[this.#random.below(jobs.length)] ?? ''): void {
     this.#containers += 1
-    const request = { ...leaseRequest(`job${this.#containers}`), ...backendOf(job) }
+    const request = { ...leaseRequest(`job${this.#containers}`), ...describeServiceBackend(job) }
     host.command({ type: 'allocate', request })
   }
 
@@ -83,7 +83,7 @@ class ListSwarm extends SimulatedCluster {
     for (const { attachment, address, workload } of host.agent?.view().ipam.leases() ?? []) {
       if (!workload?.project) continue
       const state = this.#random.chance(0.3) ? ({ state: 'unhealthy' } as const) : {}
-      const details = backendOf(workload.project, state)
+      const details = describeServiceBackend(workload.project, state)
       host.command({ type: 'describe', attachment, address, details })
     }
   }
@@ -139,7 +139,7 @@ function compare(what: string, found: readonly string[], leases: readonly Lease[
 
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 6); seed += 1) {
   test(`storm ${seed}: names, members and services equal the leases`, () => {
-    const scenario = stormScenario(seed)
+    const scenario = faultStormScenario(seed)
     const nodes = [3, 4, 5, 6, 8][seed % 5] ?? 3
     const options: SimulatedClusterOptions = {
       world: new SimulatedWorld(seed),

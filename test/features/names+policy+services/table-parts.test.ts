@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '../../../simulations/sim/random.ts'
 import { diffTableScript } from '../../../src/adapters/firewall/table-script.ts'
-import { flattenTableParts, withoutCommonParts } from '../../../src/core/kernel/tables/parts.ts'
+import { flattenChangedParts, flattenTableParts } from '../../../src/core/kernel/tables/parts.ts'
 import type { TableContents, TableObjects } from '../../../src/core/kernel/tables/table.ts'
 import { policyTable } from '../../../src/features/policy/core/table.ts'
 import { servicesTable } from '../../../src/features/services/core/table.ts'
 import { requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { nodeOf } from '../../core/fixtures.ts'
+import { testNode } from '../../core/fixtures.ts'
 import { linksReadEvent } from '../policy/links.ts'
-import { backendOf, featureParts, featureTables } from './parts.ts'
+import { describeServiceBackend, featureParts, featureTables } from './parts.ts'
 
 /** Returns the commands of a script, one for each element, in any order. */
 const commandsIn = (script: string): string[] =>
@@ -31,7 +31,7 @@ function assertSameChanges(before: TableObjects, after: TableObjects): void {
     assert.equal(new Set(elements).size, elements.length, `${name} has no element twice`)
   assert.equal(new Set(whole.chains.map(({ name }) => name)).size, whole.chains.length)
   assert.deepEqual(
-    commandsIn(diffTableScript('t', ...withoutCommonParts(before, after))),
+    commandsIn(diffTableScript('t', ...flattenChangedParts(before, after))),
     commandsIn(diffTableScript('t', flattenTableParts(before), whole)),
   )
 }
@@ -39,7 +39,7 @@ function assertSameChanges(before: TableObjects, after: TableObjects): void {
 test('while containers come and go, the changed parts give all changes, and most parts stay', () => {
   const cluster = new TestCluster()
   const random = new Random(1)
-  const host = cluster.running(nodeOf(1), { parts: featureParts, tables: featureTables })
+  const host = cluster.running(testNode(1), { parts: featureParts, tables: featureTables })
   cluster.pass(5_000)
   const running = new Map<string, string>()
   for (let step = 0; step < 200; step += 1) {
@@ -53,7 +53,7 @@ test('while containers come and go, the changed parts give all changes, and most
       running.set(id, mac)
       host.command({
         type: 'allocate',
-        request: { ...request, mac, ...backendOf(`job${random.below(60)}`) },
+        request: { ...request, mac, ...describeServiceBackend(`job${random.below(60)}`) },
       })
     }
     cluster.pass(50)

@@ -6,7 +6,7 @@ import type { Label } from '../../../src/core/addresses/workload.ts'
 import { createPart as createNames } from '../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../src/features/names/core/table.ts'
 import {
-  admits,
+  allowsConnection,
   c,
   type DescribedWorkload,
   describeContainer,
@@ -67,7 +67,9 @@ for (const [one, other, dnsName] of strangers) {
       runContainer([cluster, far], 'other', other),
     ]
     cluster.pass(2_000)
-    const verdicts = servers.map((server) => clients.map((client) => admits(near, server, client)))
+    const verdicts = servers.map((server) =>
+      clients.map((client) => allowsConnection(near, server, client)),
+    )
     assert.deepEqual(verdicts, [
       [true, false],
       [false, true],
@@ -99,7 +101,8 @@ test('all launches of a job are its project, and labels call them by the job', (
     runContainer([cluster, far], launch, describeNomadJob(`backup/${launch}`)),
   )
   cluster.pass(2_000)
-  for (const client of clients) assert.ok(admits(near, server, client) && admits(near, db, client))
+  for (const client of clients)
+    assert.ok(allowsConnection(near, server, client) && allowsConnection(near, db, client))
 })
 
 const callers: readonly (readonly [
@@ -132,7 +135,7 @@ for (const [label, admitted, refused] of callers) {
     ]
     cluster.pass(2_000)
     assert.deepEqual(
-      clients.map((client) => admits(near, 'db', client)),
+      clients.map((client) => allowsConnection(near, 'db', client)),
       [false, true],
     )
   })
@@ -149,7 +152,7 @@ test('letter case in a label counts only while somebody is called exactly so', (
   ].map((change) => {
     change()
     cluster.pass(1_000)
-    return admits(near, 'db', client)
+    return allowsConnection(near, 'db', client)
   })
   assert.deepEqual(verdicts, [true, false, true])
 })
@@ -165,7 +168,7 @@ test('the list of 2a62183 counts for every project that it may mean', () => {
   host.receive(memberListEntry(c, '172.20.0.0/22', 'projects 172.20.0.2\n@billing 0'))
   cluster.pass(100)
   assert.deepEqual(
-    [...servers, stranger].map((server) => admits(host, server, '172.20.0.2')),
+    [...servers, stranger].map((server) => allowsConnection(host, server, '172.20.0.2')),
     [true, true, true, false],
   )
 })
@@ -178,7 +181,7 @@ test('a project that 2a62183 cannot name admits its containers without a project
       memberListEntry(c, '172.20.0.0/22', `${format} 172.20.0.2\n@blog 1\nweb 0`, at + 1),
     )
     cluster.pass(100)
-    return ['172.20.0.2', '172.20.0.3'].map((from) => admits(host, db, from))
+    return ['172.20.0.2', '172.20.0.3'].map((from) => allowsConnection(host, db, from))
   })
   assert.deepEqual(verdicts, [
     [true, false],
@@ -202,7 +205,10 @@ test("an image's labels grant nothing, and open nothing that they would close", 
   const ops = runContainer([cluster, host], 'web.ops')
   const blog = runContainer([cluster, host], 'web.blog')
   cluster.pass(100)
-  assert.deepEqual([admits(host, db, ops), admits(host, alone, blog)], [false, false])
+  assert.deepEqual(
+    [allowsConnection(host, db, ops), allowsConnection(host, alone, blog)],
+    [false, false],
+  )
   assert.deepEqual(
     host.agent.view().policy?.written?.flatMap(({ routes }) => routes),
     [],

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../../../simulations/sim/cluster.ts'
 import type { SimulatedHost } from '../../../simulations/sim/host.ts'
 import { Random } from '../../../simulations/sim/random.ts'
-import { stormScenario } from '../../../simulations/sim/storm.ts'
+import { faultStormScenario } from '../../../simulations/sim/storm.ts'
 import { SimulatedWorld } from '../../../simulations/sim/world.ts'
 import type { Address } from '../../../src/core/ip/address.ts'
 import { containsAddress } from '../../../src/core/ip/prefix.ts'
@@ -125,7 +125,7 @@ test('under storms, no two services keep one address, and only a conflict change
   for (let seed = first; seed < first + Number(process.env.SEEDS ?? 8); seed += 1) {
     const nodes = [3, 4, 5, 6, 8][seed % 5] ?? 3
     await t.test(`storm ${seed}`, () => {
-      const scenario = stormScenario(seed)
+      const scenario = faultStormScenario(seed)
       const options: SimulatedClusterOptions = {
         world: new SimulatedWorld(seed),
         nodes,

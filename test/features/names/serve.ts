@@ -12,7 +12,7 @@ import type { DockerContainers } from '../../../src/features/offers.ts'
 import { FakeClock } from '../../adapters/libp2p/fake-clock.ts'
 import { formatAllocationResult, requestOf } from '../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../core/agent/harness.ts'
-import { claimOf, defaultPool, nodeOf, poolOf, recordOf } from '../../core/fixtures.ts'
+import { claimOf, defaultPool, poolOf, recordOf, testNode } from '../../core/fixtures.ts'
 
 export const fakeUpstreamResponse = Buffer.from('the answer of a resolver')
 
@@ -35,7 +35,7 @@ export function createResponderFixture(
 ) {
   const cluster = new TestCluster()
   const pools = [defaultPool, poolOf('fd00:10::/40', 64)]
-  const host = cluster.running(nodeOf(1), { parts: [createPart, ...more], tables, pools })
+  const host = cluster.running(testNode(1), { parts: [createPart, ...more], tables, pools })
   cluster.pass(5_000)
   let seqno = 0
   const receive = (text: string) => {
@@ -47,7 +47,7 @@ export function createResponderFixture(
       extensions: [['names', text] as const],
       version: { incarnation: 1, seqno },
     }
-    host.receive(nodeOf(2).seal(recordOf(nodeOf(2), more)))
+    host.receive(testNode(2).seal(recordOf(testNode(2), more)))
     cluster.settle()
   }
   receive(list)

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { extentOf, indexAt, pointAt } from '../../../src/features/page/browser/hilbert.ts'
+import { gridSizeFor, indexAt, pointAt } from '../../../src/features/page/browser/hilbert.ts'
 
 for (const bits of [0, 1, 2, 3, 5, 6, 10, 11, 12]) {
   describe(`a map of 2^${bits} cells`, () => {
     const count = 2 ** bits
-    const { columns, rows } = extentOf(bits)
+    const { columns, rows } = gridSizeFor(bits)
     const points = Array.from({ length: count }, (_, index) => pointAt(index, bits))
 
     test('has one place for each, and one cell for each place', () => {

@@ -10,9 +10,9 @@ import type { Note } from '../../../src/core/note.ts'
 import type { DiffableSnapshot } from '../../../src/features/page/changes.ts'
 import { PageEventStream } from '../../../src/features/page/stream.ts'
 import {
+  unsentBytesMax,
   type ViewerStream,
   viewersMax,
-  waitingBytesMax,
 } from '../../../src/features/page/viewers.ts'
 import { ManualClock } from '../../runtime/manual-clock.ts'
 
@@ -182,7 +182,7 @@ describe('a slow viewer', () => {
     const quick = join()
     slow.isStuck = true
     for (let index = 0; !slow.destroyed; index += 1) {
-      assert.ok(slow.writableLength <= waitingBytesMax + 200_000, `${slow.writableLength}`)
+      assert.ok(slow.writableLength <= unsentBytesMax + 200_000, `${slow.writableLength}`)
       snapshot = boardWith(`${index}`.padEnd(100_000, 'x'))
       clock.pass(1_000)
     }
@@ -194,7 +194,7 @@ describe('a slow viewer', () => {
   })
 
   test('has time for the first message, however large it is', () => {
-    snapshot = boardWith('x'.repeat(2 * waitingBytesMax))
+    snapshot = boardWith('x'.repeat(2 * unsentBytesMax))
     const slow = new Viewer()
     slow.isStuck = true
     join(slow)

@@ -9,15 +9,15 @@ import type { ContainerPort } from 'kubernetes-types/core/v1.d.ts'
 import { withLab } from '../../e2e/lab.ts'
 import {
   type ConnectionProbe,
-  type KubernetesScene,
+  type KubernetesClusterState,
   type Labels,
   PolicyCompilerFixture,
 } from './scene.ts'
 import { type PodPlacement, PolicyTestbed } from './stage.ts'
 
 /** One JSON line of FILE: a test step from the Cyclonus tool. Pod names have the form NAMESPACE/NAME. */
-interface Line extends Pick<KubernetesScene, 'namespaces'> {
-  readonly policies: KubernetesScene['policies'] | null
+interface Line extends Pick<KubernetesClusterState, 'namespaces'> {
+  readonly policies: KubernetesClusterState['policies'] | null
   readonly case: string
   readonly pods: readonly { readonly name: string; readonly labels: Labels; readonly ip: string }[]
   /** The named ports of all Pods, such as `{"TCP/80": "http"}`. */
@@ -72,7 +72,7 @@ async function check(
   what: string,
   ask: typeof probesOf,
   wrongIn: (
-    scene: KubernetesScene,
+    scene: KubernetesClusterState,
     probes: ReturnType<typeof probesOf>,
   ) => Promise<readonly ConnectionProbe[]>,
 ): Promise<void> {
@@ -92,7 +92,7 @@ async function check(
   if (agreeing < lines.length) process.exitCode = 1
 }
 
-function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesScene {
+function sceneOf({ namespaces, policies, pods, portNames }: Line): KubernetesClusterState {
   const ports = Object.entries(portNames).map(([target, name]): ContainerPort => {
     const [protocol = '', number] = target.split('/')
     return { name, protocol, containerPort: Number(number) }

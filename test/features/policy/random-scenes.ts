@@ -5,7 +5,7 @@
 
 import type { NetworkPolicy } from 'kubernetes-types/networking/v1.d.ts'
 import { fc } from '../../seed.ts'
-import type { ConnectionProbe, KubernetesScene, ScenePod } from './scene.ts'
+import type { ConnectionProbe, KubernetesClusterState, TestPod } from './scene.ts'
 
 export const podsMax = 6
 export const podAddressesForSlot = (slot: number): string[] => [
@@ -74,7 +74,7 @@ const pod = fc.record({
   ports: some(fc.record({ name: portName, containerPort: portNumber, protocol }), 3),
 })
 
-const scene: fc.Arbitrary<KubernetesScene> = fc
+const scene: fc.Arbitrary<KubernetesClusterState> = fc
   .record({
     namespaces: fc.record({ x: labels, y: labels }),
     pods: fc.array(fc.option(pod, { freq: 8 }), { minLength: podsMax, maxLength: podsMax }),
@@ -82,7 +82,7 @@ const scene: fc.Arbitrary<KubernetesScene> = fc
   })
   .map(({ namespaces, pods, policies }) => ({
     namespaces,
-    pods: pods.flatMap((each, slot): ScenePod[] =>
+    pods: pods.flatMap((each, slot): TestPod[] =>
       each
         ? [
             {
@@ -109,14 +109,14 @@ const parts = ['namespaces', 'policies', 'policies', 0, 1] as const
  * Generates a sequence of cluster states, each differing from the previous state in only one part. With several changes
  * at once, one of them could hide that the compiler missed another.
  */
-export const sceneSequence = (length: number): fc.Arbitrary<KubernetesScene[]> =>
+export const anyClusterStateSequence = (length: number): fc.Arbitrary<KubernetesClusterState[]> =>
   fc
     .array(fc.tuple(scene, fc.constantFrom(...parts)), {
       minLength: length,
       maxLength: length,
     })
     .map((steps) => {
-      let last: KubernetesScene | undefined
+      let last: KubernetesClusterState | undefined
       return steps.map(([drawn, part]) => {
         const before = last ?? drawn
         const pods = [
@@ -130,7 +130,7 @@ export const sceneSequence = (length: number): fc.Arbitrary<KubernetesScene[]> =
 
 /** Returns the connections to test between all pairs of Pod addresses and the addresses in `others`. */
 export function connectionProbesFor(
-  { pods }: KubernetesScene,
+  { pods }: KubernetesClusterState,
   others: readonly string[] = [],
 ): ConnectionProbe[] {
   const all = [...pods.flatMap(({ addresses }) => addresses), ...others]

@@ -10,13 +10,13 @@ import type {
   NetworkPolicyPeer,
   NetworkPolicyPort,
 } from 'kubernetes-types/networking/v1.d.ts'
-import type { ConnectionProbe, KubernetesScene, Labels, ScenePod } from './scene.ts'
+import type { ConnectionProbe, KubernetesClusterState, Labels, TestPod } from './scene.ts'
 
-export const isAllowedBySpec = (scene: KubernetesScene, probe: ConnectionProbe): boolean =>
+export const isAllowedBySpec = (scene: KubernetesClusterState, probe: ConnectionProbe): boolean =>
   allows(scene, probe, 'Egress') && allows(scene, probe, 'Ingress')
 
 function allows(
-  scene: KubernetesScene,
+  scene: KubernetesClusterState,
   probe: ConnectionProbe,
   type: 'Ingress' | 'Egress',
 ): boolean {
@@ -42,7 +42,7 @@ function allows(
 }
 
 function isPeer(
-  scene: KubernetesScene,
+  scene: KubernetesClusterState,
   { ipBlock, podSelector, namespaceSelector }: NetworkPolicyPeer,
   { peer, home }: Record<'peer' | 'home', string>,
 ): boolean {
@@ -56,7 +56,7 @@ function isPeer(
 function isPort(
   { protocol = 'TCP', port, endPort }: NetworkPolicyPort,
   probe: ConnectionProbe,
-  server?: ScenePod,
+  server?: TestPod,
 ): boolean {
   if (protocol !== probe.protocol.toUpperCase()) return false
   if (port === undefined) return true
@@ -103,7 +103,7 @@ function isIn(address: string, cidr: string): boolean {
 const typesOf = ({ spec }: NetworkPolicy): readonly string[] =>
   spec?.policyTypes ?? (spec?.egress?.length ? ['Ingress', 'Egress'] : ['Ingress'])
 
-const podAt = ({ pods }: KubernetesScene, address: string) =>
+const podAt = ({ pods }: KubernetesClusterState, address: string) =>
   pods.find(({ addresses }) => addresses.includes(address))
 
-const namespaceOf = (pod: ScenePod | undefined): string => pod?.name.split('/')[0] ?? ''
+const namespaceOf = (pod: TestPod | undefined): string => pod?.name.split('/')[0] ?? ''

@@ -10,7 +10,7 @@ import {
   type Protocol,
   rulesAllowing,
 } from '../../../src/features/policy/core/isolation.ts'
-import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
+import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
 import type { Pod } from '../../../src/features/policy/core/objects.ts'
 import {
   type KubernetesObjectChange,
@@ -25,13 +25,13 @@ import { addressOf, prefixOf } from '../../core/fixtures.ts'
 
 export type Labels = Readonly<Record<string, string>>
 
-export interface KubernetesScene {
+export interface KubernetesClusterState {
   readonly namespaces: Readonly<Record<string, Labels>>
-  readonly pods: readonly ScenePod[]
+  readonly pods: readonly TestPod[]
   readonly policies: readonly NetworkPolicy[]
 }
 
-export interface ScenePod {
+export interface TestPod {
   /** The Pod's name, as NAMESPACE/NAME. */
   readonly name: string
   readonly labels: Labels
@@ -55,18 +55,18 @@ const pools = ['192.168.0.0/16', 'fd00:1::/64'].map(prefixOf)
  */
 export class PolicyCompilerFixture {
   readonly source = new PodPolicySource()
-  containers: readonly (ContainerIsolation & { readonly pod: ScenePod })[] = []
+  containers: readonly (ContainerIsolation & { readonly pod: TestPod })[] = []
   readonly #index: 0 | 1
   readonly #readPod: (pod: core.Pod) => Pod
   readonly #known = new Map<KubernetesObjectChange['kind'], ReadonlyMap<string, unknown>>()
-  #local: readonly ScenePod[] = []
+  #local: readonly TestPod[] = []
 
   constructor(index: 0 | 1) {
     this.#index = index
     this.#readPod = createPodConverter(`n${index}`)
   }
 
-  show({ namespaces, pods, policies }: KubernetesScene): void {
+  show({ namespaces, pods, policies }: KubernetesClusterState): void {
     const keyOf = ({ metadata }: NetworkPolicy) => `${metadata?.namespace}/${metadata?.name}`
     const changes = [
       ...this.#changes(
@@ -91,10 +91,10 @@ export class PolicyCompilerFixture {
     this.#local = local
     this.containers = this.source
       .classify(local.map(leasesOf))
-      .map((isolation, at) => ({ ...isolation, pod: local[at] as ScenePod }))
+      .map((isolation, at) => ({ ...isolation, pod: local[at] as TestPod }))
   }
 
-  layout(portOf: (pod: ScenePod) => BridgePort | undefined): PolicyLayout {
+  layout(portOf: (pod: TestPod) => BridgePort | undefined): PolicyRuleInputs {
     const containers = this.containers.map(({ pod, ...isolation }) => ({
       ...isolation,
       addresses: pod.addresses.map(addressOf),
@@ -143,7 +143,7 @@ export class PolicyCompilerFixture {
   }
 }
 
-function objectOf({ name: key, labels, addresses, ports, node }: ScenePod): core.Pod {
+function objectOf({ name: key, labels, addresses, ports, node }: TestPod): core.Pod {
   const [namespace = '', name = ''] = key.split('/')
   return {
     metadata: { namespace, name, labels, uid: key },
@@ -152,7 +152,7 @@ function objectOf({ name: key, labels, addresses, ports, node }: ScenePod): core
   }
 }
 
-const leasesOf = ({ name, addresses }: ScenePod): AttachedLeases =>
+const leasesOf = ({ name, addresses }: TestPod): AttachedLeases =>
   addresses.map((text) => ({
     attachment: { door: 'cni', network: 'starling', id: name, ifname: 'eth0' },
     address: addressOf(text),

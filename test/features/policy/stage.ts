@@ -10,16 +10,16 @@ import type { Lab } from '../../../simulations/lab/topology.ts'
 import { runProgram } from '../../../src/adapters/firewall/program.ts'
 import { ManagedTable } from '../../../src/adapters/firewall/table.ts'
 import { buildPolicyTable } from '../../../src/features/policy/core/connection-rules.ts'
-import type { PolicyLayout } from '../../../src/features/policy/core/layout.ts'
+import type { PolicyRuleInputs } from '../../../src/features/policy/core/layout.ts'
 import { shell } from '../../e2e/lab.ts'
 import {
   type ConnectionProbe,
-  type KubernetesScene,
+  type KubernetesClusterState,
   PolicyCompilerFixture,
-  type ScenePod,
+  type TestPod,
 } from './scene.ts'
 
-export type PodPlacement = Pick<ScenePod, 'addresses' | 'node'>
+export type PodPlacement = Pick<TestPod, 'addresses' | 'node'>
 
 interface StageHost {
   readonly host: LabHost
@@ -47,8 +47,8 @@ export class PolicyTestbed {
   }
 
   async show(
-    scene: KubernetesScene,
-    adjusted = (layout: PolicyLayout): PolicyLayout => layout,
+    scene: KubernetesClusterState,
+    adjusted = (layout: PolicyRuleInputs): PolicyRuleInputs => layout,
   ): Promise<void> {
     const writes = this.#hosts.map(({ node, table }) => {
       node.show(scene)

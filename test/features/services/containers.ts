@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { CniRuntime } from '../../../simulations/lab/cni-runtime.ts'
 import type { LabHost } from '../../../simulations/lab/host.ts'
-import { addNamespace, runIn } from '../../../simulations/lab/iproute.ts'
+import { addNamespace, runInNamespace } from '../../../simulations/lab/iproute.ts'
 import { fetchProblems, until } from '../../e2e/lab.ts'
 import { ServiceTestPeer } from './peer.ts'
 
@@ -40,7 +40,7 @@ export async function startServiceContainer(
   const namespace = `${host.namespace}-cni${count}`
   const [group, job] = service.split('.')
   await addNamespace(namespace)
-  await runIn(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
+  await runInNamespace(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
   const naming = isPlain
     ? `K8S_POD_NAME=${service}`
     : `NOMAD_JOB_ID=${job};NOMAD_GROUP_NAME=${group}`
@@ -78,7 +78,7 @@ export async function waitForBackends(
   const isIn = async (host: LabHost): Promise<boolean> => {
     addresses =
       (await host.ask('Services')).services.find(({ name }) => name === service)?.addresses ?? []
-    const rules = await runIn(
+    const rules = await runInNamespace(
       host.namespace,
       'nft',
       'list',
@@ -119,7 +119,7 @@ export async function assertProblem(host: LabHost, code: string, text: RegExp): 
 }
 
 export const setBridgeNetfilter = (host: LabHost, value: 0 | 1): Promise<unknown> =>
-  runIn(
+  runInNamespace(
     host.namespace,
     'sysctl',
     '-w',

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { evaluateRun } from '../../../simulations/chaos/evaluation/evaluate.ts'
 import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
 import type { CheckerName } from '../../../simulations/chaos/evaluation/violation.ts'
-import { type FaultName, faultKindOf } from '../../../simulations/chaos/plan/catalogue.ts'
+import { type FaultName, faultDefinitionOf } from '../../../simulations/chaos/plan/catalogue.ts'
 import type { ChaosSchedule } from '../../../simulations/chaos/plan/schedule.ts'
 import { ChaosSession } from '../../../simulations/chaos/session.ts'
 import type { ChaosCluster } from '../../../simulations/chaos/site.ts'
@@ -181,7 +181,7 @@ async function built(changes: readonly Change[]): Promise<string> {
 }
 
 function schedule(name: FaultName): ChaosSchedule {
-  const forMs = Math.min(12_000, faultKindOf(name).lastsMs[1])
+  const forMs = Math.min(12_000, faultDefinitionOf(name).lastsMs[1])
   const fault = { id: 1, name, atMs: 1_000, forMs, hosts: [0], share: 0.5 }
   const rounds = [{ number: 1, forMs: 13_000, faults: [fault] }]
   return { seed: 0, hosts, durationMs: 13_000, scenario: 'everything', drawn: 1, rounds }

@@ -8,7 +8,7 @@ import { EchoClient } from '../../../simulations/chaos/echoes.ts'
 import type { ChaosLogLine } from '../../../simulations/chaos/evaluation/record.ts'
 import { compileProgram } from '../../../simulations/lab/compiler.ts'
 import { Container } from '../../../simulations/lab/container.ts'
-import { ip, requireLabMachine, runIn } from '../../../simulations/lab/iproute.ts'
+import { ip, requireRootAndIproute, runInNamespace } from '../../../simulations/lab/iproute.ts'
 import { LineBasedProcess } from '../../../simulations/lab/line-program.ts'
 import { monotonicNow } from '../../../simulations/lab/observer.ts'
 import { until } from '../../../simulations/lab/poll.ts'
@@ -26,7 +26,7 @@ describe('between two containers', () => {
   const report = (line: ChaosLogLine) => lines.push(line)
 
   beforeEach(async () => {
-    requireLabMachine()
+    requireRootAndIproute()
     await remove()
     lines.length = 0
     for (const namespace of [here, there]) await ip(`netns add ${namespace}`)
@@ -119,7 +119,7 @@ describe('between two containers', () => {
       `ip daddr ${refusing} reject`,
     ])
     const nat = `type nat hook postrouting priority 100; snat to ${translated};`
-    await runIn(here, 'nft', `table ip t { chain c { ${nat} }; }`)
+    await runInNamespace(here, 'nft', `table ip t { chain c { ${nat} }; }`)
     const echoes = await echoing()
     t.after(() => Promise.all(echoes.map((each) => each.stop())))
     for (const [index, address] of [peer, peer, refusing].entries())

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import { faultKindOf } from '../../../simulations/chaos/plan/catalogue.ts'
+import { faultDefinitionOf } from '../../../simulations/chaos/plan/catalogue.ts'
 import { scenarios } from '../../../simulations/chaos/plan/scenarios.ts'
 import { type FaultRound, randomSchedule } from '../../../simulations/chaos/plan/schedule.ts'
 import { fc } from '../../seed.ts'
@@ -65,14 +65,14 @@ describe('a schedule', () => {
           all: hit.length === hosts,
           ring: hit.length === hosts,
         }
-        assert.ok(counts[faultKindOf(name).hits], `${name} hits ${hit.length} of ${hosts}`)
+        assert.ok(counts[faultDefinitionOf(name).hits], `${name} hits ${hit.length} of ${hosts}`)
       }
     })
   })
 
   it('does nothing else to a host whose agent or namespace it removes', () => {
     forEachRound(({ faults }) => {
-      const alone = faults.filter(({ name }) => faultKindOf(name).isAlone)
+      const alone = faults.filter(({ name }) => faultDefinitionOf(name).isAlone)
       const hit = alone.flatMap(({ hosts }) => hosts)
       assert.equal(new Set(hit).size, hit.length)
     })
@@ -81,10 +81,11 @@ describe('a schedule', () => {
   it('removes no namespace in which another fault must still be undone', () => {
     for (const { faults } of randomSchedule({ ...everything, seed: 1, durationMs: 36_000_000 })
       .rounds) {
-      const taken = faults.filter(({ name }) => faultKindOf(name).realm === 'host')
+      const taken = faults.filter(({ name }) => faultDefinitionOf(name).realm === 'host')
       const inside = faults.filter(
         ({ name }) =>
-          faultKindOf(name).realm !== 'host' && ['one', 'pair'].includes(faultKindOf(name).hits),
+          faultDefinitionOf(name).realm !== 'host' &&
+          ['one', 'pair'].includes(faultDefinitionOf(name).hits),
       )
       const hosts = new Set(taken.flatMap((fault) => fault.hosts))
       assert.ok(inside.every((fault) => fault.hosts.every((host) => !hosts.has(host))))

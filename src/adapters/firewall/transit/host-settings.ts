@@ -24,7 +24,7 @@ const dockerFiles = [
 ]
 
 /** True if the host's own configuration enables forwarding or sets the FORWARD policy to ACCEPT. */
-export function isRouter(family: Family, root = '/'): boolean {
+export function isConfiguredAsRouter(family: Family, root = '/'): boolean {
   const patterns = [
     switchingOn(family),
     new RegExp(`^\\s*IP(Forward|v${family}Forwarding)\\s*=\\s*(1|yes|true|on|ipv${family})`, 'm'),
@@ -53,7 +53,7 @@ export function wouldDockerSetDropPolicy(root = '/'): boolean {
 }
 
 /** A cheap test for Docker, so that hosts without it need not list their rules. */
-export const mayDockerRun = (): boolean =>
+export const mayDockerBeRunning = (): boolean =>
   ['/proc/sys/net/ipv4/conf/docker0', '/run/docker.sock'].some((path) => existsSync(path))
 
 /**
@@ -65,7 +65,7 @@ export const doesDockerStartAtBoot = (): boolean =>
   existsSync('/etc/systemd/system/multi-user.target.wants/docker.service')
 
 /** True if br_netfilter is loaded, in which case bridged frames can traverse FORWARD too. */
-export const mayFilterBridges = (): boolean => existsSync('/proc/sys/net/bridge')
+export const isBridgeNetfilterLoaded = (): boolean => existsSync('/proc/sys/net/bridge')
 
 /** The interfaces that have a global IPv6 address. */
 export const linksWithIpv6 = (): string[] =>

@@ -17,7 +17,7 @@ const marks = [
   'left-alone',
 ] as const
 
-export type ForwardingMark = (typeof marks)[number]
+export type ForwardingChangeMarker = (typeof marks)[number]
 
 /**
  * A sysctl that holds an arbitrary number, which the kernel ignores. We store 83, starling's route protocol number,
@@ -25,14 +25,15 @@ export type ForwardingMark = (typeof marks)[number]
  */
 const tag = '/proc/sys/net/ipv4/conf/lo/tag'
 
-export function readForwardingMark(family: Family): ForwardingMark {
+export function readForwardingChangeMarker(family: Family): ForwardingChangeMarker {
   const digits = /^83(\d)(\d)$/.exec(readFileOrEmpty(tag))
   return marks[Number(digits?.[family === 4 ? 1 : 2])] ?? 'none'
 }
 
 /** Stores the mark of one family. Synchronous, so that updates for the two families cannot overwrite each other. */
-export function setForwardingMark(family: Family, mark: ForwardingMark): void {
-  const digitOf = (each: Family) => marks.indexOf(each === family ? mark : readForwardingMark(each))
+export function writeForwardingChangeMarker(family: Family, mark: ForwardingChangeMarker): void {
+  const digitOf = (each: Family) =>
+    marks.indexOf(each === family ? mark : readForwardingChangeMarker(each))
   const digits = `${digitOf(4)}${digitOf(6)}`
   try {
     writeFileSync(tag, digits === '00' ? '0' : `83${digits}`)

@@ -8,23 +8,23 @@
  */
 
 import type { Family } from '../../../core/ip/address.ts'
-import type { TransitPolicy } from '../../../core/kernel/resources.ts'
+import type { ForwardPolicyState } from '../../../core/kernel/resources.ts'
 import { runProgram, type WriteRules } from '../program.ts'
 import { applyFilterChanges, type FilterTable, readFilterTables } from './docker-filter.ts'
 import {
+  isBridgeNetfilterLoaded,
+  isConfiguredAsRouter,
   isForwardingInOwnSysctlFile,
-  isRouter,
   linksWithIpv6,
-  mayDockerRun,
-  mayFilterBridges,
+  mayDockerBeRunning,
   wouldDockerSetDropPolicy,
 } from './host-settings.ts'
 import {
   hasAgentSwitchedIpv6On,
   isForwardingOff,
-  readForwardingMark,
-  setForwardingMark,
+  readForwardingChangeMarker,
   switchForwardingOff,
+  writeForwardingChangeMarker,
 } from './mark.ts'
 import {
   acceptBridgeTrafficRules,
@@ -67,11 +67,11 @@ export class ForwardPolicyRules {
   }
 
   /** Updates the policy and the pass chain as needed. Rejects with a ProgramError. */
-  async keep(transit: TransitPolicy): Promise<void> {
+  async keep(transit: ForwardPolicyState): Promise<void> {
     const owed = families.filter((family) => owesPolicy(family, transit))
     for (const family of owed) this.#mark(family, 'switched-on')
     const isLimited = isAnyLimited()
-    if (!isLimited && !this.#options.expectsDocker && !mayDockerRun()) return
+    if (!isLimited && !this.#options.expectsDocker && !mayDockerBeRunning()) return
     const isNeeded =
       isLimited ||
       this.hasChain ||
@@ -85,11 +85,12 @@ export class ForwardPolicyRules {
     await this.#update(transit, owed).catch(() => undefined)
   }
 
-  async #update(transit: TransitPolicy, owed: readonly Family[]): Promise<void> {
+  async #update(transit: ForwardPolicyState, owed: readonly Family[]): Promise<void> {
     const { name, expectsDocker, isGuess, write = runProgram } = this.#options
     const { pools, traffic } = transit
     const chain = passChainName(name)
-    const usesIpv6 = readForwardingMark(6) !== 'none' || pools.some(({ family }) => family === 6)
+    const usesIpv6 =
+      readForwardingChangeMarker(6) !== 'none' || pools.some(({ family }) => family === 6)
     const filters = await readFilterTables(usesIpv6 ? families : [4])
     const hasDocker = expectsDocker || filters.some(hasDockerChains)
     const dockerBridges = [...new Set(filters.flatMap(dockerBridgesIn))].filter(
@@ -99,7 +100,8 @@ export class ForwardPolicyRules {
     for (const filter of filters) {
       const { family } = filter
       const isDue = hasDocker && owed.includes(family) && !this.#isReadOnly(family)
-      const isLimited = readForwardingMark(family) === 'limited' || (isDue && shouldLimit(filter))
+      const isLimited =
+        readForwardingChangeMarker(family) === 'limited' || (isDue && shouldLimit(filter))
       // Distinguish a firewall reload, which resets the policy and removes our chain, from an operator who only changed
       // the policy.
       const wasReset = isLimited && !isDue && isOpen(filter) && !hasPassChain(filter)
@@ -120,8 +122,8 @@ export class ForwardPolicyRules {
     this.#hasChain = hasChain
   }
 
-  #mark(...words: Parameters<typeof setForwardingMark>): void {
-    if (!this.#options.write) setForwardingMark(...words)
+  #mark(...words: Parameters<typeof writeForwardingChangeMarker>): void {
+    if (!this.#options.write) writeForwardingChangeMarker(...words)
   }
 
   /**
@@ -129,7 +131,7 @@ export class ForwardPolicyRules {
    * the mark.
    */
   #isReadOnly(family: Family): boolean {
-    return !this.#options.write && readForwardingMark(family) === 'none'
+    return !this.#options.write && readForwardingChangeMarker(family) === 'none'
   }
 }
 
@@ -137,11 +139,13 @@ export class ForwardPolicyRules {
  * Records that starling enabled forwarding, after an upgrade from 0.2.0. That version enabled forwarding without
  * recording it.
  */
-export function markEarlierVersion(): void {
+export function recordForwardingEnabledByOldVersion(): void {
   for (const family of hasAgentSwitchedIpv6On() ? families : ([4] as const)) {
     const isUnexplained =
-      readForwardingMark(family) === 'none' && !isForwardingOff(family) && !isRouter(family)
-    if (isUnexplained) setForwardingMark(family, 'switched-on')
+      readForwardingChangeMarker(family) === 'none' &&
+      !isForwardingOff(family) &&
+      !isConfiguredAsRouter(family)
+    if (isUnexplained) writeForwardingChangeMarker(family, 'switched-on')
   }
 }
 
@@ -149,13 +153,13 @@ export function markEarlierVersion(): void {
 export const familiesWithForwardingEnabled = (): Family[] =>
   families.filter(
     (family) =>
-      (readForwardingMark(family) !== 'none' || isForwardingInOwnSysctlFile(family)) &&
+      (readForwardingChangeMarker(family) !== 'none' || isForwardingInOwnSysctlFile(family)) &&
       !isForwardingOff(family) &&
-      !isRouter(family),
+      !isConfiguredAsRouter(family),
   )
 
 /** True if starling set the IPv6 policy to DROP. `removeForwardPolicyRules` must then undo that, even if the chain is gone. */
-export const isIpv6Limited = (): boolean => readForwardingMark(6) === 'limited'
+export const hasSetIpv6DropPolicy = (): boolean => readForwardingChangeMarker(6) === 'limited'
 
 /**
  * Removes the pass chain and undoes the IPv6 changes. IPv4 keeps forwarding and the DROP policy, as it would with
@@ -175,7 +179,7 @@ export async function removeForwardPolicyRules(name: string): Promise<void> {
       passChainChanges(filter, chain, emptyPassChainRules),
       runProgram,
     )
-    if (filter.family === 6 && isIpv6Limited() && !hasOtherAgent)
+    if (filter.family === 6 && hasSetIpv6DropPolicy() && !hasOtherAgent)
       await undoIpv6(filter, filters.flatMap(dockerBridgesIn))
   }
 }
@@ -189,22 +193,23 @@ async function undoIpv6(filter: FilterTable, dockerBridges: readonly string[]): 
     .flatMap(([chain, rules]) => (/^STARLING|INP|OUT/i.test(chain) ? [] : rules))
     .flatMap((rule) => /-i (\S+) .*-j ACCEPT$/.exec(rule)?.[1] ?? [])
   const isUsed = (names: readonly string[]) => names.some((name) => links.includes(name))
-  const wouldBeOpen = isRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
+  const wouldBeOpen = isConfiguredAsRouter(6) || (isUsed(dockerBridges) && !hasDockerChains(filter))
   const isNeeded = wouldBeOpen || isUsed(acceptedLinks)
   if (!isNeeded) switchForwardingOff(6)
   if (wouldBeOpen || !isNeeded) await applyFilterChanges(filter, ['-P FORWARD ACCEPT'], runProgram)
-  setForwardingMark(6, 'none')
+  writeForwardingChangeMarker(6, 'none')
 }
 
 const isAnyLimited = (): boolean =>
-  families.some((family) => readForwardingMark(family) === 'limited')
+  families.some((family) => readForwardingChangeMarker(family) === 'limited')
 
 const existingFamilies = (): readonly Family[] =>
-  isIpv6Limited() || linksWithIpv6().length > 0 ? families : [4]
+  hasSetIpv6DropPolicy() || linksWithIpv6().length > 0 ? families : [4]
 
 /** True if starling has switched forwarding on or is about to, and has not decided about the policy yet. */
-function owesPolicy(family: Family, { pools, switchedOn, traffic }: TransitPolicy): boolean {
-  if (readForwardingMark(family) !== 'none') return readForwardingMark(family) === 'switched-on'
+function owesPolicy(family: Family, { pools, switchedOn, traffic }: ForwardPolicyState): boolean {
+  if (readForwardingChangeMarker(family) !== 'none')
+    return readForwardingChangeMarker(family) === 'switched-on'
   const isWanted = traffic !== undefined && pools.some((pool) => pool.family === family)
   return (
     switchedOn.includes(family) ||
@@ -217,7 +222,7 @@ function owesPolicy(family: Family, { pools, switchedOn, traffic }: TransitPolic
  * True if `openForward` requires accept rules for this host's announced networks. They are needed whether starling or
  * Docker set the DROP policy.
  */
-const opensAnnounced = ({ traffic }: TransitPolicy): boolean =>
+const opensAnnounced = ({ traffic }: ForwardPolicyState): boolean =>
   traffic?.opens === true && traffic.announced.length > 0
 
 /**
@@ -225,7 +230,9 @@ const opensAnnounced = ({ traffic }: TransitPolicy): boolean =>
  * have set DROP. If it is already DROP, it is the case when starling's accept chain exists.
  */
 const shouldLimit = (filter: FilterTable): boolean =>
-  isOpen(filter) ? wouldDockerSetDropPolicy() && !isRouter(filter.family) : hasPassChain(filter)
+  isOpen(filter)
+    ? wouldDockerSetDropPolicy() && !isConfiguredAsRouter(filter.family)
+    : hasPassChain(filter)
 
 const isOpen = ({ chains }: FilterTable): boolean =>
   (chains.get('FORWARD') ?? 'ACCEPT') === 'ACCEPT'
@@ -238,7 +245,7 @@ function bystanderRules(filter: FilterTable, dockerBridges: readonly string[]): 
   if (filter.family === 4) return []
   return [
     // Added only if br_netfilter is loaded, because the match would load it.
-    ...(mayFilterBridges() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
+    ...(isBridgeNetfilterLoaded() ? ['-m physdev --physdev-is-bridged -j ACCEPT'] : []),
     ...(hasDockerChains(filter)
       ? []
       : dockerBridges.toSorted().flatMap((link) => acceptBridgeTrafficRules(link))),

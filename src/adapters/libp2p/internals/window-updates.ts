@@ -21,7 +21,7 @@ interface StreamInternals {
  * Creates the yamux factory. The initial window update of a stream is skipped too, so its first data frame carries the
  * SYN or ACK flag.
  */
-export function yamuxWithFewerUpdates(init: YamuxMuxerInit): () => StreamMuxerFactory {
+export function yamuxWithFewerWindowUpdates(init: YamuxMuxerInit): () => StreamMuxerFactory {
   const create = yamux(init)
   return () => {
     const factory = create()

@@ -5,7 +5,7 @@ import {
   keepalivePeerCounters,
   WireguardPeerPlanner,
 } from '../../../core/paths/encryption/wireguard-peers.ts'
-import { wireguardDevice } from '../../../core/text/device-names.ts'
+import { wireguardDeviceNameFor } from '../../../core/text/device-names.ts'
 import type { LinkFacts } from '../../../ports/links.ts'
 import { ensureSysctl, kernelSysctls } from '../forwarding.ts'
 import { type LinkEditor, MissingModuleError } from '../link-editor.ts'
@@ -24,7 +24,7 @@ export class WireguardDevice {
 
   constructor(editor: LinkEditor, privateKey: Uint8Array | undefined) {
     this.#editor = editor
-    this.#name = wireguardDevice(editor.protocol)
+    this.#name = wireguardDeviceNameFor(editor.protocol)
     this.#privateKey = privateKey
     this.#userspace = new WireguardGoControl(this.#name)
   }

@@ -22,7 +22,7 @@ export const activityWindowSeconds = 5
 /** The size limit of each set. When a set is full, the kernel adds no prefix until an entry expires. */
 const prefixesMax = 16_384
 
-export const activityTable: TableDefinition<ActivityTableState> = {
+export const trafficActivityTable: TableDefinition<ActivityTableState> = {
   name: 'activity',
   suffix: '-paths',
   part: 'paths',

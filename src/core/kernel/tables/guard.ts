@@ -7,7 +7,7 @@ import { type Address, addressBits } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import {
   families,
-  isNameUsableInRules,
+  isInterfaceNameUsableInRules,
   nftFamilyKeyword,
   type TableChain,
   type TableContents,
@@ -19,24 +19,24 @@ import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat
  * The tunnel's filter. A packet is decapsulated only if it comes from one of `senders` and its inner source is in that
  * sender's prefix.
  */
-export interface TunnelGuard extends TunnelSnat {
+export interface TunnelGuardState extends TunnelSnat {
   readonly port: number
   readonly senders: readonly { readonly address: Address; readonly prefix: Prefix }[]
   /** False if outer packets bypass connection tracking. */
   readonly isTracked: boolean
 }
 
-export const tunnelGuardTable: TableDefinition<TunnelGuard> = {
+export const tunnelGuardTable: TableDefinition<TunnelGuardState> = {
   name: 'guard',
   suffix: '-tunnel',
   part: 'tunnel',
   contents: contentsOf,
 }
 
-function contentsOf(wanted: TunnelGuard): TableContents {
+function contentsOf(wanted: TunnelGuardState): TableContents {
   // If nft cannot express the bridge's name, omit the SNAT rules, which are the only rules that need the name. The
   // tunnel works without them.
-  const guard = isNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
+  const guard = isInterfaceNameUsableInRules(wanted.bridge) ? wanted : { ...wanted, gateways: [] }
   const { senders } = guard
   const bySender = Map.groupBy(senders, ({ address }) => chainOf(address))
   const addresses = senders.map(({ address }) => address)
@@ -70,7 +70,7 @@ function contentsOf(wanted: TunnelGuard): TableContents {
 
 const chainOf = ({ text }: Address): string => `from_${text.replaceAll(/[.:]/g, '_')}`
 
-function filterChains({ port, isTracked }: TunnelGuard): TableChain[] {
+function filterChains({ port, isTracked }: TunnelGuardState): TableChain[] {
   const atPort = (rules: readonly string[]) => [
     // Skip unrelated packets first, because every packet of the host traverses these chains. This comparison is the
     // cheapest test available.

@@ -14,7 +14,7 @@ import { type TunnelSnat, tunnelSnatChains, tunnelSnatSets } from './tunnel-snat
  * The inputs of the rules that block plaintext. Two kinds of traffic must use the WireGuard device: packets from or to
  * a `covered` prefix, and packets from the other `hosts` to this host's containers.
  */
-export interface KillSwitch extends TunnelSnat {
+export interface KillSwitchState extends TunnelSnat {
   readonly covered: readonly Prefix[]
   /** This host's own networks inside `covered`, which are exempt. */
   readonly spared: readonly Prefix[]
@@ -36,14 +36,14 @@ export interface KillSwitch extends TunnelSnat {
   readonly untrackedPort: number
 }
 
-export const killSwitchTable: TableDefinition<KillSwitch> = {
+export const killSwitchTable: TableDefinition<KillSwitchState> = {
   name: 'killSwitch',
   suffix: '-encrypt',
   part: 'kill-switch',
   contents: contentsOf,
 }
 
-function contentsOf(killSwitch: KillSwitch): TableContents {
+function contentsOf(killSwitch: KillSwitchState): TableContents {
   const { covered, spared, pools, aliens, own, deliveries, device, bridge, untrackedPort } =
     killSwitch
   // Bypass connection tracking only if both the source and the destination port match. A different remote port suggests
@@ -109,7 +109,7 @@ function contentsOf(killSwitch: KillSwitch): TableContents {
  * Drops decrypted packets that would leave through the wrong interface. Another program's routing rule, such as a VPN
  * exit node's, may divert them.
  */
-function strayRule({ prefix, links }: KillSwitch['deliveries'][number]): string {
+function strayRule({ prefix, links }: KillSwitchState['deliveries'][number]): string {
   const others = links.map((link) => `oifname != "${link}" `).join('')
   return `${nftFamilyKeyword[prefix.family]} daddr ${prefix.text} ${others}counter drop`
 }

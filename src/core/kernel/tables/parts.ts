@@ -28,7 +28,7 @@ export function flattenTableParts(objects: TableObjects): TableObjects {
 }
 
 /** Flattens two versions of a table for comparison, omitting the parts that they share. */
-export function withoutCommonParts(
+export function flattenChangedParts(
   before: TableObjects,
   after: TableObjects,
 ): [before: TableObjects, after: TableObjects] {

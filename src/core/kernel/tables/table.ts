@@ -59,7 +59,8 @@ export const nftFamilyKeyword = { 4: 'ip', 6: 'ip6' } as const
  * True if the interface name can be used in a rule. Neither nft nor iptables can express every name that the kernel
  * allows.
  */
-export const isNameUsableInRules = (link: string): boolean => /^[A-Za-z0-9_.@-]*$/.test(link)
+export const isInterfaceNameUsableInRules = (link: string): boolean =>
+  /^[A-Za-z0-9_.@-]*$/.test(link)
 
 /** Returns two sets for each list: `sources4` and `sources6`, for example. */
 export const prefixSets = (

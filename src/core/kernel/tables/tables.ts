@@ -1,21 +1,21 @@
 /** The nftables tables of the agent itself, without those of features. */
 
-import { activityTable } from './activity.ts'
-import { type TunnelGuard, tunnelGuardTable } from './guard.ts'
-import { type KillSwitch, killSwitchTable } from './kill-switch.ts'
+import { trafficActivityTable } from './activity.ts'
+import { type TunnelGuardState, tunnelGuardTable } from './guard.ts'
+import { type KillSwitchState, killSwitchTable } from './kill-switch.ts'
 import { type MasqueradeState, masqueradeTable } from './masquerade.ts'
 import type { TableDefinition } from './table.ts'
 
-export const baseTables: readonly TableDefinition[] = [
+export const baseNftTables: readonly TableDefinition[] = [
   masqueradeTable,
   tunnelGuardTable,
   killSwitchTable,
-  activityTable,
+  trafficActivityTable,
 ]
 
 /** The tables that `starling explain` reads, as they were last written. */
-export interface OwnTables {
+export interface OwnNftTableStates {
   readonly masquerade?: MasqueradeState | undefined
-  readonly guard?: TunnelGuard | undefined
-  readonly killSwitch?: KillSwitch | undefined
+  readonly guard?: TunnelGuardState | undefined
+  readonly killSwitch?: KillSwitchState | undefined
 }

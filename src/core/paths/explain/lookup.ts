@@ -48,4 +48,6 @@ export interface FirewallVerdict {
 }
 
 /** Whether the kernel accepts a packet that arrives on an interface. */
-export type InputLookup = { readonly ok: true } | { readonly ok: false; readonly error: string }
+export type InboundRouteResult =
+  | { readonly ok: true }
+  | { readonly ok: false; readonly error: string }

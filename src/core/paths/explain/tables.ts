@@ -2,12 +2,12 @@
 
 import { type Address, includesAddress } from '../../ip/address.ts'
 import { containsAddress, type Prefix } from '../../ip/prefix.ts'
-import type { KillSwitch } from '../../kernel/tables/kill-switch.ts'
-import type { OwnTables } from '../../kernel/tables/tables.ts'
+import type { KillSwitchState } from '../../kernel/tables/kill-switch.ts'
+import type { OwnNftTableStates } from '../../kernel/tables/tables.ts'
 import type { RouteLookup } from './lookup.ts'
 import { type TraceStep, traceStep } from './step.ts'
 
-export interface TableTraceInputs extends OwnTables {
+export interface TableTraceInputs extends OwnNftTableStates {
   /** True for a reply. SNAT rules apply only to the first packet of a connection. */
   readonly isReply: boolean
   /** True if a container of this host sends to an address that no node has. */
@@ -85,7 +85,7 @@ export function traceOutboundNat(passage: Passage, tables: TableTraceInputs): Tr
 
 function isKilled(
   { from, to }: Passage,
-  { covered, spared, sources, pools, aliens, hosts }: KillSwitch,
+  { covered, spared, sources, pools, aliens, hosts }: KillSwitchState,
 ): boolean {
   if (isIn(covered, to)) return !isIn(spared, to)
   return isIn(sources, from) && isIn(pools, to) && !isIn(aliens, to) && !includesAddress(hosts, to)

@@ -3,7 +3,7 @@
 import type { Address } from '../../ip/address.ts'
 import type { Prefix } from '../../ip/prefix.ts'
 import { sysctlName } from '../../text/sysctl.ts'
-import type { InputLookup } from './lookup.ts'
+import type { InboundRouteResult } from './lookup.ts'
 import {
   type FirewallVerdict,
   isRouteUsable,
@@ -26,7 +26,7 @@ export interface HostPacketFacts {
   readonly back: RouteLookup
   readonly ahead: RouteLookup
   /** Whether the kernel accepts the packet from outside. Undefined if the kernel was not queried. */
-  readonly input: InputLookup | undefined
+  readonly input: InboundRouteResult | undefined
   /** Forwarding on the interface where the packet arrives. */
   readonly forwarding: 'on' | 'off' | 'unknown'
   readonly firewall: FirewallVerdict
@@ -37,13 +37,13 @@ export interface HostPacketFacts {
   readonly isPathSilent?: boolean
   readonly lease: string
   /** Undefined if the container at `to` was not probed, or if its silence is inconclusive. */
-  readonly reply?: ContainerReply | undefined
+  readonly reply?: ContainerProbeResult | undefined
   /** The agent's problem with its route to `to`, and the suggested fix. Both are empty if there is no problem. */
   readonly routing: { readonly reason: string; readonly mend: string }
 }
 
 /** Whether a container replies to packets from outside its own subnet. */
-export type ContainerReply =
+export type ContainerProbeResult =
   | { readonly type: 'answered'; readonly asker: Address }
   /** The container answers only its gateway. `missing` is the prefix to which it needs a route. */
   | {
@@ -214,7 +214,7 @@ const leaseStep = ({ to, lease }: HostPacketFacts): TraceStep =>
       )
     : traceStep('lease', 'ok', lease)
 
-function replyStep(to: Address, reply: ContainerReply): TraceStep {
+function replyStep(to: Address, reply: ContainerProbeResult): TraceStep {
   if (reply.type === 'answered')
     return traceStep('reply', 'ok', `${to.text} answers ${reply.asker.text}`)
   const { asker, gateway, missing } = reply

@@ -17,7 +17,7 @@ import {
   type CniInstallResult,
   install as installAll,
   installPlugin,
-  precedingNetworks,
+  networksSortedBefore,
   uninstall as removeAll,
 } from '../installation.ts'
 import { nonDefaultCniSocket } from '../socket-path.ts'
@@ -80,7 +80,7 @@ async function report(
 ): Promise<number> {
   const { binary, conflists = [], versions = [], warnings = [] } = installed
   const [first] = [...conflists].sort()
-  const preceding = first === undefined ? [] : await precedingNetworks(first)
+  const preceding = first === undefined ? [] : await networksSortedBefore(first)
   const all = [
     ...warnings,
     ...preceding.map(

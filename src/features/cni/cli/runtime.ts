@@ -13,8 +13,8 @@ import type { CniSettings } from '../feature.ts'
 import {
   inspectCniInstallation,
   installedFiles,
+  networkNameIfUnedited,
   pluginSockets,
-  uneditedNetworkName,
   uninstall,
 } from '../installation.ts'
 import { nonDefaultCniSocket } from '../socket-path.ts'
@@ -61,7 +61,7 @@ async function refresh(
   const hasDns = 'dns' in config && config.dns === true
   if (network && hasDns && !(await readFile(network, 'utf8')).includes('addsDns')) {
     const names = await Promise.all(
-      found.ours.map((path) => uneditedNetworkName(path, config.bridge)),
+      found.ours.map((path) => networkNameIfUnedited(path, config.bridge)),
     )
     if (names.every((name) => name !== undefined))
       return { command: ['cni', 'install', ...names.flatMap((name) => ['--network', name])] }

@@ -5,7 +5,7 @@ import { parseJson } from '../../../wire/files/json.ts'
 import { decodeText } from '../../../wire/files/text.ts'
 import { type CniVersion, cniVersions, isCniVersion, isVersionAtLeast } from './netconf.ts'
 
-export const ipamPlugin = 'starling-ipam'
+export const ipamPluginName = 'starling-ipam'
 
 /** Plugins that are added if they are installed. */
 export const optionalPlugins = ['portmap', 'bandwidth'] as const
@@ -44,12 +44,12 @@ export function formatConflist(network: CniNetwork): string {
     // Lets a container reach itself through a forwarded port of its host.
     hairpinMode: true,
     ...(mtu === undefined ? {} : { mtu }),
-    ipam: { type: ipamPlugin },
+    ipam: { type: ipamPluginName },
     capabilities: { ips: true, 'io.kubernetes.cri.pod-annotations': true },
   }
   const plugins = [
     bridgePlugin,
-    ...(network.dns ? [{ type: ipamPlugin, addsDns: true }] : []),
+    ...(network.dns ? [{ type: ipamPluginName, addsDns: true }] : []),
     ...further.map((plugin) => configurations[plugin]),
   ]
   // A runtime may stop a container if CHECK fails.
@@ -69,9 +69,10 @@ export function whyUnreadable(file: Uint8Array): string | undefined {
 }
 
 /** Returns the name if the text is one of our networks, otherwise undefined. */
-export function ownNetworkName(text: string): string | undefined {
+export function starlingNetworkNameIn(text: string): string | undefined {
   const { name, plugins } = parseObjectOrEmpty(text)
-  const isOurs = (plugin: unknown) => objectOrEmpty(objectOrEmpty(plugin).ipam).type === ipamPlugin
+  const isOurs = (plugin: unknown) =>
+    objectOrEmpty(objectOrEmpty(plugin).ipam).type === ipamPluginName
   return Array.isArray(plugins) && plugins.some(isOurs) && typeof name === 'string'
     ? name
     : undefined
@@ -100,7 +101,7 @@ function versionsOf(common: readonly CniVersion[]): object {
  * True if the bandwidth plugin crashes on CHECK for a container without a limit, as all versions before 1.9.1 do.
  * `about` is its output when run without a command. Debian's build prints no version, and counts as affected.
  */
-export function crashesAtCheck(about: string): boolean {
+export function crashesOnCniCheck(about: string): boolean {
   const [, major = 0, minor = 0, patch = 0] = (
     /plugin v?(\d+)\.(\d+)\.(\d+)/.exec(about) ?? []
   ).map(Number)

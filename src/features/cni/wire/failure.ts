@@ -36,7 +36,7 @@ export function formatCniFailure({ kind, message }: CniFailure, version: string)
  * Rewords "not found" and "no such file" in a DEL error, where they may appear in quoted configuration. containerd's
  * CNI library treats errors with these phrases as success.
  */
-export const escapeIgnoredPhrases = ({ kind, message }: CniFailure): CniFailure =>
+export const rewordNotFoundErrors = ({ kind, message }: CniFailure): CniFailure =>
   new CniFailure(
     kind,
     message.replace(/not found|no such file/gi, (words) => words.replace(' ', '_')),

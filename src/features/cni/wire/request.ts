@@ -12,14 +12,14 @@ import {
 import type { CniCall } from './call.ts'
 import type { CallTime } from './call-time.ts'
 import { type ContainerDescription, parseContainerDescription } from './description.ts'
-import { CniFailure, escapeIgnoredPhrases } from './failure.ts'
+import { CniFailure, rewordNotFoundErrors } from './failure.ts'
 import { cniNameRule, isCniName, isVersionAtLeast, type Netconf, parseNetconf } from './netconf.ts'
 import {
   type AddressRequest,
   type CniArguments,
   parseArguments,
   requestedAddresses,
-  stableNameOf,
+  stableContainerName,
 } from './requested.ts'
 
 export interface AddRequest extends ContainerDescription {
@@ -73,7 +73,7 @@ export type CniRequest =
 export function parseRequest(call: CniCall): CniRequest | CniFailure {
   const command = call.entries.get('CNI_COMMAND') ?? ''
   const parsed = parse(command, call)
-  return command === 'DEL' && parsed instanceof CniFailure ? escapeIgnoredPhrases(parsed) : parsed
+  return command === 'DEL' && parsed instanceof CniFailure ? rewordNotFoundErrors(parsed) : parsed
 }
 
 export function callTimeOf({ entries }: CniCall): CallTime {
@@ -177,7 +177,7 @@ function add(call: CniCall, conf: Netconf, attachment: Attachment): AddRequest |
     type: 'add',
     conf,
     attachment,
-    name: stableNameOf(given, attachment.ifname),
+    name: stableContainerName(given, attachment.ifname),
     ...parseContainerDescription(given, conf.json, attachment.id),
     mac: /^([0-9a-f]{2}:){5}[0-9a-f]{2}$/.exec(call.entries.get('STARLING_MAC') ?? '')?.[0] ?? '',
     requested,

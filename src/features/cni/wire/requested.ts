@@ -108,7 +108,7 @@ export function parseArguments(text: string): CniArguments {
  * Returns a name that stays the same when the container is recreated: the Pod in Kubernetes and podman, the group in
  * Nomad, or an empty string. Interfaces other than eth0 get a suffix, so that they cannot swap addresses.
  */
-export function stableNameOf(given: CniArguments, ifname: string): string {
+export function stableContainerName(given: CniArguments, ifname: string): string {
   const parts =
     [
       ['K8S_POD_NAMESPACE', 'K8S_POD_NAME'],

@@ -3,7 +3,7 @@
 import {
   checkNetwork,
   type NetworkParameters,
-  type NetworkProperty,
+  type NetworkPropertyComparison,
   printNetwork,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
@@ -163,7 +163,10 @@ const sharesPlace = (one: DockerNetwork, other: DockerNetwork): boolean =>
   one.subnets.some((subnet) => other.subnets.includes(subnet))
 
 /** Pairs each property of an existing network with its required value. Additional options are ignored. */
-export function compareNetworks(is: DockerNetwork, wanted: DockerNetwork): NetworkProperty[] {
+export function compareNetworks(
+  is: DockerNetwork,
+  wanted: DockerNetwork,
+): NetworkPropertyComparison[] {
   const familiesOf = ({ families }: DockerNetwork) =>
     listText(families.map((family) => `IPv${family}`))
   return [

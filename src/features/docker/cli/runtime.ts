@@ -16,7 +16,7 @@ import type { ProblemMessage, StatusResponse } from '../../../wire/proto/starlin
 import { dnsAddressesIn } from '../../offers.ts'
 import {
   daemonJsonPath,
-  findGlobalDnsKeys,
+  findDaemonWideDnsSettings,
   networkNameFile,
   rootlessDockerMessage,
   rootlessSocket,
@@ -90,7 +90,7 @@ async function findLeftovers({
   const engine = createDockerClient(process.env.DOCKER_HOST || `unix://${socket}`)
   const networks = isUsual || config.dockerPlugin ? await ownNetworks(engine, config) : []
   const attached = await Promise.all(networks.map(engine.attached))
-  const keys = await findGlobalDnsKeys(status?.claims.map(({ gateway }) => gateway) ?? [])
+  const keys = await findDaemonWideDnsSettings(status?.claims.map(({ gateway }) => gateway) ?? [])
   return {
     users: attached.flat().map(({ name }) => name),
     obstacle:

@@ -1,6 +1,6 @@
 /** Implements `starling names`, and finds containers by those names. */
 
-import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
 import { formatTable, type TableColumn } from '../../../cli/layout.ts'
 import { formatTableOrEmpty } from '../../../cli/lists.ts'
 import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
@@ -23,7 +23,7 @@ export async function findContainer({
   status: { dns },
   name: written,
   miss,
-}: NameSearch): Promise<NameSearchResult | undefined> {
+}: NameSearchRequest): Promise<NameSearchResult | undefined> {
   const unknown = (message: string): NameSearchResult => ({ code: 'unknown-node', message })
   if (written.includes('/')) return undefined
   if (!dns)

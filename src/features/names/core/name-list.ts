@@ -7,10 +7,10 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { isDnsName, nameLengthMax } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import { parseAddressFast } from '../../../core/ip/fast-parser.ts'
-import { plainListKind } from '../../../core/lists/list-kind.ts'
+import { definePlainList } from '../../../core/lists/list-kind.ts'
 import { memoized } from '../../../core/step/memoized.ts'
 
-export const nameListKind = plainListKind({ name: 'names', bytesMax: 12_288 })
+export const nameListDefinition = definePlainList({ name: 'names', bytesMax: 12_288 })
 
 export interface NamedContainer {
   readonly addresses: readonly Address[]
@@ -95,7 +95,7 @@ export function addressesInLine(line: string): Address[] {
   return addresses
 }
 
-export function hasName(line: string, name: string): boolean {
+export function lineHasName(line: string, name: string): boolean {
   let at = endOf(line, ' ', 0) + 1
   for (let count = 0; at < line.length && count < wordsMax; count += 1) {
     const until = endOf(line, ' ', at)

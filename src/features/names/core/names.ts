@@ -18,11 +18,11 @@ import { isLocalClient } from './local-networks.ts'
 import {
   addressesInLine,
   formatNameLines,
-  hasName,
   indexKeyForSubdomains,
   indexKeysOf,
+  lineHasName,
   linesContainingWord,
-  nameListKind,
+  nameListDefinition,
   parseNameLine,
 } from './name-list.ts'
 import { DnsRedirector } from './redirect.ts'
@@ -50,8 +50,8 @@ class Names implements FeaturePart, NamesView {
     this.#context = context
     this.#base = base
     this.#redirect = new DnsRedirector(context, base.kernel)
-    this.#list = base.lists.own(nameListKind)
-    base.lists.follow(nameListKind, ({ node, after }) => {
+    this.#list = base.lists.own(nameListDefinition)
+    base.lists.follow(nameListDefinition, ({ node, after }) => {
       this.#index.update(node, after)
       this.#revision += 1
     })
@@ -155,7 +155,7 @@ class Names implements FeaturePart, NamesView {
       const page = this.#index.at(places[(at + first) % places.length] ?? 0)
       if (!page || (isKnown && this.#isGone(page.node))) continue
       for (const line of linesContainingWord(page.text, name)) {
-        const isNamed = hasName(line, name)
+        const isNamed = lineHasName(line, name)
         isKnown ||= isNamed
         if (this.#isGone(page.node)) break
         if (isNamed) found.push(...this.#routedTo(page.node, addressesInLine(line)))

@@ -5,7 +5,7 @@
  * containers can still resolve outside names while the agent is down.
  */
 
-import { nameserver } from '../../../core/addresses/naming.ts'
+import { clusterNameserver } from '../../../core/addresses/naming.ts'
 import type { Address } from '../../../core/ip/address.ts'
 import {
   families,
@@ -66,7 +66,7 @@ function contentsOf(redirect: DnsRedirect): TableContents {
   return {
     sets: [
       ...addressSets('gateways', gateways),
-      ...addressSets('nameservers', [...served.map((v) => nameserver[v]), ...gateways]),
+      ...addressSets('nameservers', [...served.map((v) => clusterNameserver[v]), ...gateways]),
       {
         name: 'alive',
         type: `type nf_proto; flags dynamic, timeout; timeout ${aliveSeconds}s`,
@@ -110,7 +110,7 @@ function natChains({ gateways, fallbacks, bridge }: DnsRedirect): TableChain[] {
     const dnat = `dnat ${nftFamilyKeyword[v]} to`
     return [
       fallback && `ct original zone ${zone} ${to} @nameservers${v} ${dnat} ${fallback.text}`,
-      gateway && `${to} ${nameserver[v].text} ${dnat} ${gateway.text}`,
+      gateway && `${to} ${clusterNameserver[v].text} ${dnat} ${gateway.text}`,
       `${to} @gateways${v} ${dnat} ${to}`,
     ].filter((rule) => rule !== undefined)
   })

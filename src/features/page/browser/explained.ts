@@ -30,7 +30,7 @@ export function showExplanation(of: string): void {
   else location.hash = wanted
 }
 
-export function followAddressBar(): void {
+export function watchUrlFragment(): void {
   const refresh = (): void => {
     const of = decoded(location.hash.slice(1))
     if (of !== '') void ask(of)

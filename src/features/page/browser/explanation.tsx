@@ -14,8 +14,8 @@ import { nodes, routes } from './follow.ts'
 import {
   describeAddress,
   formatCount,
-  formatHolder,
   formatKernelColumn,
+  formatLeaseHolder,
   formatLocalTime,
 } from './format.ts'
 import { ExplainLink, PeerState } from './lists.tsx'
@@ -171,12 +171,12 @@ function AddressFacts({ answer }: { readonly answer: api.ExplainResponse }) {
     <dl>
       {lease && (
         <Fact term="Lease">
-          {formatHolder(lease)}, interface {lease.interface || '–'}
+          {formatLeaseHolder(lease)}, interface {lease.interface || '–'}
           {lease.standing === 'lost' && `, lost to a container of ${lease.lostTo}`}
         </Fact>
       )}
       {last && (
-        <Fact term="Last">{`${formatHolder(last)} until ${formatLocalTime(released)}`}</Fact>
+        <Fact term="Last">{`${formatLeaseHolder(last)} until ${formatLocalTime(released)}`}</Fact>
       )}
       {claims.map((claim) => (
         <ClaimFact key={`${claim.prefix} ${claim.node}`} claim={claim} />

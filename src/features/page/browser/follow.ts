@@ -21,7 +21,7 @@ export const routes = computed(() => shownSnapshot.value.lists.routes)
 export const leases = computed(() => shownSnapshot.value.lists.leases)
 export const names = computed(() => shownSnapshot.value.lists.names)
 export const services = computed(() => shownSnapshot.value.lists.services)
-export const formerHolders = computed(() => shownSnapshot.value.former)
+export const formerSubnetHolders = computed(() => shownSnapshot.value.former)
 const poolsText = computed(() => JSON.stringify(snapshotHeader.value?.pools ?? []))
 export const pools = computed(() => JSON.parse(poolsText.value) as readonly PoolMapLayout[])
 
@@ -48,7 +48,7 @@ let aheadMs = 0
 let receivedAt = Date.now()
 let count = 0
 
-export function followAgent(): void {
+export function subscribeToAgent(): void {
   connect()
   setInterval(() => {
     agentWallClock.value = Date.now() + aheadMs
@@ -93,7 +93,7 @@ function connect(): void {
   on<SnapshotChange>('snapshot', (all) => {
     shownSnapshot.value = {
       ...applySnapshotChange(emptySnapshot, all),
-      former: formerHolders.value,
+      former: formerSubnetHolders.value,
     }
     streamState.value = { state: 'live' }
     // The agent sends the recent events again.

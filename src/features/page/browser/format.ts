@@ -25,7 +25,7 @@ export const formatKernelColumn = ({ kernel }: api.RouteMessage): string =>
   kernel ? formatKernelRoute(kernel) : '–'
 
 /** Returns the name of the container, or how its runtime identifies it. */
-export const formatHolder = (lease: api.LeaseMessage): string =>
+export const formatLeaseHolder = (lease: api.LeaseMessage): string =>
   `${formatLeaseNames(lease) || lease.id || 'somebody'} (${[lease.door, lease.network].filter((part) => part !== '').join(', ')})`
 
 export function describeAddress(answer: api.ExplainResponse): string {
@@ -34,7 +34,7 @@ export function describeAddress(answer: api.ExplainResponse): string {
   switch (state) {
     case 'leased':
       return lease
-        ? `${address} is held by ${formatHolder(lease)} on ${node} since ${formatLocalTime(lease.since)}.`
+        ? `${address} is held by ${formatLeaseHolder(lease)} on ${node} since ${formatLocalTime(lease.since)}.`
         : `${address} is leased.`
     case 'translated':
       return `${address} is ${answer.translation}.`

@@ -1,7 +1,7 @@
 /** The Hilbert curve. It keeps close numbers close together, and every prefix forms a compact block. */
 
 /** Returns the size of a drawing with 2^bits cells: a square, or two squares side by side. */
-export function extentOf(bits: number): { readonly columns: number; readonly rows: number } {
+export function gridSizeFor(bits: number): { readonly columns: number; readonly rows: number } {
   const rows = 2 ** Math.floor(bits / 2)
   return { columns: 2 ** Math.ceil(bits / 2), rows }
 }
@@ -12,7 +12,7 @@ export interface Point {
 }
 
 export function pointAt(index: number, bits: number): Point {
-  const { rows: side } = extentOf(bits)
+  const { rows: side } = gridSizeFor(bits)
   const square = Math.floor(index / (side * side))
   let rest = index % (side * side)
   let x = 0
@@ -29,7 +29,7 @@ export function pointAt(index: number, bits: number): Point {
 }
 
 export function indexAt(point: Point, bits: number): number {
-  const { rows: side } = extentOf(bits)
+  const { rows: side } = gridSizeFor(bits)
   const square = Math.floor(point.x / side)
   let { x, y } = { x: point.x % side, y: point.y }
   let index = 0

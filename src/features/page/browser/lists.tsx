@@ -26,8 +26,8 @@ import {
 } from './follow.ts'
 import {
   formatCount,
-  formatHolder,
   formatKernelColumn,
+  formatLeaseHolder,
   formatLocalTime,
   groupDigits,
 } from './format.ts'
@@ -331,7 +331,7 @@ export function LeasesSection() {
 
 const leaseColumns: readonly PageColumn<LeaseMessage>[] = [
   { title: 'Address', class: 'mono', cell: ({ address }) => <ExplainLink of={address} /> },
-  { title: 'Holder', cell: formatHolder },
+  { title: 'Holder', cell: formatLeaseHolder },
   { title: 'Interface', class: 'wide', cell: (lease) => lease.interface },
   { title: 'Since', cell: ({ since }) => formatLocalTime(since) },
   {

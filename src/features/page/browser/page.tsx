@@ -7,9 +7,9 @@ import { type NestedProblem, nestedProblems } from '../../../messages/status/pro
 import { type StatusSummary, summarizeStatus } from '../../../messages/status/verdict.ts'
 import type { SnapshotHeader } from '../messages.ts'
 import { EventsSection } from './events.tsx'
-import { followAddressBar } from './explained.ts'
+import { watchUrlFragment } from './explained.ts'
 import { Explanation, Search } from './explanation.tsx'
-import { agentWallClock, followAgent, snapshotHeader, streamState } from './follow.ts'
+import { agentWallClock, snapshotHeader, streamState, subscribeToAgent } from './follow.ts'
 import { formatCount, formatLocalTime, groupDigits } from './format.ts'
 import { HealthSection, pollClusterHealth } from './health.tsx'
 import { ClaimsTable, LeasesSection, NamesSection, NodesSection, RoutesSection } from './lists.tsx'
@@ -184,6 +184,6 @@ effect(() => {
   document.body.classList.toggle('stale', streamState.value.state === 'lost')
 })
 render(<Page />, document.body)
-followAgent()
-followAddressBar()
+subscribeToAgent()
+watchUrlFragment()
 pollClusterHealth()

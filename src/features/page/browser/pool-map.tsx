@@ -13,9 +13,9 @@ import {
   type PoolCell,
 } from './cells.ts'
 import { showExplanation } from './explained.ts'
-import { claims, excludedPrefixes, formerHolders, nodes, pools } from './follow.ts'
+import { claims, excludedPrefixes, formerSubnetHolders, nodes, pools } from './follow.ts'
 import { groupDigits } from './format.ts'
-import { extentOf, indexAt, type Point, pointAt } from './hilbert.ts'
+import { gridSizeFor, indexAt, type Point, pointAt } from './hilbert.ts'
 import { paintCell, paletteOf, tintOf } from './paint.ts'
 
 export function PoolMap({ index, pool }: { readonly index: number; readonly pool: PoolMapLayout }) {
@@ -23,13 +23,13 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
     cellsOf(index, {
       pools: pools.value,
       lists: { nodes: nodes.value, claims: claims.value, excluded: excludedPrefixes.value },
-      former: formerHolders.value,
+      former: formerSubnetHolders.value,
     }),
   ).value
   const cursor = useSignal<number | undefined>(undefined)
   /** Text for screen readers. It follows the keyboard, but not the pointer. */
   const caption = useSignal('')
-  const { columns, rows } = extentOf(pool.cellBits)
+  const { columns, rows } = gridSizeFor(pool.cellBits)
   const canvas = useCanvas(cells, pool.cellBits)
   useEffect(() => {
     // Reset the cursor when the map shows a different part of the pool, because its position would mean another subnet.
@@ -104,7 +104,7 @@ export function PoolMap({ index, pool }: { readonly index: number; readonly pool
 
 function Cursor({ at, bits }: { readonly at: number | undefined; readonly bits: number }) {
   if (at === undefined) return null
-  const { columns, rows } = extentOf(bits)
+  const { columns, rows } = gridSizeFor(bits)
   const { x, y } = pointAt(at, bits)
   const percent = (part: number, of: number): string => `${(part / of) * 100}%`
   const place = {
@@ -161,7 +161,7 @@ function useCanvas(cells: readonly PoolCell[], bits: number) {
     // Fits the drawing to the available width.
     const room = element?.closest('.pool')?.clientWidth ?? 0
     if (!element || room === 0) return
-    const { columns, rows } = extentOf(bits)
+    const { columns, rows } = gridSizeFor(bits)
     const side = Math.max(1, Math.floor(Math.min(room / columns, sideMax) * devicePixelRatio))
     const context = sized(element, { columns, rows, side })
     if (context) paintAll(context, cells, { bits, side })
@@ -236,7 +236,7 @@ function moved(
   key: string,
   { at, cells, bits }: { at: number; cells: readonly PoolCell[]; bits: number },
 ): number | undefined {
-  const { columns, rows } = extentOf(bits)
+  const { columns, rows } = gridSizeFor(bits)
   const { x, y } = pointAt(at, bits)
   const to = (point: Point): number =>
     indexAt(

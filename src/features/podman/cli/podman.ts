@@ -4,7 +4,7 @@ import { resolve } from 'node:path'
 import {
   checkNetwork,
   type NetworkParameters,
-  type NetworkProperty,
+  type NetworkPropertyComparison,
   printNetwork,
   withNetworkParameters,
 } from '../../../cli/network-parameters.ts'
@@ -107,7 +107,7 @@ async function make(
   return printNetwork(options, place, formatPodmanCommand(wanted), 'created')
 }
 
-const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkProperty[] => [
+const compared = (is: PodmanNetwork, wanted: PodmanNetwork): NetworkPropertyComparison[] => [
   ['driver', is.driver, podmanDriver],
   // A smaller MTU than possible also works.
   ...(mtuIn(is) > mtuIn(wanted) ? [['MTU', `${mtuIn(is)}`, `${mtuIn(wanted)}`] as const] : []),

@@ -11,7 +11,7 @@ import {
   type RuntimeSetup,
 } from '../../../cli/runtime.ts'
 import { ownsPlugins, uninstallAdvice } from '../../cni/cli/runtime.ts'
-import { comparePlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
+import { compareWithBundledPlugin, pluginSockets, removePlugin } from '../../cni/installation.ts'
 import { containersOn, ownNetworks, podmanDriver, removeNetwork } from '../networks.ts'
 import { podmanPluginDir } from './commands.ts'
 
@@ -27,7 +27,8 @@ async function refresh(config: InstalledAgent['config']): Promise<RuntimeSetup |
     { config, isUsual: false },
     await pluginSockets(podmanPluginDir, podmanDriver),
   )
-  const isOld = isOwn && (await comparePlugin(join(podmanPluginDir, podmanDriver))) === 'other'
+  const isOld =
+    isOwn && (await compareWithBundledPlugin(join(podmanPluginDir, podmanDriver))) === 'other'
   return isOld && { command: ['podman', 'install'] }
 }
 

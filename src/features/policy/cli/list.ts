@@ -1,6 +1,6 @@
 /** Implements `starling policy`, and looks up containers by name for `starling explain`. */
 
-import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
 import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
 import { formatCountedNoun, formatShortList } from '../../../core/text/listed.ts'
@@ -49,7 +49,7 @@ export async function findContainer({
   agent,
   status: { isolate },
   name,
-}: NameSearch): Promise<NameSearchResult | undefined> {
+}: NameSearchRequest): Promise<NameSearchResult | undefined> {
   if (!isolate) return undefined
   const { found } = await agent.call('FindContainers', { name }, actionTimeoutMs)
   const [first, second] = found

@@ -5,7 +5,10 @@ import type { Address } from '../../../core/ip/address.ts'
 import { isHostGone } from '../../../core/liveness/failure-reports.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 
-export function routedNodeOf({ cluster, liveness }: Base, address: Address): NodeId | undefined {
+export function nodeOwningAddress(
+  { cluster, liveness }: Base,
+  address: Address,
+): NodeId | undefined {
   const subnet = cluster.subnetOf(address)
   const holder = subnet && cluster.holder(subnet)?.origin
   return cluster.ownerOf(address, holder, (each) => isHostGone(liveness.of(each)))

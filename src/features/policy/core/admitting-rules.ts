@@ -21,7 +21,7 @@ export const clientAddressExpr = (v: Family): string => `ct original ${nftFamily
 export const serverAddressExpr = (v: Family): string => `ct reply ${nftFamilyKeyword[v]} saddr`
 const serverPort = 'ct reply proto-src'
 
-export interface RuleScope {
+export interface RuleCompilerContext {
   readonly v: Family
   /** The expression for the peer's address. */
   readonly peer: string
@@ -37,7 +37,7 @@ export const hostSetName = (v: Family): string => `host${v}`
 /** Takes the policy rules of each container, and returns the nftables rules of each container's chain. */
 export function compileAllowRules(
   containers: readonly (readonly AllowRule[])[],
-  scope: RuleScope,
+  scope: RuleCompilerContext,
 ): string[][] {
   const linesByRule = new Map<AllowRule, readonly string[]>()
   const usersByLine = new Map<string, number[]>()
@@ -63,7 +63,7 @@ export function compileAllowRules(
   return chains
 }
 
-function linesOf({ peers, ports }: AllowRule, scope: RuleScope): string[] {
+function linesOf({ peers, ports }: AllowRule, scope: RuleCompilerContext): string[] {
   const accepting = peers
     .flatMap((peer) => peerMatches(peer, scope))
     .map((match) => `${match} accept`.trim())
@@ -73,7 +73,7 @@ function linesOf({ peers, ports }: AllowRule, scope: RuleScope): string[] {
   return portMatches(ports, scope).map((match) => `${match} ${then}`)
 }
 
-function peerMatches(peer: PolicyPeer, scope: RuleScope): string[] {
+function peerMatches(peer: PolicyPeer, scope: RuleCompilerContext): string[] {
   if (peer.kind === 'group') return [`${scope.peer} @${peer.group.name}_${scope.v}`]
   if (peer.kind === 'blocks') return blockMatches(peer.blocks, scope)
   if (peer.kind === 'anyone') return ['']
@@ -84,7 +84,7 @@ function peerMatches(peer: PolicyPeer, scope: RuleScope): string[] {
 
 function blockMatches(
   blocks: readonly IpBlock[],
-  { v, peer, gateways, shared }: RuleScope,
+  { v, peer, gateways, shared }: RuleCompilerContext,
 ): string[] {
   const networks = networksOf(blocks, v)
   const { contents } = networks
@@ -172,7 +172,7 @@ function isWithin(intervals: readonly Interval<bigint>[], value: bigint): boolea
  * Returns the port matches. Uses named sets, because nft prints an anonymous port set in a form that it cannot parse
  * again.
  */
-function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleScope): string[] {
+function portMatches(ports: readonly PolicyPort[], { v, shared }: RuleCompilerContext): string[] {
   const ranges = ports.filter((port) => port.kind === 'range')
   const numbered = [...Map.groupBy(ranges, ({ protocol }) => protocol)].map(([protocol, all]) => {
     const texts = mergeIntervals(all).map(formatPortRange)

@@ -10,7 +10,7 @@ import { contains, outermostPrefixes } from '../../../core/ip/prefix.ts'
 import { memoizeInBlocks } from '../../../core/kernel/tables/parts.ts'
 import {
   families,
-  isNameUsableInRules,
+  isInterfaceNameUsableInRules,
   nftFamilyKeyword,
   prefixSets,
   type TableChain,
@@ -28,13 +28,13 @@ import { buildBridgeRules, leasedAddressSets, portRulesOf } from './frame-rules.
 import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import {
-  linkControlMatch,
+  addressStringsOfFamily,
+  ndpAndMldMatch,
   neighbourDiscoveryMatch,
-  otherAddressMappings,
+  otherNetworkAddressMappings,
   type PolicyContainer,
-  type PolicyLayout,
+  type PolicyRuleInputs,
   sourceCheckedMark,
-  stringsOfFamily,
 } from './layout.ts'
 import { SharedNftObjects } from './shared-objects.ts'
 
@@ -50,14 +50,14 @@ const ends = {
 export const isolatedSetName = (direction: DirectionName, v: Family): string =>
   `${direction}_isolated${v}`
 
-export function buildPolicyTable(given: PolicyLayout): TableContents {
+export function buildPolicyTable(given: PolicyRuleInputs): TableContents {
   // Most containers need no rules in the shared chains. The exceptions have addresses on other networks, have routes,
   // or are waiting out an address reuse.
   const unusual = given.containers.filter(
     ({ otherNetworks, routes, isHeld }) =>
       otherNetworks.addresses.length > 0 || routes?.length || isHeld,
   )
-  const otherAddresses = otherAddressMappings({ ...given, containers: unusual })
+  const otherAddresses = otherNetworkAddressMappings({ ...given, containers: unusual })
   const layout = {
     ...given,
     containers: unusual,
@@ -73,12 +73,12 @@ export function buildPolicyTable(given: PolicyLayout): TableContents {
     {
       name: gatewaySetName(v),
       type: `type ipv${v}_addr`,
-      elements: [...new Set(stringsOfFamily(v, gateways))],
+      elements: [...new Set(addressStringsOfFamily(v, gateways))],
     },
     {
       name: hostSetName(v),
       type: `type ipv${v}_addr`,
-      elements: stringsOfFamily(v, layout.hostAddresses),
+      elements: addressStringsOfFamily(v, layout.hostAddresses),
     },
   ])
   const common = { ...layout, containers: [], groups: [], remote: [] }
@@ -99,7 +99,7 @@ export function buildPolicyTable(given: PolicyLayout): TableContents {
   }
 }
 
-const servedIn = ({ pools }: PolicyLayout): Family[] =>
+const servedIn = ({ pools }: PolicyRuleInputs): Family[] =>
   families.filter((v) => pools.some(({ family }) => family === v))
 
 /** Partitions the containers by port, because containers that share a port also share set elements. */
@@ -110,7 +110,7 @@ const blocksOfContainers = memoizeInBlocks(
 
 function containerParts(
   containers: readonly PolicyContainer[],
-  common: PolicyLayout,
+  common: PolicyRuleInputs,
   block?: number,
 ): Record<'packets' | 'frames', TableObjects> {
   const layout = { ...common, containers }
@@ -140,7 +140,7 @@ function groupPart(
     group.has(node.text) ? gateway : [],
   )
   const sets = served.map((v) => {
-    const more = stringsOfFamily(v, members)
+    const more = addressStringsOfFamily(v, members)
     return {
       name: `${group.name}_${v}`,
       type: `type ipv${v}_addr${group.hasPorts ? ' . inet_service' : ''}`,
@@ -152,16 +152,17 @@ function groupPart(
   return part
 }
 
-function sourceCheck(layout: PolicyLayout): TableChain[] {
+function sourceCheck(layout: PolicyRuleInputs): TableChain[] {
   const { bridge, uplink, pools } = layout
-  const otherAddresses = otherAddressMappings(layout).map(({ gateway }) => gateway)
-  const notUplink = uplink !== '' && isNameUsableInRules(uplink) ? ` iifname != "${uplink}"` : ''
+  const otherAddresses = otherNetworkAddressMappings(layout).map(({ gateway }) => gateway)
+  const notUplink =
+    uplink !== '' && isInterfaceNameUsableInRules(uplink) ? ` iifname != "${uplink}"` : ''
   return [
     {
       name: 'from_bridge',
       rules: [
         `meta mark & ${sourceCheckedMark} != 0 meta mark set meta mark & ${~sourceCheckedMark >>> 0} accept`,
-        `${linkControlMatch} accept`,
+        `${ndpAndMldMatch} accept`,
         // The host receives its own multicast as if it came from the bridge.
         'meta pkttype != host fib saddr type local accept',
         'drop',
@@ -180,7 +181,7 @@ function sourceCheck(layout: PolicyLayout): TableChain[] {
             `meta iifkind "bridge"${notUplink} ${nftFamilyKeyword[family]} saddr ${text} ct direction original fib saddr . iif oif missing drop`,
         ),
         ...pools.flatMap(({ family, text }) => {
-          const from = stringsOfFamily(family, otherAddresses).join(', ')
+          const from = addressStringsOfFamily(family, otherAddresses).join(', ')
           const ends = `${nftFamilyKeyword[family]} saddr { ${from} } ${nftFamilyKeyword[family]} daddr ${text}`
           return from === '' ? [] : `${ends} fib saddr . iif oif missing drop`
         }),
@@ -190,7 +191,7 @@ function sourceCheck(layout: PolicyLayout): TableChain[] {
 }
 
 function isolationOf(
-  layout: PolicyLayout,
+  layout: PolicyRuleInputs,
   direction: DirectionName,
   shared: SharedNftObjects,
 ): TableObjects {
@@ -199,7 +200,7 @@ function isolationOf(
   const isolated = layout.containers.filter((container) => container[direction].rules)
   const isolatedIn = (v: Family) =>
     isolated.flatMap((container) =>
-      stringsOfFamily(v, container.addresses).map((text) => ({ container, text })),
+      addressStringsOfFamily(v, container.addresses).map((text) => ({ container, text })),
     )
   const chainOf = (address: string) => `${direction}_${address.replaceAll(/[.:]/g, '_')}`
   const sets = served.flatMap((v) => [
@@ -217,9 +218,9 @@ function isolationOf(
   const chains = served.flatMap((v) => {
     const own = isolatedIn(v)
     const gateways = direction === 'ingress' ? layout.gateways : []
-    const [pool = ''] = stringsOfFamily(v, layout.pools)
+    const [pool = ''] = addressStringsOfFamily(v, layout.pools)
     const scope = { v, peer: peer(v), gateways, shared, pool }
-    const otherAddresses = Map.groupBy(otherAddressMappings(layout), ({ node }) => node.text)
+    const otherAddresses = Map.groupBy(otherNetworkAddressMappings(layout), ({ node }) => node.text)
     const selvesOf = (text: string) => [
       text,
       ...(otherAddresses.get(text) ?? []).map(({ gateway }) => gateway.text),
@@ -242,7 +243,7 @@ function isolationOf(
   return { sets, chains }
 }
 
-function filter(layout: PolicyLayout, direction: DirectionName): TableChain[] {
+function filter(layout: PolicyRuleInputs, direction: DirectionName): TableChain[] {
   const { own, header } = ends[direction]
   const served = servedIn(layout)
   const untracked = {
@@ -270,7 +271,7 @@ function filter(layout: PolicyLayout, direction: DirectionName): TableChain[] {
  * Drops packets to local addresses that have no lease. Otherwise they would wait for ARP, and then be delivered to the
  * next container that gets the address. Ranges that are routed through a container are exempt.
  */
-function unleasedDrops({ bridge, subnets, containers }: PolicyLayout): string[] {
+function unleasedDrops({ bridge, subnets, containers }: PolicyRuleInputs): string[] {
   const routed = containers.flatMap(({ routes = [] }) => routes)
   return subnets.map((subnet) => {
     const to = `${nftFamilyKeyword[subnet.family]} daddr`
@@ -285,10 +286,10 @@ function unleasedDrops({ bridge, subnets, containers }: PolicyLayout): string[] 
  * Drops traffic between other hosts and containers whose addresses were just reused. With Kubernetes policies, all
  * remote addresses are blocked, because a host port can lead to a Pod. With projects, blocking the pool is enough.
  */
-function heldDrops({ mode, bridge, pools, containers }: PolicyLayout): string[] {
+function heldDrops({ mode, bridge, pools, containers }: PolicyRuleInputs): string[] {
   const held = containers.flatMap(({ isHeld, addresses }) => (isHeld ? addresses : []))
   return pools.flatMap(({ family, text: pool }) => {
-    const texts = stringsOfFamily(family, held)
+    const texts = addressStringsOfFamily(family, held)
     const drop = (own: string, link: string, peer: string): string => {
       const inPool = mode === 'projects' ? ` ${nftFamilyKeyword[family]} ${peer} ${pool}` : ''
       return `${nftFamilyKeyword[family]} ${own} { ${texts.join(', ')} } ${link} != "${bridge}"${inPool} drop`
@@ -304,12 +305,14 @@ function heldDrops({ mode, bridge, pools, containers }: PolicyLayout): string[] 
  * network get their starling address as the source. Otherwise the packets would be masqueraded, and rejected by the
  * receiver's policy.
  */
-function sideTranslation({ containers, remote }: PolicyLayout): TableObjects {
+function sideTranslation({ containers, remote }: PolicyRuleInputs): TableObjects {
   const sets = families.map((v) => {
     const pairs = containers.flatMap(({ otherNetworks, addresses }) => {
       const own = addresses.find(({ family }) => family === v)
       return own
-        ? stringsOfFamily(v, otherNetworks.addresses).map((text) => [text, own.text] as const)
+        ? addressStringsOfFamily(v, otherNetworks.addresses).map(
+            (text) => [text, own.text] as const,
+          )
         : []
     })
     const elements = [...new Map(pairs)].map((pair) => pair.join(' : '))

@@ -4,7 +4,7 @@ import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
 import type { LocalContainer } from './layout.ts'
-import type { ContainerPlacement } from './placement.ts'
+import type { ContainerPortMatcher } from './placement.ts'
 import type { ObservedPort } from './ports.ts'
 
 /** How long a container may remain undescribed before it is reported. Docker describes it only once it has started. */
@@ -17,13 +17,13 @@ const leasedMs = 15_000
 
 export class ContainerProblemReporter {
   readonly #context: Context
-  readonly #placement: ContainerPlacement
+  readonly #placement: ContainerPortMatcher
   readonly #recheck: Timer
   /** When each port or address that has no lease was first seen without one. */
   #unleasedSince = new Map<string, Millis>()
 
   /** `recheck` is a timer that causes `report` to be called again. */
-  constructor(context: Context, placement: ContainerPlacement, recheck: Timer) {
+  constructor(context: Context, placement: ContainerPortMatcher, recheck: Timer) {
     this.#context = context
     this.#placement = placement
     this.#recheck = recheck

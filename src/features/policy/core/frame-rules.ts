@@ -15,10 +15,10 @@ import {
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
 import {
-  linkControlMatch,
-  type PolicyLayout,
+  addressStringsOfFamily,
+  ndpAndMldMatch,
+  type PolicyRuleInputs,
   sourceCheckedMark,
-  stringsOfFamily,
 } from './layout.ts'
 
 const pass = `meta mark set meta mark | ${sourceCheckedMark} accept`
@@ -34,7 +34,7 @@ const isExpected = (end: 'saddr' | 'daddr'): string[] =>
  * Returns the common part of the bridge table. `layout` needs only the containers with routes or addresses on other
  * networks. Per-container objects come from `portRulesOf`.
  */
-export function buildBridgeRules(layout: PolicyLayout): TableObjects {
+export function buildBridgeRules(layout: PolicyRuleInputs): TableObjects {
   const { trusted, remote, reserved, subnets } = layout
   const others = trusted.map((name) => `"${name}"`)
   const { sets } = portRulesOf({ ...layout, containers: [] }, '')
@@ -54,7 +54,7 @@ export function buildBridgeRules(layout: PolicyLayout): TableObjects {
 }
 
 /** Returns the table objects for a subset of the containers. `suffix` makes the subset's chain name unique. */
-export function portRulesOf(layout: PolicyLayout, suffix: string): TableObjects {
+export function portRulesOf(layout: PolicyRuleInputs, suffix: string): TableObjects {
   const advertised = [
     ...layout.containers.flatMap(({ port, addresses }) =>
       port ? addresses.map((address) => ({ port: port.name, prefix: hostPrefix(address) })) : [],
@@ -77,11 +77,11 @@ export function portRulesOf(layout: PolicyLayout, suffix: string): TableObjects 
   }
 }
 
-export const leasedAddressSets = ({ containers }: PolicyLayout): TableObjects['sets'] =>
+export const leasedAddressSets = ({ containers }: PolicyRuleInputs): TableObjects['sets'] =>
   families.map((v) => ({
     name: `leased${v}`,
     type: `type ipv${v}_addr`,
-    elements: containers.flatMap(({ addresses }) => stringsOfFamily(v, addresses)),
+    elements: containers.flatMap(({ addresses }) => addressStringsOfFamily(v, addresses)),
   }))
 
 const set = (name: string, type: string, elements: readonly string[]) => ({
@@ -90,10 +90,10 @@ const set = (name: string, type: string, elements: readonly string[]) => ({
   elements: [...new Set(elements)],
 })
 
-function sideSets({ containers }: PolicyLayout, v: Family): TableObjects['sets'] {
+function sideSets({ containers }: PolicyRuleInputs, v: Family): TableObjects['sets'] {
   const otherAddresses = containers.flatMap(({ port, otherNetworks }) =>
     port
-      ? stringsOfFamily(v, otherNetworks.addresses).map((address) => ({
+      ? addressStringsOfFamily(v, otherNetworks.addresses).map((address) => ({
           address,
           ports: otherNetworks.ports,
         }))
@@ -112,7 +112,7 @@ function sideSets({ containers }: PolicyLayout, v: Family): TableObjects['sets']
   ]
 }
 
-function portSets({ containers, trusted }: PolicyLayout): TableObjects['sets'] {
+function portSets({ containers, trusted }: PolicyRuleInputs): TableObjects['sets'] {
   const pinned = containers.flatMap(({ port, addresses, ingress, egress }) =>
     port ? { addresses, ingress, egress, port: `"${port.name}"`, mac: port.mac } : [],
   )
@@ -123,7 +123,7 @@ function portSets({ containers, trusted }: PolicyLayout): TableObjects['sets'] {
   const others = trusted.map((name) => `"${name}"`)
   const ofFamily = (v: Family) => {
     const own = pinned.flatMap(({ port, mac, addresses }) =>
-      stringsOfFamily(v, addresses).map((address) => ({ port, mac, address })),
+      addressStringsOfFamily(v, addresses).map((address) => ({ port, mac, address })),
     )
     const type = `ipv${v}_addr`
     return [
@@ -162,7 +162,7 @@ function portSets({ containers, trusted }: PolicyLayout): TableObjects['sets'] {
   ]
 }
 
-function sending(layout: PolicyLayout): TableChain[] {
+function sending(layout: PolicyRuleInputs): TableChain[] {
   const routes = routesOf(layout)
   return [
     {
@@ -175,7 +175,7 @@ function sending(layout: PolicyLayout): TableChain[] {
         'iifname . ether saddr != @senders drop',
         'iifname . ether saddr . arp saddr ip @sources4 accept',
         'arp saddr ip 0.0.0.0 accept',
-        `ip6 saddr { ::, fe80::/10 } ${linkControlMatch} accept`,
+        `ip6 saddr { ::, fe80::/10 } ${ndpAndMldMatch} accept`,
         ...routes.flatMap((route) => {
           const { port, prefix } = route
           return [
@@ -208,7 +208,7 @@ function sending(layout: PolicyLayout): TableChain[] {
   ]
 }
 
-function delivering(layout: PolicyLayout): TableChain[] {
+function delivering(layout: PolicyRuleInputs): TableChain[] {
   const toOwner = families.map((v) => `oifname . ${nftFamilyKeyword[v]} daddr @targets${v} accept`)
   const toExpected = isExpected('daddr')
   const dropIsolated = ['oifname @ingress_isolated drop', 'iifname @egress_isolated drop']
@@ -236,7 +236,7 @@ function delivering(layout: PolicyLayout): TableChain[] {
       name: 'other_target',
       rules: [
         'ether type arp accept',
-        `${linkControlMatch} accept`,
+        `${ndpAndMldMatch} accept`,
         ...routesOf(layout).map(
           (route) =>
             `oifname "${route.port}" ${within(route, `${nftFamilyKeyword[route.prefix.family]} daddr`)} accept`,
@@ -268,7 +268,7 @@ function delivering(layout: PolicyLayout): TableChain[] {
         'oifname @pinned goto other_target',
         'oifname @trusted accept',
         ...toExpected.map((match) => `${match} accept`),
-        `${linkControlMatch} accept`,
+        `${ndpAndMldMatch} accept`,
         ...families.map((v) => `${nftFamilyKeyword[v]} daddr @leased${v} drop`),
       ],
     },
@@ -282,7 +282,7 @@ interface Route {
   readonly pools: readonly Prefix[]
 }
 
-const routesOf = ({ containers, pools }: PolicyLayout): Route[] =>
+const routesOf = ({ containers, pools }: PolicyRuleInputs): Route[] =>
   containers.flatMap(({ port, routes = [] }) =>
     port
       ? routes.map((prefix) => ({

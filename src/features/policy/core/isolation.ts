@@ -76,7 +76,10 @@ export interface PolicyConnection {
   readonly port?: { readonly protocol: Protocol; readonly number: number }
 }
 
-export const openDirection = (reason: string): DirectionPolicy => ({ rules: undefined, reason })
+export const unrestrictedPolicy = (reason: string): DirectionPolicy => ({
+  rules: undefined,
+  reason,
+})
 
 export const namedPortElement = (server: string, port: number | string): string =>
   `${server} . ${port}`

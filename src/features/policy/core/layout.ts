@@ -7,7 +7,7 @@ import type { NodeGateway } from './gateways.ts'
 import type { AddressGroup } from './groups.ts'
 import type { AttachedLeases, ContainerIsolation } from './isolation.ts'
 
-export interface PolicyLayout {
+export interface PolicyRuleInputs {
   readonly mode: 'projects' | 'policies'
   readonly bridge: string
   readonly uplink: string
@@ -57,7 +57,10 @@ export interface PolicyContainer extends ContainerIsolation {
  * A container may use such an address when it connects to a service. The result reuses the `NodeGateway` type:
  * `gateway` is the other address, and `node` the starling address.
  */
-export const otherAddressMappings = ({ containers, reserved }: PolicyLayout): NodeGateway[] =>
+export const otherNetworkAddressMappings = ({
+  containers,
+  reserved,
+}: PolicyRuleInputs): NodeGateway[] =>
   (reserved.length > 0 ? containers : []).flatMap(({ otherNetworks, addresses }) =>
     otherNetworks.addresses.flatMap((gateway) => {
       const node = addresses.find(({ family }) => family === gateway.family)
@@ -101,9 +104,9 @@ export const sourceCheckedMark = 0x1000
 export const neighbourDiscoveryMatch = 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }'
 
 /** Matches neighbour discovery and MLD, which may also come from link-local addresses. */
-export const linkControlMatch =
+export const ndpAndMldMatch =
   'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report }'
 
 /** Returns the texts of the addresses or prefixes of one family. */
-export const stringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
+export const addressStringsOfFamily = (v: Family, all: readonly (Address | Prefix)[]): string[] =>
   all.filter(({ family }) => family === v).map(({ text }) => text)

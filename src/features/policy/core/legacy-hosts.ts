@@ -6,11 +6,11 @@
 
 import { hostPrefix } from '../../../core/ip/prefix.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
-import { legacyListOf } from '../../../core/records/record.ts'
+import { legacyListTextOf } from '../../../core/records/record.ts'
 import type { IpBlock } from './blocks.ts'
 import { legacyMemberListField } from './fields.ts'
 import type { AllowRule } from './isolation.ts'
-import { hasExactSpellings, parseLegacyMembers } from './member-text.ts'
+import { hasExactNames, parseLegacyMembers } from './member-text.ts'
 
 export class LegacyHosts {
   readonly #records = new Map<NodeId, NodeRecord>()
@@ -19,9 +19,8 @@ export class LegacyHosts {
 
   /** Returns true if rules that are in use have changed. */
   update(node: NodeId, record: NodeRecord | undefined): boolean {
-    const members = legacyListOf(record, legacyMemberListField)
-    if (record && members !== undefined && !hasExactSpellings(members))
-      this.#records.set(node, record)
+    const members = legacyListTextOf(record, legacyMemberListField)
+    if (record && members !== undefined && !hasExactNames(members)) this.#records.set(node, record)
     else if (!this.#records.delete(node)) return false
     const wasUsed = this.#rules !== undefined
     this.#rules = undefined
@@ -40,7 +39,7 @@ export class LegacyHosts {
 }
 
 function blocksOf(record: NodeRecord): IpBlock[] {
-  const members = legacyListOf(record, legacyMemberListField) ?? ''
+  const members = legacyListTextOf(record, legacyMemberListField) ?? ''
   const inProjects = parseLegacyMembers(members, (word) => word.startsWith('@')).flatMap(
     ([, all]) => all,
   )

@@ -11,10 +11,10 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { isDnsName } from '../../../core/addresses/naming.ts'
 import { memoized } from '../../../core/step/memoized.ts'
-import { labelSpellingOf, nameTokens, projectToken } from './member-tokens.ts'
+import { nameTokens, projectToken, tokenToLabelName } from './member-tokens.ts'
 
 /** The first word on a line whose agent publishes only DNS spellings. */
-export const inexactSpellingMarker = '~'
+export const dnsNamesOnlyMarker = '~'
 
 export interface ProjectMember {
   /** The addresses, which are parsed only when needed. */
@@ -37,13 +37,13 @@ export const formatMemberLines = memoized((leases: readonly Lease[]): string[] =
 
 export function parseMemberLine(line: string): ProjectMember {
   const [addresses = '', ...all] = line.split(' ')
-  const plain = all.filter((word) => !word.startsWith('=') && word !== inexactSpellingMarker)
+  const plain = all.filter((word) => !word.startsWith('=') && word !== dnsNamesOnlyMarker)
   const exact = all.flatMap((word) => (word.startsWith('=') ? word.slice(1) : []))
   const isReplaced = (word: string) =>
     exact.some((each) => isProjectToken(each) === isProjectToken(word))
   return {
     addresses: addresses.split(','),
-    isExact: all[0] !== inexactSpellingMarker,
+    isExact: all[0] !== dnsNamesOnlyMarker,
     words: exact.length === 0 ? plain : [...exact, ...plain.filter((word) => !isReplaced(word))],
     plain,
   }
@@ -58,17 +58,17 @@ export const isProjectToken = (word: string): boolean => word.startsWith('@')
 export const projectIndexKey = (
   word: string,
   { isExact }: Pick<ProjectMember, 'isExact'>,
-): string => (isExact ? word : `${inexactSpellingMarker}${word}`)
+): string => (isExact ? word : `${dnsNamesOnlyMarker}${word}`)
 
 /** The case-insensitive index key by which a label finds a name or a project. */
-export const nameIndexKey = (word: string): string => labelSpellingOf(word).toLowerCase()
+export const nameIndexKey = (word: string): string => tokenToLabelName(word).toLowerCase()
 
 /** Returns all keys of the members on a page. */
-export function memberKeysIn(page: string): string[] {
+export function memberIndexKeysIn(page: string): string[] {
   const keys: string[] = []
   for (const line of page.split('\n')) {
     const [, ...words] = line.split(' ')
-    const isExact = words[0] !== inexactSpellingMarker
+    const isExact = words[0] !== dnsNamesOnlyMarker
     for (const each of words) {
       const word = each.startsWith('=') ? each.slice(1) : each
       if (isProjectToken(word)) keys.push(projectIndexKey(word, { isExact }))

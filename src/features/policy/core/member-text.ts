@@ -13,10 +13,10 @@
 
 import { type Address, address, compareAddresses, parseAddress } from '../../../core/ip/address.ts'
 import type { Prefix } from '../../../core/ip/prefix.ts'
-import type { ListKind } from '../../../core/lists/list-kind.ts'
+import type { ListDefinition } from '../../../core/lists/list-kind.ts'
 import { linesWithinLimit } from '../../../core/lists/pages.ts'
 import { legacyMemberListField } from './fields.ts'
-import { inexactSpellingMarker } from './member-list.ts'
+import { dnsNamesOnlyMarker } from './member-list.ts'
 
 /** Limit on base addresses: one per family, plus four for subnets that the node has lost. */
 const basesMax = 6
@@ -25,7 +25,9 @@ const wordLengthMax = 2_048
 
 type TextLine = readonly [word: string, addresses: readonly Address[]]
 
-export const memberListKind = (subnetOf: (address: Address) => Prefix | undefined): ListKind => ({
+export const memberListDefinition = (
+  subnetOf: (address: Address) => Prefix | undefined,
+): ListDefinition => ({
   ...legacyMemberListField,
   toText(lines) {
     const all = textLines(lines, subnetOf)
@@ -40,7 +42,7 @@ export const memberListKind = (subnetOf: (address: Address) => Prefix | undefine
     )) {
       for (const each of addresses) {
         const words =
-          wordsByAddress.get(each.text) ?? (hasExactSpellings(text) ? [] : [inexactSpellingMarker])
+          wordsByAddress.get(each.text) ?? (hasExactNames(text) ? [] : [dnsNamesOnlyMarker])
         wordsByAddress.set(each.text, words)
         words.push(word)
       }
@@ -50,7 +52,7 @@ export const memberListKind = (subnetOf: (address: Address) => Prefix | undefine
 })
 
 /** False for a list with only DNS spellings, which several projects may share. */
-export const hasExactSpellings = (text: string): boolean => !text.startsWith('projects')
+export const hasExactNames = (text: string): boolean => !text.startsWith('projects')
 
 /** Parses the lines whose word passes `isWanted`. Skips malformed addresses. */
 export function parseLegacyMembers(text: string, isWanted: (word: string) => boolean): TextLine[] {

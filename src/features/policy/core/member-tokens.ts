@@ -40,14 +40,14 @@ export function nameTokens(workload: Workload): string[] {
  * Converts a word from the member list to the name that a label would use for it. Different words may give the same
  * name.
  */
-export const labelSpellingOf = (word: string): string =>
+export const tokenToLabelName = (word: string): string =>
   isPlain(word) ? word.replace(/^@/, '') : spelled(partsOf(word).join('.'))
 
 /** Whether a word needs no decoding. Nearly all qualify, and decoding them would dominate the time to read a list. */
 const isPlain = (word: string): boolean => !/^@|%/.test(word) || /^@[\w-]{1,200}$/.test(word)
 
 /** True if a name in a label matches a word exactly, including case. */
-export const matchesExactly = (word: string, name: string): boolean =>
+export const tokenMatchesName = (word: string, name: string): boolean =>
   word.replace(/^@/, '').replace('/', '.') === name
 
 /** Formats a project word for display. */

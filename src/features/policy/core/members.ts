@@ -12,16 +12,16 @@ import { containsAddress, type Prefix } from '../../../core/ip/prefix.ts'
 import { linesOf, type PagedList } from '../../../core/lists/pages.ts'
 import { type PageId, WordIndex } from '../../../core/lists/word-index.ts'
 import type { NodeId } from '../../../core/records/record.ts'
-import { routedNodeOf } from './address-owner.ts'
+import { nodeOwningAddress } from './address-owner.ts'
 import { type AddressGroup, AddressGroups } from './groups.ts'
 import {
   isProjectToken,
-  memberKeysIn,
+  memberIndexKeysIn,
   nameIndexKey,
   parseMemberLine,
   projectIndexKey,
 } from './member-list.ts'
-import { formatProject, labelSpellingOf, matchesExactly } from './member-tokens.ts'
+import { formatProject, tokenMatchesName, tokenToLabelName } from './member-tokens.ts'
 
 /** Tracks whether any container is named exactly as a `starling.allow` label spells it, including case. */
 interface Spelling {
@@ -38,9 +38,9 @@ export interface AddressGroupReference {
   readonly keys: readonly string[]
 }
 
-export class MemberGroups {
+export class ProjectAddressGroups {
   readonly groups = new AddressGroups()
-  readonly index = new WordIndex(memberKeysIn)
+  readonly index = new WordIndex(memberIndexKeysIn)
   readonly #base: Base
   /** The addresses that each page has put into each group. */
   readonly #added = new Map<PageId, ReadonlyMap<AddressGroup, ReadonlySet<string>>>()
@@ -121,7 +121,7 @@ export class MemberGroups {
       !isProjectToken(word) && `${nameIndexKey(word)}.`.startsWith(`${lower}.`)
     for (const node of this.index.nodes) {
       for (const member of this.index.listOf(node).pages.flatMap(linesOf).map(parseMemberLine)) {
-        for (const spelling of member.words.filter(fits).map(labelSpellingOf)) {
+        for (const spelling of member.words.filter(fits).map(tokenToLabelName)) {
           const texts = this.#routedTo(node, member.addresses)
           if (texts.length > 0) found.set(spelling, [...(found.get(spelling) ?? []), ...texts])
         }
@@ -201,7 +201,7 @@ export class MemberGroups {
         if (texts.length === 0) continue
         for (const group of [...(projects?.keys() ?? []), ...(names?.keys() ?? [])]) {
           const spelling = member.isExact ? this.#spellings.get(group) : undefined
-          if (matchesExactly(word, group.text)) spelling?.places.add(place)
+          if (tokenMatchesName(word, group.text)) spelling?.places.add(place)
           else if (spelling?.isBinding) continue
           const all = added.get(group) ?? new Set()
           for (const text of texts) all.add(text)
@@ -221,7 +221,7 @@ export class MemberGroups {
       if (!address) return []
       const isOwn = this.#base.cluster.keepers.isEmpty
         ? held.some((subnet) => containsAddress(subnet, address))
-        : routedNodeOf(this.#base, address) === node
+        : nodeOwningAddress(this.#base, address) === node
       return isOwn ? address.text : []
     })
   }

@@ -6,14 +6,14 @@ import type { PolicyPeer, PortRange, Protocol } from './isolation.ts'
  * Labels or ports as one string of `KEY=VALUE` pairs, each surrounded by newlines. Maps for 100,000 Pods would take ten
  * times the memory.
  */
-export type PackedPairs = string
+export type PackedKeyValues = string
 
 /** The attributes of a Pod that policies match on. All replicas of a workload share one object. */
 export interface PodProfile {
   readonly namespace: string
-  readonly labels: PackedPairs
+  readonly labels: PackedKeyValues
   /** The named ports, each as `NAME/PROTOCOL=NUMBER`. */
-  readonly ports: PackedPairs
+  readonly ports: PackedKeyValues
 }
 
 export interface Pod {
@@ -61,11 +61,11 @@ export interface PortName {
   readonly name: string
 }
 
-export const packPairs = (entries: readonly (readonly [string, unknown])[]): PackedPairs =>
+export const packKeyValues = (entries: readonly (readonly [string, unknown])[]): PackedKeyValues =>
   ['', ...entries.map((entry) => entry.join('=')).sort(), ''].join('\n')
 
 /** Returns all values of a key. There may be several, because a Pod's containers can use the same port name. */
-export function valuesForKey(pairs: PackedPairs, key: string): string[] {
+export function valuesForKey(pairs: PackedKeyValues, key: string): string[] {
   const start = `\n${key}=`
   const values: string[] = []
   for (let at = pairs.indexOf(start); at >= 0; at = pairs.indexOf(start, at + 1))
@@ -74,7 +74,7 @@ export function valuesForKey(pairs: PackedPairs, key: string): string[] {
 }
 
 /** Whether labels satisfy a selector. An unknown operator matches nothing. */
-export const matchesSelector = (selector: Selector, labels: PackedPairs): boolean =>
+export const matchesSelector = (selector: Selector, labels: PackedKeyValues): boolean =>
   selector.every(({ key, operator, values }) => {
     const [value] = valuesForKey(labels, key)
     const isListed = value !== undefined && values.includes(value)

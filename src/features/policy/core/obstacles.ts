@@ -1,6 +1,6 @@
 /** The reasons why a host cannot isolate containers, each with its fix. */
 
-export const policyObstacles = {
+export const enforcementObstacles = {
   'no-netfilter': {
     cause: 'the module br_netfilter is not loaded',
     fix: 'run modprobe br_netfilter, and add it to /etc/modules-load.d; read "Before you switch it on" in docs/guides/policy.md if this host has other bridges; if modprobe fails, starling doctor says why',
@@ -31,7 +31,7 @@ export const policyObstacles = {
   },
 }
 
-export type PolicyObstacle = keyof typeof policyObstacles
+export type EnforcementObstacle = keyof typeof enforcementObstacles
 
-export const formatObstacle = (why: PolicyObstacle, error = ''): string =>
-  `${policyObstacles[why].cause}${error && ` (${error})`}`
+export const formatEnforcementObstacle = (why: EnforcementObstacle, error = ''): string =>
+  `${enforcementObstacles[why].cause}${error && ` (${error})`}`

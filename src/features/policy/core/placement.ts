@@ -20,7 +20,7 @@ import type { AddressReuseGuard } from './reuse.ts'
 
 type Holds = Pick<AddressReuseGuard, 'update' | 'waitsUntil'>
 
-export class ContainerPlacement {
+export class ContainerPortMatcher {
   /** All local containers. The array keeps its identity until a container changes. */
   containers: readonly LocalContainer[] = []
   /** The containers that are not settled, in the order of `containers`. */

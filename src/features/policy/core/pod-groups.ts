@@ -7,7 +7,7 @@ import { namedPortElement } from './isolation.ts'
 import {
   describeSelection,
   matchesSelector,
-  type PackedPairs,
+  type PackedKeyValues,
   type Pod,
   type PodProfile,
   type PodSelection,
@@ -22,7 +22,7 @@ export class PodGroups {
   readonly groups = new AddressGroups()
   readonly index = new PodIndex((...change) => this.#move(...change))
   readonly #meanings = new WeakMap<AddressGroup, Meaning>()
-  readonly #namespaces = new Map<string, PackedPairs>()
+  readonly #namespaces = new Map<string, PackedKeyValues>()
   /** How many addresses the Pods of each profile have, by namespace. */
   readonly #addresses = new Map<string, Map<PodProfile, number>>()
 
@@ -62,7 +62,7 @@ export class PodGroups {
     })
   }
 
-  namespaceChanged(name: string, labels: PackedPairs | undefined): void {
+  namespaceChanged(name: string, labels: PackedKeyValues | undefined): void {
     const covering = () =>
       new Set(
         [...this.groups.all()].filter((group) => this.#covers(this.#meanings.get(group), name)),

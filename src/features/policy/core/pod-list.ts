@@ -9,7 +9,7 @@
 
 import type { Base } from '../../../core/feature-part.ts'
 import { parseAddress } from '../../../core/ip/address.ts'
-import { plainListKind } from '../../../core/lists/list-kind.ts'
+import { definePlainList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import type { ListChangeUrgency } from '../../../core/lists/pacing.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
@@ -18,10 +18,10 @@ import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { routedNodeOf } from './address-owner.ts'
+import { nodeOwningAddress } from './address-owner.ts'
 import type { PodIndex, PodReference } from './pod-index.ts'
 
-export const podListKind = plainListKind({ name: 'pods', bytesMax: 16_384 })
+export const podListDefinition = definePlainList({ name: 'pods', bytesMax: 16_384 })
 
 /**
  * How long a line is kept after the API server has caught up, because other nodes may see that update later than we do.
@@ -57,8 +57,8 @@ export class PodAddressPublisher {
     this.#context = context
     this.#base = base
     this.#index = index
-    this.#list = base.lists.own(podListKind)
-    base.lists.follow(podListKind, ({ node, after }) => {
+    this.#list = base.lists.own(podListDefinition)
+    base.lists.follow(podListDefinition, ({ node, after }) => {
       if (after.size > 0) this.#lists.set(node, after)
       else this.#lists.delete(node)
       this.#stale.add(node)
@@ -127,7 +127,7 @@ export class PodAddressPublisher {
     return (list ? allLines(list) : []).flatMap((line) => {
       const [text = '', key = '', seconds] = line.split(' ', 3)
       const address = parseAddress(text)
-      if (!address || routedNodeOf(this.#base, address) !== origin) return []
+      if (!address || nodeOwningAddress(this.#base, address) !== origin) return []
       return [[address.text, { key, node: name, createdSeconds: Number(seconds) }] as const]
     })
   }

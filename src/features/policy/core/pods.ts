@@ -13,14 +13,14 @@ import {
   type AttachedLeases,
   type ContainerIsolation,
   type DirectionPolicy,
-  openDirection,
   type PolicyPeer,
   type PolicyPort,
+  unrestrictedPolicy,
 } from './isolation.ts'
 import {
   matchesSelector,
   type NetworkPolicy,
-  type PackedPairs,
+  type PackedKeyValues,
   type Pod,
   type PodProfile,
   type PolicyRule,
@@ -44,7 +44,7 @@ declare module '../../../core/event.ts' {
 /** `key`: NAMESPACE/NAME, or the name of a namespace. */
 export type KubernetesObjectChange = { readonly key: string } & (
   | { readonly kind: 'pod'; readonly after: Pod | undefined }
-  | { readonly kind: 'namespace'; readonly after: PackedPairs | undefined }
+  | { readonly kind: 'namespace'; readonly after: PackedKeyValues | undefined }
   | { readonly kind: 'policy'; readonly after: NetworkPolicy | undefined }
 )
 
@@ -127,7 +127,7 @@ export class PodPolicySource implements PolicySource {
     this.#list?.set(new Map(needed.map(([address, found]) => [address, found?.[0] ?? ''])))
     this.#namespaces = new Set(pods.flatMap((found) => found?.[1].profile.namespace ?? []))
     const selecting = pods.map((found) => (found ? this.#selecting(found[1].profile) : []))
-    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<PackedPairs> }>()
+    const inUse = new Map<string, { policy: NetworkPolicy; variants: Set<PackedKeyValues> }>()
     for (const [at, found] of pods.entries())
       for (const [key, policy] of selecting[at] ?? []) {
         const variants = inUse.get(key)?.variants ?? new Set()
@@ -213,7 +213,7 @@ export class PodPolicySource implements PolicySource {
     const directionOf = (direction: 'ingress' | 'egress'): DirectionPolicy => {
       const covering = selecting.filter(([, policy]) => policy[direction])
       if (covering.length === 0)
-        return openDirection(`no NetworkPolicy selects it for ${direction}`)
+        return unrestrictedPolicy(`no NetworkPolicy selects it for ${direction}`)
       const server = direction === 'ingress' ? profile : undefined
       const rules = covering
         .filter(([key]) => !this.#oversized.has(key))
@@ -268,6 +268,6 @@ function withoutPod(lease: Lease): ContainerIsolation {
     key || (isUndescribed && (lease.attachment.door === 'cni' || isPlaceholderLease(lease)))
   const direction = mayBePod
     ? { rules: [], reason: 'the API server has not reported its Pod' }
-    : openDirection('it is not a Pod')
+    : unrestrictedPolicy('it is not a Pod')
   return { name, identity: mayBePod ? undefined : '', ingress: direction, egress: direction }
 }

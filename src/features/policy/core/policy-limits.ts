@@ -1,6 +1,12 @@
 /** Leaves out the policies that would make a node's rules too large to write, so that all others still work. */
 
-import type { NetworkPolicy, PackedPairs, PodSelection, PolicyRule, PortName } from './objects.ts'
+import type {
+  NetworkPolicy,
+  PackedKeyValues,
+  PodSelection,
+  PolicyRule,
+  PortName,
+} from './objects.ts'
 
 interface Limit {
   readonly most: number
@@ -26,7 +32,7 @@ interface Selecting {
    * The distinct sets of named ports among the selected local Pods. An ingress rule with a named port is generated once
    * per set.
    */
-  readonly variants: ReadonlySet<PackedPairs>
+  readonly variants: ReadonlySet<PackedKeyValues>
 }
 
 /**

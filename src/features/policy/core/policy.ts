@@ -1,7 +1,7 @@
 /**
  * Keeps the kernel's policy rules in sync with this host's containers.
  *
- * A `PolicySource` decides what each container admits, `ContainerPlacement` adds its bridge port, and the nftables table is generated
+ * A `PolicySource` decides what each container admits, `ContainerPortMatcher` adds its bridge port, and the nftables table is generated
  * from the result. Until the source and the links are known, the previous run's rules remain in force.
  */
 
@@ -31,8 +31,8 @@ import { gatewaysOf, type NodeGateway } from './gateways.ts'
 import type { AddressGroups } from './groups.ts'
 import { type AttachedLeases, admittedPorts, type ContainerIsolation } from './isolation.ts'
 import type { LocalContainer } from './layout.ts'
-import type { PolicyObstacle } from './obstacles.ts'
-import { ContainerPlacement } from './placement.ts'
+import type { EnforcementObstacle } from './obstacles.ts'
+import { ContainerPortMatcher } from './placement.ts'
 import { type BridgeLinks, matchNewPorts } from './ports.ts'
 import { AddressReuseGuard } from './reuse.ts'
 import { type PolicyState, policyTable } from './table.ts'
@@ -95,7 +95,7 @@ export interface PolicyView {
   readonly isStaged: boolean
   readonly source: Pick<PolicySource, 'isKnown' | 'find' | 'admittedAt'>
   /** Why this host cannot isolate. */
-  readonly obstacle: { readonly why: PolicyObstacle; readonly error: string } | undefined
+  readonly obstacle: { readonly why: EnforcementObstacle; readonly error: string } | undefined
   readonly gateways: readonly NodeGateway[]
   containerAt(address: string): LocalContainer | undefined
 }
@@ -113,7 +113,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
   written: readonly LocalContainer[] | undefined
   readonly #context: Context
   readonly #base: Base
-  readonly #placement: ContainerPlacement
+  readonly #placement: ContainerPortMatcher
   readonly #problems: ContainerProblemReporter
   readonly #reuse: AddressReuseGuard
   readonly #containersOf = new WeakMap<PolicyState, readonly LocalContainer[]>()
@@ -150,7 +150,7 @@ export class PolicyEnforcer implements FeaturePart, PolicyView {
     this.source = source
     const recheck = context.timer('policy', () => this.#reclassify())
     this.#reuse = new AddressReuseGuard(context, base, (lease) => source.identityOf(lease))
-    this.#placement = new ContainerPlacement(this.#reuse, recheck)
+    this.#placement = new ContainerPortMatcher(this.#reuse, recheck)
     this.#problems = new ContainerProblemReporter(context, this.#placement, recheck)
     const resource = tableResource(context, policyTable, () => this.#desired())
     base.kernel.keepTable({

@@ -2,7 +2,7 @@
 
 import { isPlaceholderLease, type Lease } from '../../../core/addresses/lease.ts'
 import type { Base, FeaturePartFactory } from '../../../core/feature-part.ts'
-import { hasList } from '../../../core/lists/list-kind.ts'
+import { publishesList } from '../../../core/lists/list-kind.ts'
 import type { PublishedList } from '../../../core/lists/own-list.ts'
 import { allLines, type PagedList } from '../../../core/lists/pages.ts'
 import type { Problem } from '../../../core/note.ts'
@@ -17,15 +17,15 @@ import {
   type AllowRule,
   type AttachedLeases,
   type ContainerIsolation,
-  openDirection,
   type PolicyPeer,
+  unrestrictedPolicy,
 } from './isolation.ts'
 import { type AllowedCaller, parseLabels, withoutDomain } from './labels.ts'
 import { LegacyHosts } from './legacy-hosts.ts'
 import { dnsProjectToken, formatMemberLines, memberTokensOf } from './member-list.ts'
-import { memberListKind } from './member-text.ts'
+import { memberListDefinition } from './member-text.ts'
 import { formatProject, projectToken } from './member-tokens.ts'
-import { type AddressGroupReference, MemberGroups } from './members.ts'
+import { type AddressGroupReference, ProjectAddressGroups } from './members.ts'
 import { NameCollisionDetector } from './name-collisions.ts'
 import { PolicyEnforcer, type PolicySource } from './policy.ts'
 
@@ -47,7 +47,7 @@ class Projects implements PolicySource {
   readonly mode = 'projects'
   readonly #context: Context
   readonly #base: Base
-  readonly #members: MemberGroups
+  readonly #members: ProjectAddressGroups
   readonly #collisions: NameCollisionDetector
   readonly #earlier = new LegacyHosts()
   readonly #list: PublishedList
@@ -61,10 +61,10 @@ class Projects implements PolicySource {
   #firstLeases: string | undefined
 
   constructor(context: Context, base: Base) {
-    const kind = memberListKind((address) => base.cluster.subnetOf(address))
+    const kind = memberListDefinition((address) => base.cluster.subnetOf(address))
     this.#context = context
     this.#base = base
-    this.#members = new MemberGroups(base)
+    this.#members = new ProjectAddressGroups(base)
     this.#collisions = new NameCollisionDetector(this.#members.index)
     this.#list = base.lists.own(kind)
     this.#list.isShownEmpty = true
@@ -92,7 +92,8 @@ class Projects implements PolicySource {
     this.#context.wake('leases')
     if (node === this.#context.config.self) return false
     const record = recordIn(after)
-    if (record && !hasList(record, legacyMemberListField)) this.#differing.set(node, record.name)
+    if (record && !publishesList(record, legacyMemberListField))
+      this.#differing.set(node, record.name)
     else this.#differing.delete(node)
     const isChanged = this.#earlier.update(node, record)
     this.#areEarlierHostsChanged ||= isChanged
@@ -141,7 +142,7 @@ class Projects implements PolicySource {
     ]
   }
 
-  find(name: string): ReturnType<MemberGroups['find']> {
+  find(name: string): ReturnType<ProjectAddressGroups['find']> {
     return this.#members.find(withoutDomain(name))
   }
 
@@ -179,7 +180,7 @@ const leasesText = (leases: readonly Lease[]): string =>
   leases.map(({ address, sinceMs }) => `${address.text} ${sinceMs}`).join()
 
 const published: AllowRule = { peers: [{ kind: 'published' }], ports: 'all', by: 'its runtime' }
-const egress = openDirection('projects limit only who calls a container')
+const egress = unrestrictedPolicy('projects limit only who calls a container')
 
 function isolationOf(
   leases: AttachedLeases,
@@ -216,7 +217,7 @@ function isolationOf(
     return {
       ...facts,
       routes,
-      ingress: openDirection('it has no project, and no label starling.allow'),
+      ingress: unrestrictedPolicy('it has no project, and no label starling.allow'),
     }
   for (const { caller, ports } of allowed ?? [])
     rules.push({ peers: [peerOf(caller, groups)], ports, by: 'its label starling.allow' })

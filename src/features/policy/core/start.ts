@@ -3,10 +3,10 @@
 import type { Lease } from '../../../core/addresses/lease.ts'
 import { difference } from '../../../core/step/difference.ts'
 import type { LocalContainer } from './layout.ts'
-import { formatObstacle } from './obstacles.ts'
+import { formatEnforcementObstacle } from './obstacles.ts'
 import type { PolicyView } from './policy.ts'
 
-export interface StartDecision {
+export interface ContainerStartDecision {
   /** False if waiting longer may change the decision, or save the container from losing packets. */
   readonly isFinal: boolean
   /** Why the container must not start. Absent if it may start. */
@@ -17,11 +17,11 @@ export interface StartDecision {
  * Decides whether a lease's container may start. `conntrackError` is set if the previous holder's connections could not
  * be removed.
  */
-export function decideStart(
+export function decideContainerStart(
   policy: PolicyView,
   lease: Lease,
   conntrackError: string | undefined,
-): StartDecision {
+): ContainerStartDecision {
   const { containers, written, obstacle, source } = policy
   if (policy.isStaged) return { isFinal: true }
   const hasLease = ({ leases }: LocalContainer): boolean =>
@@ -35,7 +35,7 @@ export function decideStart(
     wanted && !unwritten.added.includes(wanted) ? wanted : unwritten.removed.find(hasLease)
   const isOpen = wanted !== undefined && !wanted.ingress.rules && !wanted.egress.rules
   if (obstacle && !isOpen) {
-    const cause = formatObstacle(obstacle.why, obstacle.error)
+    const cause = formatEnforcementObstacle(obstacle.why, obstacle.error)
     const refusal = `this host cannot isolate the container, because ${cause}: starling status says what to do`
     // Keep waiting for a Pod that is not known yet, because it may turn out to need no isolation.
     return { isFinal: wanted?.identity !== undefined || lease.attachment.door !== 'cni', refusal }
@@ -65,4 +65,4 @@ export function decideStart(
   return { isFinal: isWritten }
 }
 
-const waiting = (refusal: string): StartDecision => ({ isFinal: false, refusal })
+const waiting = (refusal: string): ContainerStartDecision => ({ isFinal: false, refusal })

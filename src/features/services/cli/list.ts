@@ -1,6 +1,6 @@
 /** Implements `starling services`, and finds services by their names. */
 
-import type { NameSearch, NameSearchResult } from '../../../cli/feature.ts'
+import type { NameSearchRequest, NameSearchResult } from '../../../cli/feature.ts'
 import { colourize, wrapText } from '../../../cli/layout.ts'
 import { actionTimeoutMs, type CommonOptions, callAndPrint } from '../../../cli/session.ts'
 import { toPrintable } from '../../../core/text/printable.ts'
@@ -48,7 +48,7 @@ function linesOf({ name, addresses, containers, lan }: ServiceMessage): string[]
 export async function findService({
   agent,
   name,
-}: NameSearch): Promise<NameSearchResult | undefined> {
+}: NameSearchRequest): Promise<NameSearchResult | undefined> {
   try {
     const [service] = (await agent.call('Services', { name }, actionTimeoutMs)).services
     return service?.addresses.length ? { addresses: service.addresses } : undefined

@@ -44,7 +44,10 @@ export function createBackendSet(address: Address, targets: readonly Address[]):
   }
 }
 
-export function buildBackendObjects(backendSets: readonly BackendSet[], v: Family): TableObjects {
+export function buildBackendNftObjects(
+  backendSets: readonly BackendSet[],
+  v: Family,
+): TableObjects {
   const blocks = blocksOfBackendSets(backendSets, v)
   const counts = [...new Set(blocks.flatMap((block) => block.counts))].sort((a, b) => a - b)
   const maps = Array.from({ length: Math.max(0, ...counts) }, (_, at) => backendMap(v, at, []))

@@ -13,7 +13,7 @@ import type { Service, ServiceDirectory } from './directory.ts'
 import { dnsNameOf } from './labels.ts'
 import type { Backend, ServiceContainer } from './listing.ts'
 
-export interface ServedAddress {
+export interface ServiceAddressBackends {
   readonly service: string
   readonly backendSet: BackendSet
   /** The addresses of the backends, ready or not, whose existing connections are kept. */
@@ -33,8 +33,11 @@ export class ServiceBackends {
   readonly #context: Context
   readonly #base: Base
   readonly #directory: ServiceDirectory
-  readonly #byService = new Map<string, readonly ServedAddress[]>()
-  readonly #byAddress = { 4: new Map<bigint, ServedAddress>(), 6: new Map<bigint, ServedAddress>() }
+  readonly #byService = new Map<string, readonly ServiceAddressBackends[]>()
+  readonly #byAddress = {
+    4: new Map<bigint, ServiceAddressBackends>(),
+    6: new Map<bigint, ServiceAddressBackends>(),
+  }
   readonly #byDnsName = new Map<string, Set<string>>()
   readonly #subnets = new Map<string, { readonly subnet: Prefix; count: number }>()
   /** For each node, a fingerprint of the state that determines whether its containers are usable. */
@@ -58,7 +61,7 @@ export class ServiceBackends {
     return backendSets
   }
 
-  at({ family, value }: Pick<Address, 'family' | 'value'>): ServedAddress | undefined {
+  at({ family, value }: Pick<Address, 'family' | 'value'>): ServiceAddressBackends | undefined {
     return this.#byAddress[family].get(value)
   }
 
@@ -174,7 +177,7 @@ export class ServiceBackends {
     )
   }
 
-  #servedOf(service: Service): ServedAddress[] {
+  #servedOf(service: Service): ServiceAddressBackends[] {
     const containers = this.containersOf(service).filter(
       ({ node }) => this.#lostAt(node) > this.#context.now,
     )
@@ -200,7 +203,7 @@ export class ServiceBackends {
     return missed && isHostGone(missed.state) ? missed.since + lostMs : Number.POSITIVE_INFINITY
   }
 
-  #index(served: ServedAddress, change: 1 | -1): void {
+  #index(served: ServiceAddressBackends, change: 1 | -1): void {
     const { address } = served.backendSet
     const dnsName = dnsNameOf(served.service)
     const named = this.#byDnsName.get(dnsName) ?? new Set()
@@ -220,7 +223,10 @@ export class ServiceBackends {
   }
 }
 
-function hasLost(before: ServedAddress, after: ServedAddress | undefined): boolean {
+function hasLost(
+  before: ServiceAddressBackends,
+  after: ServiceAddressBackends | undefined,
+): boolean {
   const ready = new Set(after?.backendSet.targets.map(({ value }) => value))
   return (
     before.backendSet.targets.some(({ value }) => !ready.has(value)) ||
@@ -228,7 +234,7 @@ function hasLost(before: ServedAddress, after: ServedAddress | undefined): boole
   )
 }
 
-const textOf = (all: readonly ServedAddress[]): string =>
+const textOf = (all: readonly ServiceAddressBackends[]): string =>
   all
     .map(
       ({ backendSet }) =>

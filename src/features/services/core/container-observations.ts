@@ -4,7 +4,7 @@ import type { Lease } from '../../../core/addresses/lease.ts'
 import { type Address, includesAddress } from '../../../core/ip/address.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { ServiceListing } from './listing.ts'
-import { type ContainerFindings, portCheckOf } from './own-containers.ts'
+import { type ContainerCheckResults, portCheckOf } from './own-containers.ts'
 
 export interface BridgeFacts {
   readonly mac: string
@@ -39,7 +39,7 @@ export class ContainerObservations {
     this.findings = this.#createFindings()
   }
 
-  #createFindings(): ContainerFindings {
+  #createFindings(): ContainerCheckResults {
     return {
       isOpen: (lease, port) =>
         this.#openPorts.get(portCheckOf(lease, port).key) ??

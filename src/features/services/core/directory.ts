@@ -4,7 +4,7 @@ import { type Address, compareAddresses } from '../../../core/ip/address.ts'
 import { type LineChange, lineKey } from '../../../core/lists/pages.ts'
 import type { NodeId } from '../../../core/records/record.ts'
 import { compareStrings } from '../../../core/text/order.ts'
-import { serviceIdInKey } from './list.ts'
+import { serviceIdFromLineKey } from './list.ts'
 import {
   parseContainerLine,
   parseServiceLine,
@@ -105,14 +105,14 @@ export class ServiceDirectory {
     const byService = this.#byNode.get(node) ?? new Map<string, Lines>()
     const changed = new Map<string, Lines>()
     const linesFor = (key: string): Lines => {
-      const service = serviceIdInKey(key)
+      const service = serviceIdFromLineKey(key)
       const lines = changed.get(service) ?? byService.get(service) ?? { containers: new Map() }
       changed.set(service, lines)
       return lines
     }
     for (const key of removed.map(lineKey)) {
       const lines = linesFor(key)
-      if (key === serviceIdInKey(key)) lines.service = undefined
+      if (key === serviceIdFromLineKey(key)) lines.service = undefined
       else lines.containers.delete(key)
     }
     for (const slice of added) {
@@ -120,7 +120,7 @@ export class ServiceDirectory {
       // memory.
       const line = ` ${slice}`.slice(1)
       const key = lineKey(line)
-      if (key === serviceIdInKey(key)) linesFor(key).service = parseServiceLine(line)
+      if (key === serviceIdFromLineKey(key)) linesFor(key).service = parseServiceLine(line)
       else linesFor(key).containers.set(key, parseContainerLine(line))
     }
     for (const [name, lines] of changed) {

@@ -8,12 +8,12 @@ import type { FeatureEvent } from '../../../core/event.ts'
 import type { Base, FeaturePart, FeaturePartFactory } from '../../../core/feature-part.ts'
 import { tableResource } from '../../../core/host/firewall.ts'
 import { listHeadOf } from '../../../core/lists/replicas.ts'
-import { legacyListOf, recordIn } from '../../../core/records/record.ts'
+import { legacyListTextOf, recordIn } from '../../../core/records/record.ts'
 import type { RecordChange } from '../../../core/records/record-map.ts'
 import type { Context } from '../../../core/step/context.ts'
 import { difference } from '../../../core/step/difference.ts'
 import { mayBeServiceBackend } from '../../offers.ts'
-import { servicesListKind } from './list.ts'
+import { servicesListDefinition } from './list.ts'
 import { lanTable, servicesTable } from './table.ts'
 
 declare module '../../../core/event.ts' {
@@ -72,7 +72,7 @@ class Dormant implements FeaturePart {
         tableResource(context, table, () => (this.#isNeeded ? 'undecided' : undefined)),
       )
     // The previous run's list stays published until the feature is loaded.
-    if (base.lists.own(servicesListKind).current.size > 0) this.#need()
+    if (base.lists.own(servicesListDefinition).current.size > 0) this.#need()
     this.flush()
   }
 
@@ -87,7 +87,10 @@ class Dormant implements FeaturePart {
 
   changed(change: RecordChange): void {
     const record = recordIn(change.after)
-    if (listHeadOf(record, servicesListKind.name)?.root || legacyListOf(record, servicesListKind))
+    if (
+      listHeadOf(record, servicesListDefinition.name)?.root ||
+      legacyListTextOf(record, servicesListDefinition)
+    )
       this.#need()
     this.#part?.changed(change)
   }

@@ -7,16 +7,21 @@
  * Agents before 0.3.0 put the containers' fields on the service's line.
  */
 
-import type { LegacyListText, ListKind } from '../../../core/lists/list-kind.ts'
+import type { LegacyListText, ListDefinition } from '../../../core/lists/list-kind.ts'
 import { lineKey, linesOf, linesWithinLimit } from '../../../core/lists/pages.ts'
 
 const bytesMax = 12_288
 
 /** A node publishes this list once it has seen any service. */
-export const servicesListKind: ListKind = { name: 'services', bytesMax, toText, fromText }
+export const servicesListDefinition: ListDefinition = {
+  name: 'services',
+  bytesMax,
+  toText,
+  fromText,
+}
 
 /** Extracts the service's id from the key of a service line or a container line. */
-export const serviceIdInKey = (key: string): string => key.split(',', 1)[0] ?? ''
+export const serviceIdFromLineKey = (key: string): string => key.split(',', 1)[0] ?? ''
 
 interface Service {
   readonly line: string
@@ -29,7 +34,7 @@ interface Service {
  * number of containers, so that a large service cannot crowd out the rest.
  */
 function toText(lines: readonly string[]): LegacyListText {
-  const byService = Map.groupBy(lines, (line) => serviceIdInKey(lineKey(line)))
+  const byService = Map.groupBy(lines, (line) => serviceIdFromLineKey(lineKey(line)))
   const all = [...byService].map(([name, own]): Service => {
     const containers = own.flatMap((line) =>
       lineKey(line) === name ? [] : line.slice(lineKey(line).length + 1),
@@ -77,7 +82,7 @@ function containersMaxOf(services: readonly Service[]): number {
 function fromText(text: string): string[] {
   const byService = Map.groupBy(linesOf(text), lineKey)
   return [...byService].flatMap(([service, [line = '']]) => {
-    if (serviceIdInKey(service) !== service) return []
+    if (serviceIdFromLineKey(service) !== service) return []
     const others: string[] = []
     const containers: string[][] = []
     for (const word of line.split(' ').slice(1)) {
@@ -86,7 +91,7 @@ function fromText(text: string): string[] {
       else others.push(word)
     }
     const keyFor = ([, first = '']: readonly string[]) =>
-      `${service},${serviceIdInKey(first.slice(1))}`
+      `${service},${serviceIdFromLineKey(first.slice(1))}`
     return [
       [service, ...others].join(' '),
       ...containers.map((words) => [keyFor(words), ...words].join(' ')),

@@ -1,14 +1,14 @@
 /** Tracks which nodes support services. A node shows its support by publishing a list of services, even an empty list. */
 
 import type { Base } from '../../../core/feature-part.ts'
-import { hasList } from '../../../core/lists/list-kind.ts'
+import { publishesList } from '../../../core/lists/list-kind.ts'
 import { isNodeDown } from '../../../core/liveness/failure-reports.ts'
 import type { Problem } from '../../../core/note.ts'
 import type { NodeId, NodeRecord } from '../../../core/records/record.ts'
 import type { Context } from '../../../core/step/context.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { Timer } from '../../../core/step/timer.ts'
-import { servicesListKind } from './list.ts'
+import { servicesListDefinition } from './list.ts'
 
 /**
  * How long a node has to publish its list of services before it is reported as not supporting them. Nodes publish that
@@ -40,7 +40,8 @@ export class ServiceSupportTracker {
 
   update(node: NodeId, record: NodeRecord | undefined): void {
     if (node === this.#context.config.self) return
-    if (!record || hasList(record, servicesListKind)) this.#withoutListSince.delete(node)
+    if (!record || publishesList(record, servicesListDefinition))
+      this.#withoutListSince.delete(node)
     else if (!this.#withoutListSince.has(node)) this.#withoutListSince.set(node, this.#context.now)
   }
 

@@ -41,35 +41,39 @@ export interface ContainerSettings {
   readonly isolates: boolean
 }
 
-export interface ContainerFindings {
+export interface ContainerCheckResults {
   isOpen(lease: Lease, port: number): boolean
   /** The lease has outlived its container, as in a power cut. */
   isAbandoned(lease: Lease): boolean
 }
 
 /** A pair of a container's address on another network and its address on the starling network. */
-export type OtherAddressPair = readonly [otherAddress: Address, own: Address]
+export type OtherNetworkAddressPair = readonly [otherAddress: Address, own: Address]
 
 interface Evaluated {
   container?: LocalServiceContainer
   readonly problem?: Problem
-  readonly otherAddresses: readonly OtherAddressPair[]
+  readonly otherAddresses: readonly OtherNetworkAddressPair[]
   /** The observations from which the container's readiness was computed. */
-  findings?: ContainerFindings
+  findings?: ContainerCheckResults
 }
 
 export interface ContainerEvaluation {
   /** Oldest first. A container stays the same object for as long as nothing about it changes. */
   readonly containers: readonly LocalServiceContainer[]
   readonly problems: readonly Problem[]
-  readonly otherAddresses: readonly OtherAddressPair[]
+  readonly otherAddresses: readonly OtherNetworkAddressPair[]
 }
 
 export class LocalServiceContainers {
   readonly #settings: ContainerSettings
   readonly #evaluated = memoized((leases: ContainerLeases) => evaluated(leases, this.#settings))
   #last:
-    | { all: readonly ContainerLeases[]; findings: ContainerFindings; result: ContainerEvaluation }
+    | {
+        all: readonly ContainerLeases[]
+        findings: ContainerCheckResults
+        result: ContainerEvaluation
+      }
     | undefined
 
   constructor(settings: ContainerSettings) {
@@ -77,11 +81,11 @@ export class LocalServiceContainers {
   }
 
   /** Evaluates this host's containers. Their readiness is recomputed only if `findings` is a new object. */
-  evaluate(all: readonly ContainerLeases[], findings: ContainerFindings): ContainerEvaluation {
+  evaluate(all: readonly ContainerLeases[], findings: ContainerCheckResults): ContainerEvaluation {
     if (this.#last?.all === all && this.#last.findings === findings) return this.#last.result
     const containers: LocalServiceContainer[] = []
     const problems: Problem[] = []
-    const otherAddresses: OtherAddressPair[] = []
+    const otherAddresses: OtherNetworkAddressPair[] = []
     for (const leases of containersOldestFirst(all)) {
       const known = this.#evaluated(leases)
       if (known.container && known.findings !== findings) {
@@ -98,7 +102,7 @@ export class LocalServiceContainers {
 
   #withReadiness(
     container: LocalServiceContainer,
-    findings: ContainerFindings,
+    findings: ContainerCheckResults,
   ): LocalServiceContainer {
     const { labels, leases } = container
     const backends = leases.map((lease) => ({
@@ -157,20 +161,20 @@ export const portCheckOf = ({ address, sinceMs }: Lease, port: number): PortChec
 const otherAddressesOf = (
   leases: readonly Lease[],
   { isolates }: ContainerSettings,
-): OtherAddressPair[] =>
+): OtherNetworkAddressPair[] =>
   leases.flatMap(({ address, workload, former, port }) =>
     // With network policy on, ignore the container's other addresses until its anti-spoofing rules are in place. That
     // needs a known bridge port, and an address that is out of quarantine.
     (isolates && (former || !port) ? [] : (workload?.sideAddresses ?? []))
       .flatMap((text) => parseAddress(text) ?? [])
       .filter(({ family }) => family === address.family)
-      .map((otherAddress): OtherAddressPair => [otherAddress, address]),
+      .map((otherAddress): OtherNetworkAddressPair => [otherAddress, address]),
   )
 
 function whyUnready(
   lease: Lease,
   { isolates, labels: { check } }: { isolates: boolean; labels: ServiceLabels },
-  findings: ContainerFindings,
+  findings: ContainerCheckResults,
 ): string | undefined {
   if (findings.isAbandoned(lease)) return 'ended'
   if (lease.workload?.state) return lease.workload.state

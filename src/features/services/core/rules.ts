@@ -10,11 +10,11 @@ import {
   type TableContents,
   type TableObjects,
 } from '../../../core/kernel/tables/table.ts'
-import { type BackendSet, buildBackendObjects, randomDnatRules } from './backend-set.ts'
-import type { LanForward } from './lan/plan.ts'
+import { type BackendSet, buildBackendNftObjects, randomDnatRules } from './backend-set.ts'
+import type { LanPortForward } from './lan/plan.ts'
 import type { LocalBackendRule } from './local-calls.ts'
 
-export interface ServiceRulesLayout {
+export interface ServiceRuleInputs {
   readonly families: readonly Family[]
   readonly ranges: readonly Prefix[]
   readonly backendSets: readonly BackendSet[]
@@ -32,14 +32,14 @@ export interface ServiceRulesLayout {
 
 interface LanLayout {
   readonly address: Address
-  readonly forwards: readonly LanForward[]
+  readonly forwards: readonly LanPortForward[]
   readonly isHeld: boolean
 }
 
 /** Marks the agent's port checks. RFC 2474 leaves this value to local use. */
 export const portCheckDscp = 0x37
 
-export function buildServiceRules(layout: ServiceRulesLayout): TableContents {
+export function buildServiceRules(layout: ServiceRuleInputs): TableContents {
   const ofFamilies = layout.families.map((v) => familyOf(layout, v))
   const chain = (name: keyof Rules, base: string, as: string = name): TableChain => ({
     name: as,
@@ -84,7 +84,7 @@ type Rules = Record<
   string[]
 >
 
-function familyOf(layout: ServiceRulesLayout, v: Family): TableObjects & { rules: Rules } {
+function familyOf(layout: ServiceRuleInputs, v: Family): TableObjects & { rules: Rules } {
   const isHere = ({ address }: { address: Address }) => address.family === v
   const backendSets = layout.backendSets.filter(isHere)
   const lan = layout.lan.filter(isHere)
@@ -107,7 +107,7 @@ function familyOf(layout: ServiceRulesLayout, v: Family): TableObjects & { rules
     type: key,
     elements,
   })
-  const drawing = buildBackendObjects(backendSets, v)
+  const drawing = buildBackendNftObjects(backendSets, v)
   const sets = [
     set('ranges', `type ${type}; flags interval`, textsIn(v, layout.ranges)),
     ...drawing.sets,
@@ -241,7 +241,7 @@ const portMatch = (port: PortRange): string => `${port.protocol} dport ${formatP
  * Builds bridge rules that send frames between a backend and its neighbours through the host, with or without
  * br_netfilter. A reply that was bridged directly would bypass reverse NAT.
  */
-function framesOf({ families, backends, subnets, mac }: ServiceRulesLayout): TableObjects {
+function framesOf({ families, backends, subnets, mac }: ServiceRuleInputs): TableObjects {
   if (backends.length === 0 || mac === '') return { sets: [], chains: [] }
   const rules = subnets.flatMap(({ family: v, text }) =>
     [

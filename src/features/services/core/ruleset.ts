@@ -8,7 +8,7 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { ServiceBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
 import { buildServiceRules } from './rules.ts'
-import { type ConntrackFlow, type HostServiceLayout, isFlowStale } from './stale-flows.ts'
+import { type ConntrackFlow, isFlowStale, type LocalServiceRuleInputs } from './stale-flows.ts'
 import { type RevisionedTableState, servicesTable } from './table.ts'
 
 interface Written {
@@ -31,7 +31,7 @@ export class ServiceRuleset {
   readonly #base: Base
   readonly #backends: ServiceBackends
   readonly #writtenBy = new WeakMap<RevisionedTableState, Written>()
-  #layout: HostServiceLayout | undefined
+  #layout: LocalServiceRuleInputs | undefined
   #state: RevisionedTableState | undefined
   #revision = 0
   /** Counts the changes of this host's own layout. */
@@ -80,7 +80,7 @@ export class ServiceRuleset {
     this.#isStale = true
   }
 
-  update(layout: HostServiceLayout): void {
+  update(layout: LocalServiceRuleInputs): void {
     if (!isEqual(layout, this.#layout)) {
       this.#ownRevision += 1
       this.#isStale = true
@@ -134,7 +134,7 @@ export class ServiceRuleset {
   }
 }
 
-const coveredBy = ({ ranges, lan }: HostServiceLayout): unknown[] => [
+const coveredBy = ({ ranges, lan }: LocalServiceRuleInputs): unknown[] => [
   ranges,
   lan.filter(({ isHeld }) => isHeld),
 ]

@@ -22,7 +22,7 @@ import { ServiceDirectory } from './directory.ts'
 import { ServiceEffectEmitter } from './effects.ts'
 import { serviceDisplayName } from './labels.ts'
 import { LanAddresses, type LanEvent } from './lan/lan.ts'
-import { servicesListKind } from './list.ts'
+import { servicesListDefinition } from './list.ts'
 import type { ServiceListing } from './listing.ts'
 import { LocalBackendRules } from './local-calls.ts'
 import { ServiceLookup } from './lookup.ts'
@@ -32,7 +32,7 @@ import {
   backendsOf,
   type LocalServiceContainer,
   LocalServiceContainers,
-  type OtherAddressPair,
+  type OtherNetworkAddressPair,
 } from './own-containers.ts'
 import { LocalServicePublisher } from './own-listings.ts'
 import { isInRanges, ServiceAddressRanges } from './ranges.ts'
@@ -97,7 +97,7 @@ class Services implements FeaturePart {
   readonly #support: ServiceSupportTracker
   readonly #observations: ContainerObservations
   #containers: readonly LocalServiceContainer[] = []
-  #otherAddresses: readonly OtherAddressPair[] = []
+  #otherAddresses: readonly OtherNetworkAddressPair[] = []
   #reviewed = {
     at: Number.NEGATIVE_INFINITY,
     leases: [] as readonly ContainerLeases[],
@@ -116,7 +116,7 @@ class Services implements FeaturePart {
     this.#ownContainers = new LocalServiceContainers({ pools, isolates: facts.isolates })
     const ranges = new ServiceAddressRanges(context, base)
     const directory = new ServiceDirectory(ranges.isUsable)
-    const list = base.lists.own(servicesListKind)
+    const list = base.lists.own(servicesListDefinition)
     // Publish the list even when empty, to show that this node supports services.
     list.isShownEmpty = true
     directory.update(self, { added: allLines(list.current), removed: [] })
@@ -160,7 +160,7 @@ class Services implements FeaturePart {
       }),
     }
     this.#timer = context.timer('services', () => this.#review())
-    base.lists.follow(servicesListKind, (change) => this.#listChanged(change))
+    base.lists.follow(servicesListDefinition, (change) => this.#listChanged(change))
     this.#review()
     context.wake('record')
   }

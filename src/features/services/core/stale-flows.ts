@@ -2,12 +2,12 @@
 
 import type { Address, Family } from '../../../core/ip/address.ts'
 import { gatewayOf } from '../../../core/ip/pool.ts'
-import type { ServedAddress } from './backends.ts'
+import type { ServiceAddressBackends } from './backends.ts'
 import { isInRanges } from './ranges.ts'
-import type { ServiceRulesLayout } from './rules.ts'
+import type { ServiceRuleInputs } from './rules.ts'
 
-export interface HostServiceLayout
-  extends Omit<ServiceRulesLayout, 'families' | 'backendSets' | 'bridge'> {
+export interface LocalServiceRuleInputs
+  extends Omit<ServiceRuleInputs, 'families' | 'backendSets' | 'bridge'> {
   /** The LAN addresses that this host has held. */
   readonly formerlyHeld: readonly Address[]
 }
@@ -30,8 +30,8 @@ const connectionProtocols = [6, 132]
  */
 export function isFlowStale(
   flow: FamilyFlow,
-  layout: HostServiceLayout,
-  served: ServedAddress | undefined,
+  layout: LocalServiceRuleInputs,
+  served: ServiceAddressBackends | undefined,
 ): boolean {
   const { family, original, reply } = flow
   const isCalled = isAt(family, original.to)
@@ -50,7 +50,7 @@ export function isFlowStale(
 
 function mustMove(
   flow: FamilyFlow,
-  { otherAddresses }: HostServiceLayout,
+  { otherAddresses }: LocalServiceRuleInputs,
   targets: readonly Address[],
 ): boolean {
   const { family, original, reply, protocol, isAnswered } = flow
@@ -69,7 +69,7 @@ function mustMove(
  */
 function localTargets(
   { family, original, isAnswered }: FamilyFlow,
-  { localCalls, subnets }: HostServiceLayout,
+  { localCalls, subnets }: LocalServiceRuleInputs,
 ): readonly Address[] | undefined {
   if (isAnswered) return undefined
   return localCalls.find(

@@ -5,7 +5,7 @@ import { isEqual } from '../../../core/step/equal.ts'
 import type { Millis } from '../../../core/step/rng.ts'
 import type { DaemonContext } from '../../../daemon/hooks.ts'
 import { runRepeatedly } from '../../../ports/clock.ts'
-import { type LanCandidacy, LanElection } from '../core/lan/election.ts'
+import { type LanAddressCandidacy, LanElection } from '../core/lan/election.ts'
 import type { LanElectionInput } from '../core/lan/lan.ts'
 import { isHoldConfirmed } from '../core/listing.ts'
 import type { LanAddressKernelAdapter } from './kernel.ts'
@@ -19,7 +19,7 @@ interface Running {
   readonly address: Address
   readonly election: LanElection
   /** The candidacy that was passed to the election's last step. */
-  candidacy: LanCandidacy | undefined
+  candidacy: LanAddressCandidacy | undefined
   observedAt: Millis
   /** A probe may not have been sent, so silence proves nothing. */
   hasFailed: boolean
@@ -53,7 +53,10 @@ export function runElections(
     deliver({ type: 'lan-read', ...(await kernel.read(addresses)) })
   })
 
-  const advance = async (one: Running, candidacy: LanCandidacy | undefined): Promise<void> => {
+  const advance = async (
+    one: Running,
+    candidacy: LanAddressCandidacy | undefined,
+  ): Promise<void> => {
     const { address, election, observedAt } = one
     const now = clock.now()
     if (now < election.dueAt && isEqual(candidacy, one.candidacy)) return

@@ -9,11 +9,11 @@ import { formatMac } from '../../../adapters/netlink/port-reader.ts'
 import { dumpLinks } from '../../../adapters/netlink/reader.ts'
 import { gatewayOffsets, readRoute } from '../../../adapters/netlink/route-message.ts'
 import * as rt from '../../../adapters/netlink/rtnetlink.ts'
-import { dumpElements } from '../../../adapters/netlink/set-elements.ts'
+import { dumpSetElements } from '../../../adapters/netlink/set-elements.ts'
 import { kernelErrorOf, NetlinkError, RequestSocket } from '../../../adapters/netlink/socket.ts'
 import { type Address, addressBits } from '../../../core/ip/address.ts'
 import type { Millis } from '../../../core/step/rng.ts'
-import { firewallName } from '../../../core/text/device-names.ts'
+import { firewallTableName } from '../../../core/text/device-names.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import { errorCodeOf } from '../../../ports/errors.ts'
 import {
@@ -80,10 +80,10 @@ export class LanAddressKernelAdapter {
     { since, isMuted }: { since: Millis; isMuted: boolean },
   ): Promise<LanObservation | undefined> {
     const { clock, protocol } = this.#deps
-    const table = firewallName(protocol) + lanTable.suffix
+    const table = firewallTableName(protocol) + lanTable.suffix
     const macsIn = async (family: 'arp' | 'inet', kind: MacSetKind): Promise<string[]> => {
       this.#netfilter ??= new RequestSocket(32_768, { protocol: rt.protocolNetfilter })
-      const all = await dumpElements(this.#netfilter, {
+      const all = await dumpSetElements(this.#netfilter, {
         family,
         table,
         set: macSetName(kind, address),

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import {
+  isConfiguredAsRouter,
   isForwardingInOwnSysctlFile,
-  isRouter,
   wouldDockerSetDropPolicy,
 } from '../../../../src/adapters/firewall/transit/host-settings.ts'
 
@@ -35,7 +35,8 @@ test('a host is a router in the families that its own files switch on', () => {
       [4],
     ],
   ] as const) {
-    const read = (root: string) => ([4, 6] as const).filter((family) => isRouter(family, root))
+    const read = (root: string) =>
+      ([4, 6] as const).filter((family) => isConfiguredAsRouter(family, root))
     assert.deepEqual(onHostWith({ [file]: text }, read), families, text)
   }
 })
@@ -56,7 +57,7 @@ test('a file counts only while it is in effect', () => {
     [{ 'usr/lib/sysctl.d/10-a.conf': on, 'etc/sysctl.d/10-a.conf': '' }, false],
   ] as const)
     assert.equal(
-      onHostWith(files, (root) => isRouter(4, root)),
+      onHostWith(files, (root) => isConfiguredAsRouter(4, root)),
       expected,
       JSON.stringify(files),
     )

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import type { Stream } from '@libp2p/interface'
 import { multiaddrConnectionPair } from '@libp2p/utils'
 import { until } from '../../../../simulations/lab/poll.ts'
-import { yamuxWithFewerUpdates } from '../../../../src/adapters/libp2p/internals/window-updates.ts'
+import { yamuxWithFewerWindowUpdates } from '../../../../src/adapters/libp2p/internals/window-updates.ts'
 
 /** Returns a stream between two muxers, and the number of frames that its receiver has sent back. */
 async function world() {
@@ -15,7 +15,7 @@ async function world() {
   near.addEventListener('message', () => {
     answers += 1
   })
-  const create = yamuxWithFewerUpdates({ enableKeepAlive: false })()
+  const create = yamuxWithFewerWindowUpdates({ enableKeepAlive: false })()
   const sender = create.createStreamMuxer(near)
   const receiver = create.createStreamMuxer(far)
   let bytes = 0

@@ -21,10 +21,10 @@ import { dirname, join } from 'node:path'
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test'
 import {
   commonVersions,
-  crashesAtCheck,
+  crashesOnCniCheck,
   formatConflist,
-  ownNetworkName,
   parseSupportedVersions,
+  starlingNetworkNameIn,
   whyUnreadable,
 } from '../../../../src/features/cni/wire/conflist.ts'
 import { cniVersions } from '../../../../src/features/cni/wire/netconf.ts'
@@ -256,9 +256,9 @@ describe('the format of a network', () => {
 
   it('recognises a crashing bandwidth plugin by its own description', () => {
     for (const about of ['', 'CNI bandwidth plugin version unknown', 'CNI bandwidth plugin v1.9.0'])
-      assert.equal(crashesAtCheck(about), true, about)
+      assert.equal(crashesOnCniCheck(about), true, about)
     for (const about of ['CNI bandwidth plugin v1.9.1', 'CNI bandwidth plugin v2.0.0\nCNI x'])
-      assert.equal(crashesAtCheck(about), false, about)
+      assert.equal(crashesOnCniCheck(about), false, about)
   })
 
   it('is explained if runtimes cannot read it', () => {
@@ -279,9 +279,9 @@ describe('the format of a network', () => {
     })
     assert.doesNotMatch(text, /mtu/)
     assert.match(text, /"cniVersion": "1\.1\.0"/)
-    assert.equal(ownNetworkName(text), 'pods')
+    assert.equal(starlingNetworkNameIn(text), 'pods')
     for (const other of ['', '[]', 'null', '{"plugins":[null]}', '{"name":"x","plugins":[{}]}']) {
-      assert.equal(ownNetworkName(other), undefined, other)
+      assert.equal(starlingNetworkNameIn(other), undefined, other)
     }
   })
 })

@@ -7,7 +7,7 @@ import { startDockerd } from '../../../runtimes/dockerd.ts'
 import { guideCodeBlock } from '../../../runtimes/guide.ts'
 import { starlingImage, webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { assertFoundSoon } from '../../../runtimes/names.ts'
+import { assertNameResolvesQuickly } from '../../../runtimes/names.ts'
 import {
   assertConnected,
   exampleSeeds,
@@ -96,7 +96,7 @@ test('Nomad', (t) =>
           await h1.sh('nomad job run -detach db.hcl')
           return eventually(machine, 'docker exec $(docker ps -q --filter name=^db-) hostname', /./)
         }
-        t.diagnostic(`after ${await assertFoundSoon(h1, inWeb, start)} ms`)
+        t.diagnostic(`after ${await assertNameResolvesQuickly(h1, inWeb, start)} ms`)
         await h1.sh('nomad job stop -detach -purge db')
         const names = `docker exec $(${agent}) starling names`
         await eventually(h1, names, /^(?!.*\bdb\b)/s).catch(async (error) => {

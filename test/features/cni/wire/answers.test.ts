@@ -29,14 +29,14 @@ import {
   bootId,
   ipv4Lease,
   ipv6Lease,
-  leaseOf,
+  makeLease,
   netconfWith,
-  requestOf,
+  parseTestRequest,
   sampleNamespace,
 } from './calls.ts'
 
 const result = (leases: Parameters<typeof formatAddResult>[0], fields: object): unknown =>
-  JSON.parse(formatAddResult(leases, requestOf('add', netconfWith(fields)).conf))
+  JSON.parse(formatAddResult(leases, parseTestRequest('add', netconfWith(fields)).conf))
 
 describe('the result of an ADD', () => {
   const routes = [
@@ -94,7 +94,7 @@ describe('the result of an ADD', () => {
   })
 
   it('has one default route for two addresses of a family', () => {
-    const second = leaseOf('172.16.8.6', '172.16.8.0/22')
+    const second = makeLease('172.16.8.6', '172.16.8.0/22')
     const { ips: all, routes: one } = result([ipv4Lease, second], {}) as {
       ips: object[]
       routes: object[]
@@ -121,7 +121,7 @@ describe('the result of an ADD', () => {
   })
 
   it('is one line', () =>
-    assert.match(formatAddResult([ipv4Lease], requestOf('add').conf), /^[^\n]+\n$/))
+    assert.match(formatAddResult([ipv4Lease], parseTestRequest('add').conf), /^[^\n]+\n$/))
 })
 
 describe('the prefix length of a requested address', () => {
@@ -181,7 +181,7 @@ describe('CHECK', () => {
 
 describe('GC', () => {
   const at = (id: string, more: object = {}) =>
-    leaseOf('172.16.8.5', '172.16.8.0/22', {
+    makeLease('172.16.8.5', '172.16.8.0/22', {
       attachment: { door: 'cni', network: 'net', id, ifname: 'eth0', ...more },
     })
   const leases = [
@@ -207,14 +207,14 @@ describe('GC', () => {
   it('finds nothing if the runtime sends no list', () => assert.deepEqual(found(undefined), []))
 
   it('keeps leases that are newer than the list', () => {
-    const late = leaseOf('172.16.8.5', '172.16.8.0/22', { sinceMs: 999_900 })
+    const late = makeLease('172.16.8.5', '172.16.8.0/22', { sinceMs: 999_900 })
     assert.deepEqual(unusedLeases({ network: 'net', valid: new Set() }, [late], call, now), [])
   })
 })
 
 describe('the time of a call', () => {
   const now = { bootId, uptimeMs: 60_000, wallMs: 1_000_000 }
-  const since = (sinceMs: number) => leaseOf('172.16.8.5', '172.16.8.0/22', { sinceMs })
+  const since = (sinceMs: number) => makeLease('172.16.8.5', '172.16.8.0/22', { sinceMs })
 
   it('says whether a lease is newer', () => {
     const call = { bootId, uptimeMs: 50_000 }

@@ -47,29 +47,29 @@ export function encodeCallBody(
   return Buffer.from(`${entries.join('')}\0${text}`)
 }
 
-export function callOf(...given: Parameters<typeof encodeCallBody>): CniCall {
+export function makeCniCall(...given: Parameters<typeof encodeCallBody>): CniCall {
   const call = parseCall(encodeCallBody(...given))
   assert.ok(call)
   return call
 }
 
-export function requestOf<Type extends CniRequest['type']>(
+export function parseTestRequest<Type extends CniRequest['type']>(
   type: Type,
   config?: object | string,
   given?: EnvOverrides,
 ): Extract<CniRequest, { type: Type }> {
-  const request = parseRequest(callOf(type.toUpperCase(), config, given))
+  const request = parseRequest(makeCniCall(type.toUpperCase(), config, given))
   assert.ok(!(request instanceof CniFailure), request instanceof CniFailure ? request.message : '')
   assert.equal(request.type, type)
   return request as Extract<CniRequest, { type: Type }>
 }
 
-export function failureOf(
+export function expectCniFailure(
   command: string,
   config?: object | string,
   given?: EnvOverrides,
 ): CniFailure {
-  const request = parseRequest(callOf(command, config, given))
+  const request = parseRequest(makeCniCall(command, config, given))
   assert.ok(request instanceof CniFailure, JSON.stringify(request))
   return request
 }
@@ -80,7 +80,7 @@ export const sampleNamespace: NamespaceIdentity = {
   inode: '4:4026532281',
 }
 
-export function leaseOf(address: string, subnet: string, more: Partial<Lease> = {}): Lease {
+export function makeLease(address: string, subnet: string, more: Partial<Lease> = {}): Lease {
   return {
     attachment: { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' },
     address: addressOf(address),
@@ -94,5 +94,5 @@ export function leaseOf(address: string, subnet: string, more: Partial<Lease> = 
   }
 }
 
-export const ipv4Lease = leaseOf('172.16.8.5', '172.16.8.0/22')
-export const ipv6Lease = leaseOf('fd00:10::5', 'fd00:10::/64')
+export const ipv4Lease = makeLease('172.16.8.5', '172.16.8.0/22')
+export const ipv6Lease = makeLease('fd00:10::5', 'fd00:10::/64')

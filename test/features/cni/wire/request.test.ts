@@ -9,12 +9,12 @@ import { callTimeOf } from '../../../../src/features/cni/wire/request.ts'
 import { textEncodings } from '../../../wire/files/text-encodings.ts'
 import {
   bootId,
-  callOf,
   type EnvOverrides,
   encodeCallBody,
-  failureOf,
+  expectCniFailure,
+  makeCniCall,
   netconfWith,
-  requestOf,
+  parseTestRequest,
   sampleNamespace,
 } from './calls.ts'
 
@@ -50,27 +50,27 @@ describe('the configuration of a call', () => {
 
 describe('an ADD', () => {
   it('names its attachment, its namespace and its time', () => {
-    const { attachment, witness: seen, name, requested } = requestOf('add')
+    const { attachment, witness: seen, name, requested } = parseTestRequest('add')
     assert.deepEqual(attachment, { door: 'cni', network: 'net', id: 'c1', ifname: 'eth0' })
     assert.deepEqual(seen, sampleNamespace)
     assert.equal(name, '')
     assert.deepEqual(requested, [])
-    assert.deepEqual(callTimeOf(callOf('ADD')), { bootId, uptimeMs: 1_000 })
+    assert.deepEqual(callTimeOf(makeCniCall('ADD')), { bootId, uptimeMs: 1_000 })
   })
 
   it('is accepted in every version, and without a version counts as the first', () => {
     for (const cniVersion of cniVersions) {
-      assert.equal(requestOf('add', netconfWith({ cniVersion })).conf.version, cniVersion)
+      assert.equal(parseTestRequest('add', netconfWith({ cniVersion })).conf.version, cniVersion)
     }
     for (const cniVersion of [undefined, '']) {
-      assert.equal(requestOf('add', netconfWith({ cniVersion })).conf.version, '0.1.0')
+      assert.equal(parseTestRequest('add', netconfWith({ cniVersion })).conf.version, '0.1.0')
     }
   })
 
   it('may have an id of up to 256 characters', () => {
     const id = 'a'.repeat(256)
-    assert.equal(requestOf('add', netconfWith(), { CNI_CONTAINERID: id }).attachment.id, id)
-    const { kind, message } = failureOf('ADD', netconfWith(), {
+    assert.equal(parseTestRequest('add', netconfWith(), { CNI_CONTAINERID: id }).attachment.id, id)
+    const { kind, message } = expectCniFailure('ADD', netconfWith(), {
       CNI_CONTAINERID: 'a'.repeat(10_000),
     })
     assert.equal(kind, 'environment')
@@ -83,7 +83,7 @@ describe('the requested addresses', () => {
     'io.kubernetes.cri.pod-annotations': { 'starling/ips': ips },
   })
   const asked = (config: object, args?: string): string[] =>
-    requestOf('add', netconfWith(config), { CNI_ARGS: args }).requested.map(
+    parseTestRequest('add', netconfWith(config), { CNI_ARGS: args }).requested.map(
       ({ address }) => address.text,
     )
 
@@ -130,14 +130,14 @@ describe('the requested addresses', () => {
   ]
   for (const [kind, config, args] of wrong) {
     it(`are refused as ${kind}: ${JSON.stringify(config).slice(0, 80)} ${args ?? ''}`, () => {
-      assert.equal(failureOf('ADD', netconfWith(config), { CNI_ARGS: args }).kind, kind)
+      assert.equal(expectCniFailure('ADD', netconfWith(config), { CNI_ARGS: args }).kind, kind)
     })
   }
 })
 
 describe('the name by which a container is recognised', () => {
   const name = (args: string, ifname = 'eth0') =>
-    requestOf('add', netconfWith(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
+    parseTestRequest('add', netconfWith(), { CNI_ARGS: args, CNI_IFNAME: ifname }).name
 
   it("is its Pod's, with the namespace if there is one", () => {
     const pod = 'K8S_POD_INFRA_CONTAINER_ID=4f;K8S_POD_NAME=web-0;K8S_POD_NAMESPACE=shop'
@@ -162,13 +162,15 @@ describe('the name by which a container is recognised', () => {
 
 describe('the other commands', () => {
   it('DEL needs no namespace', () => {
-    const { attachment } = requestOf('del', netconfWith(), { CNI_NETNS: '' })
+    const { attachment } = parseTestRequest('del', netconfWith(), { CNI_NETNS: '' })
     assert.equal(attachment.id, 'c1')
   })
 
   it('DEL names the addresses only of a container that still exists', () => {
     const addresses = (ips: unknown, given: EnvOverrides = {}) =>
-      requestOf('del', netconfWith({ prevResult: { ips } }), given).previous.map(({ text }) => text)
+      parseTestRequest('del', netconfWith({ prevResult: { ips } }), given).previous.map(
+        ({ text }) => text,
+      )
     const ips = [{ address: '172.16.8.5/22' }]
     assert.deepEqual(addresses(ips), ['172.16.8.5'])
     assert.deepEqual(addresses(ips, { STARLING_NETNS: undefined }), [])
@@ -176,9 +178,9 @@ describe('the other commands', () => {
   })
 
   it('CHECK compares with the previous result, if there is one', () => {
-    assert.equal(requestOf('check').previous, undefined)
+    assert.equal(parseTestRequest('check').previous, undefined)
     const ips = [{ address: '172.16.8.5/22' }, { address: 'fd00::5/64', interface: 2 }]
-    const { previous } = requestOf('check', netconfWith({ prevResult: { ips } }))
+    const { previous } = parseTestRequest('check', netconfWith({ prevResult: { ips } }))
     assert.deepEqual(
       previous?.map(({ text }) => text),
       ['172.16.8.5', 'fd00::5'],
@@ -187,7 +189,7 @@ describe('the other commands', () => {
 
   it('GC may have a list, an empty one, null, or none, with different meanings', () => {
     const valid = (fields: object) => {
-      const request = requestOf('gc', netconfWith(fields))
+      const request = parseTestRequest('gc', netconfWith(fields))
       return request.valid && [...request.valid]
     }
     const one = [{ containerID: 'c1', ifname: 'eth0' }]
@@ -202,113 +204,122 @@ describe('the other commands', () => {
   })
 
   it('STATUS needs no further fields and no name', () => {
-    assert.deepEqual(requestOf('status', { cniVersion: '1.1.0' }, { CNI_CONTAINERID: undefined }), {
-      type: 'status',
-    })
+    assert.deepEqual(
+      parseTestRequest('status', { cniVersion: '1.1.0' }, { CNI_CONTAINERID: undefined }),
+      {
+        type: 'status',
+      },
+    )
   })
 })
 
 describe('a wrong call', () => {
-  const cases: readonly (readonly [string, Parameters<typeof failureOf>, number, RegExp])[] = [
-    ['malformed JSON', ['ADD', '{"cniVersion":'], 6, /not JSON: line 1, column 15$/],
-    ['no object', ['ADD', '[]'], 6, /not a JSON object/],
-    ['nothing', ['DEL', ''], 6, /not JSON/],
+  const cases: readonly (readonly [string, Parameters<typeof expectCniFailure>, number, RegExp])[] =
     [
-      'a version of another time',
-      ['ADD', netconfWith({ cniVersion: '2.0.0' })],
-      1,
-      /2\.0\.0.*0\.1\.0.*1\.1\.0/,
-    ],
-    ['a version that is none', ['ADD', netconfWith({ cniVersion: 1 })], 1, /configuration is 1,/],
-    ['no name', ['ADD', netconfWith({ name: undefined })], 7, /no name/],
-    ['a name with a slash', ['ADD', netconfWith({ name: 'a/b' })], 7, /"a\/b"/],
-    ['an ipam that is none', ['ADD', netconfWith({ ipam: 'starling-ipam' })], 7, /ipam/],
-    [
-      'resolvConf',
-      ['ADD', netconfWith({ ipam: { resolvConf: '/etc/resolv.conf' } })],
-      2,
-      /ipam\.resolvConf "\/etc/,
-    ],
-    ['ranges', ['ADD', netconfWith({ ipam: { ranges: [[]] } })], 2, /ipam\.ranges \[\[\]\]/],
-    [
-      'a route that is none',
-      ['ADD', netconfWith({ ipam: { routes: [{ dst: 'x' }] } })],
-      7,
-      /ipam\.routes/,
-    ],
-    [
-      'a field of a route',
-      ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
-      2,
-      /"via"/,
-    ],
-    [
-      'a number of a route that is none',
-      ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
-      7,
-      /"mtu":"1400"/,
-    ],
-    [
-      'a dns that is none',
-      ['ADD', netconfWith({ dns: { nameservers: 'x' } })],
-      7,
-      /dns\.nameservers/,
-    ],
-    [
-      'an id with a slash',
-      ['ADD', netconfWith(), { CNI_CONTAINERID: '../../etc' }],
-      4,
-      /CNI_CONTAINERID "\.\./,
-    ],
-    ['an interface of 16', ['ADD', netconfWith(), { CNI_IFNAME: 'a'.repeat(16) }], 4, /CNI_IFNAME/],
-    [
-      'an interface with a colon',
-      ['ADD', netconfWith(), { CNI_IFNAME: 'eth0:1' }],
-      4,
-      /CNI_IFNAME/,
-    ],
-    ['the interface ..', ['ADD', netconfWith(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
-    ['another command', ['GET', netconfWith()], 4, /unknown CNI_COMMAND "GET"/],
-    [
-      'CHECK before it was there',
-      ['CHECK', netconfWith({ cniVersion: '0.3.1' })],
-      1,
-      /0\.3\.1 does not allow CHECK/,
-    ],
-    [
-      'GC before it was there',
-      ['GC', netconfWith({ cniVersion: '1.0.0' })],
-      1,
-      /1\.0\.0 does not allow GC/,
-    ],
-    [
-      'STATUS before it was there',
-      ['STATUS', netconfWith({ cniVersion: '1.0.0' })],
-      1,
-      /does not allow STATUS/,
-    ],
-    [
-      'valid attachments that are none',
-      ['GC', netconfWith({ 'cni.dev/valid-attachments': 'x' })],
-      7,
-      /not a list/,
-    ],
-    [
-      'one that names no interface',
-      ['GC', netconfWith({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
-      7,
-      /ifname/,
-    ],
-    [
-      'a previous result that is none',
-      ['CHECK', netconfWith({ prevResult: { ips: [{ address: 1 }] } })],
-      7,
-      /prevResult/,
-    ],
-  ]
+      ['malformed JSON', ['ADD', '{"cniVersion":'], 6, /not JSON: line 1, column 15$/],
+      ['no object', ['ADD', '[]'], 6, /not a JSON object/],
+      ['nothing', ['DEL', ''], 6, /not JSON/],
+      [
+        'a version of another time',
+        ['ADD', netconfWith({ cniVersion: '2.0.0' })],
+        1,
+        /2\.0\.0.*0\.1\.0.*1\.1\.0/,
+      ],
+      ['a version that is none', ['ADD', netconfWith({ cniVersion: 1 })], 1, /configuration is 1,/],
+      ['no name', ['ADD', netconfWith({ name: undefined })], 7, /no name/],
+      ['a name with a slash', ['ADD', netconfWith({ name: 'a/b' })], 7, /"a\/b"/],
+      ['an ipam that is none', ['ADD', netconfWith({ ipam: 'starling-ipam' })], 7, /ipam/],
+      [
+        'resolvConf',
+        ['ADD', netconfWith({ ipam: { resolvConf: '/etc/resolv.conf' } })],
+        2,
+        /ipam\.resolvConf "\/etc/,
+      ],
+      ['ranges', ['ADD', netconfWith({ ipam: { ranges: [[]] } })], 2, /ipam\.ranges \[\[\]\]/],
+      [
+        'a route that is none',
+        ['ADD', netconfWith({ ipam: { routes: [{ dst: 'x' }] } })],
+        7,
+        /ipam\.routes/,
+      ],
+      [
+        'a field of a route',
+        ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', via: 1 }] } })],
+        2,
+        /"via"/,
+      ],
+      [
+        'a number of a route that is none',
+        ['ADD', netconfWith({ ipam: { routes: [{ dst: '::/0', mtu: '1400' }] } })],
+        7,
+        /"mtu":"1400"/,
+      ],
+      [
+        'a dns that is none',
+        ['ADD', netconfWith({ dns: { nameservers: 'x' } })],
+        7,
+        /dns\.nameservers/,
+      ],
+      [
+        'an id with a slash',
+        ['ADD', netconfWith(), { CNI_CONTAINERID: '../../etc' }],
+        4,
+        /CNI_CONTAINERID "\.\./,
+      ],
+      [
+        'an interface of 16',
+        ['ADD', netconfWith(), { CNI_IFNAME: 'a'.repeat(16) }],
+        4,
+        /CNI_IFNAME/,
+      ],
+      [
+        'an interface with a colon',
+        ['ADD', netconfWith(), { CNI_IFNAME: 'eth0:1' }],
+        4,
+        /CNI_IFNAME/,
+      ],
+      ['the interface ..', ['ADD', netconfWith(), { CNI_IFNAME: '..' }], 4, /CNI_IFNAME/],
+      ['another command', ['GET', netconfWith()], 4, /unknown CNI_COMMAND "GET"/],
+      [
+        'CHECK before it was there',
+        ['CHECK', netconfWith({ cniVersion: '0.3.1' })],
+        1,
+        /0\.3\.1 does not allow CHECK/,
+      ],
+      [
+        'GC before it was there',
+        ['GC', netconfWith({ cniVersion: '1.0.0' })],
+        1,
+        /1\.0\.0 does not allow GC/,
+      ],
+      [
+        'STATUS before it was there',
+        ['STATUS', netconfWith({ cniVersion: '1.0.0' })],
+        1,
+        /does not allow STATUS/,
+      ],
+      [
+        'valid attachments that are none',
+        ['GC', netconfWith({ 'cni.dev/valid-attachments': 'x' })],
+        7,
+        /not a list/,
+      ],
+      [
+        'one that names no interface',
+        ['GC', netconfWith({ 'cni.dev/attachments': [{ containerID: 'a' }] })],
+        7,
+        /ifname/,
+      ],
+      [
+        'a previous result that is none',
+        ['CHECK', netconfWith({ prevResult: { ips: [{ address: 1 }] } })],
+        7,
+        /prevResult/,
+      ],
+    ]
   for (const [what, [command, config, given], code, text] of cases) {
     it(`${what}: code ${code}`, () => {
-      const failure = failureOf(command, config, given)
+      const failure = expectCniFailure(command, config, given)
       const printed = JSON.parse(formatCniFailure(failure, '1.0.0')) as {
         code: number
         msg: string
@@ -319,7 +330,7 @@ describe('a wrong call', () => {
   }
 
   it('names the command that replaces a plugin of another version', () => {
-    const { kind, message } = failureOf('ADD', netconfWith(), { STARLING_PROTOCOL: '2' })
+    const { kind, message } = expectCniFailure('ADD', netconfWith(), { STARLING_PROTOCOL: '2' })
     assert.equal(kind, 'environment')
     assert.match(message, /starling cni install/)
   })
@@ -332,7 +343,7 @@ describe('a wrong call', () => {
       CNI_PATH: undefined,
     }
     const messages = ['ADD', 'CHECK', 'DEL', 'GC', 'STATUS'].map(
-      (command) => failureOf(command, netconfWith(), none).message,
+      (command) => expectCniFailure(command, netconfWith(), none).message,
     )
     assert.deepEqual(messages, [
       'ADD needs CNI_CONTAINERID, CNI_NETNS, CNI_IFNAME, CNI_PATH',
@@ -346,10 +357,10 @@ describe('a wrong call', () => {
   it('never fails a DEL with words that go-cni takes for success', () => {
     for (const words of ['not found', 'no such file or directory', 'Not Found']) {
       for (const failure of [
-        failureOf('DEL', netconfWith({ name: words })),
-        failureOf('DEL', netconfWith({ ipam: { resolvConf: words } })),
-        failureOf('DEL', netconfWith(), { CNI_CONTAINERID: words }),
-        failureOf('DEL', netconfWith({ cniVersion: words })),
+        expectCniFailure('DEL', netconfWith({ name: words })),
+        expectCniFailure('DEL', netconfWith({ ipam: { resolvConf: words } })),
+        expectCniFailure('DEL', netconfWith(), { CNI_CONTAINERID: words }),
+        expectCniFailure('DEL', netconfWith({ cniVersion: words })),
       ]) {
         assert.doesNotMatch(failure.message, /not found|no such file or directory/i)
       }
@@ -370,7 +381,7 @@ describe('a wrong call', () => {
       for (const field of fields) {
         for (const value of values) {
           const body = encodeCallBody(command, netconfWith({ [field]: value }))
-          assert.doesNotThrow(() => callOf(command, body.toString()))
+          assert.doesNotThrow(() => makeCniCall(command, body.toString()))
           assert.doesNotThrow(() => failureOrRequest(command, netconfWith({ [field]: value })))
         }
       }
@@ -380,7 +391,7 @@ describe('a wrong call', () => {
 
 const failureOrRequest = (command: string, config: object): unknown => {
   try {
-    return failureOf(command, config)
+    return expectCniFailure(command, config)
   } catch (thrown) {
     // The call was accepted.
     if (thrown instanceof assert.AssertionError) return undefined

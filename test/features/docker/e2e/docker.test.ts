@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { createImageFromPrograms } from '../../../../simulations/chaos/image.ts'
-import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
+import { startAgentWithDns } from '../../../../simulations/lab/dns.ts'
 import { LabDockerd, requireDocker } from '../../../../simulations/lab/dockerd.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { executable } from '../../../../simulations/lab/host.ts'
@@ -28,7 +28,7 @@ import {
   withLab,
 } from '../../../e2e/lab.ts'
 import { transferBulkData } from '../../../e2e/pair.ts'
-import { sourceCheckScript } from '../../../e2e/underlays.ts'
+import { dropSpoofedSourcesScript } from '../../../e2e/underlays.ts'
 
 const image = 'sleeper'
 const sleeps = [image, 'sleep', '100000']
@@ -186,7 +186,7 @@ test("dockerd's FORWARD DROP is reported, and --open-forward fixes it, also thro
       const here = await d1.run('here', '--publish', '8080:80', ...onPods, ...sleeps)
       const there = await d2.run('there', ...onPods, ...sleeps)
       assert.equal((await here.ping(there)).received, 0)
-      await shell({ namespace: h1.switch }, sourceCheckScript())
+      await shell({ namespace: h1.switch }, dropSpoofedSourcesScript())
       for (const [at, host] of hosts.entries()) {
         await until('status names the flag', async () =>
           (await host.cli('status')).stdout.includes('--open-forward'),
@@ -422,7 +422,7 @@ test("leases get their containers' names from Docker's API, whose absence is a p
     const socket = join(host.directory, 'later.sock')
     await host.stopAgent()
     const options = ['--docker-plugin', dockerd.plugin, '--docker-socket', socket]
-    await startDnsAgent(host, [...options, '--seed', host.address])
+    await startAgentWithDns(host, [...options, '--seed', host.address])
     await dockerd.run('two', ...onPods, ...sleeps)
     await host.note('docker-names-missing')
     await named('again', 'uno')

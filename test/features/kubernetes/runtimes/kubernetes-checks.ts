@@ -5,7 +5,7 @@ import { until } from '../../../../simulations/lab/poll.ts'
 import type { StatusResponse } from '../../../../src/wire/proto/starling.ts'
 import { webImage } from '../../../runtimes/images.ts'
 import { eventually } from '../../../runtimes/machine.ts'
-import { assertAllAnswered } from '../../../runtimes/pings.ts'
+import { assertNoPingLost } from '../../../runtimes/pings.ts'
 import type { KubernetesCluster, KubernetesWorker } from './kubernetes-cluster.ts'
 
 const hostPort = 8080
@@ -170,5 +170,5 @@ export async function assertNoLoss(
   const [first, ...others] = cluster.workers
   assert.ok(first && others.length > 0)
   const addresses = (await Promise.all(others.map((each) => podAddresses(cluster, each)))).flat()
-  await assertAllAnswered((script) => runInPod(cluster, first, script), addresses, act)
+  await assertNoPingLost((script) => runInPod(cluster, first, script), addresses, act)
 }

@@ -9,7 +9,7 @@ import {
 } from '../../../../simulations/chaos/earlier-version.ts'
 import { dig } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
 import {
@@ -75,8 +75,8 @@ test('the lists of a full host', (t) =>
     ]
     const refusal = `ip saddr ${crowded.address} tcp dport 7871 reject with tcp reset`
     const apart = `table inet apart { chain input { type filter hook input priority 0; ${refusal}; }; }`
-    await runIn(far.namespace, 'nft', apart)
-    await runIn(crowded.namespace, 'nft', apart.replace(crowded.address, far.address))
+    await runInNamespace(far.namespace, 'nft', apart)
+    await runInNamespace(crowded.namespace, 'nft', apart.replace(crowded.address, far.address))
     await link.startAgent(options, released)
     for (const host of [crowded, far]) await host.startAgent(options)
     for (const host of lab.hosts) await host.note('claim-confirmed')

@@ -10,7 +10,7 @@ import { run } from '../../../../simulations/lab/programs.ts'
 import { ownTablesOf } from '../../../../src/adapters/firewall/own-tables.ts'
 import { kernelTableNames } from '../../../../src/adapters/firewall/table.ts'
 import { replaceTableScript } from '../../../../src/adapters/firewall/table-script.ts'
-import { activityTable } from '../../../../src/core/kernel/tables/activity.ts'
+import { trafficActivityTable } from '../../../../src/core/kernel/tables/activity.ts'
 import { features } from '../../../../src/features/features.ts'
 import { prefixOf } from '../../../core/fixtures.ts'
 import { shell, withLab } from '../../../e2e/lab.ts'
@@ -116,7 +116,11 @@ test('with the oldest nft', (t) =>
         within: texts.map((text) => prefixOf(text)),
         length: at ? 64 : 22,
       }))
-      const contents = activityTable.contents({ groups, bridge: 'starling0', probePort: 7871 })
+      const contents = trafficActivityTable.contents({
+        groups,
+        bridge: 'starling0',
+        probePort: 7871,
+      })
       const file = join(lab.directory, 'paths.nft')
       await writeFile(file, replaceTableScript('inet starling-paths', contents))
       tables += await shell(outside, `${nft.join(' ')} -f ${file}; nft list tables`)

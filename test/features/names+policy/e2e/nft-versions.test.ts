@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nftOf } from '../../../../setup/other-nft.ts'
-import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { starlingWithNft } from '../../../e2e/with-nft.ts'
-import { assertPasses, PolicyTestRuntime } from '../../policy/e2e/containers.ts'
+import { assertOpenPorts, PolicyTestRuntime } from '../../policy/e2e/containers.ts'
 
 const everyTable = [
   ...dualStackPoolFlags,
@@ -39,9 +39,9 @@ test('versions of nft', (t) =>
       const db = await here.run('db.shop')
       const web = await there.run('web.shop')
       const blog = await here.run('web.blog')
-      await assertPasses(web, db, 'all')
-      await assertPasses(db, blog, 'none')
-      const listing = await runIn(recent.namespace, 'nft', 'list', 'ruleset')
+      await assertOpenPorts(web, db, 'all')
+      await assertOpenPorts(db, blog, 'none')
+      const listing = await runInNamespace(recent.namespace, 'nft', 'list', 'ruleset')
       assert.match(listing, /^\t\ttypeof iifname \. ether saddr \. ip6 saddr$/m)
       assert.doesNotMatch(listing, /^\t\ttype (?!filter|nat)/m)
     })
@@ -50,12 +50,12 @@ test('versions of nft', (t) =>
       'status names the cause if a newer one crashes it, until the set is gone',
       async () => {
         const foreign = 'add table inet host; add set inet host blocked { type ipv4_addr; }'
-        await runIn(old.namespace, ...nft, `${foreign}; delete table inet starling`)
+        await runInNamespace(old.namespace, ...nft, `${foreign}; delete table inet starling`)
         await until('it is reported', async () => (await fetchProblems(old)).get('firewall-failed'))
         const { stdout } = await old.cli('status')
         assert.match(stdout, /nft crashes, as versions before 1\.1\.2 do once a later one has made/)
         assert.match(stdout, /upgrade the host's nftables/)
-        await runIn(old.namespace, ...nft, 'delete table inet host')
+        await runInNamespace(old.namespace, ...nft, 'delete table inet host')
         await until('it ends', async () => (await fetchProblems(old)).size === 0)
         await waitUntilReady([old])
       },

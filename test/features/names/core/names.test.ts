@@ -5,12 +5,12 @@ import { describe, it } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
 import type { ResourceOutcome } from '../../../../src/core/kernel/resources.ts'
 import {
-  legacyListOf,
+  legacyListTextOf,
   type NodeRecord,
   recordIn,
   recordLimits,
 } from '../../../../src/core/records/record.ts'
-import { indexKeysOf, nameListKind } from '../../../../src/features/names/core/name-list.ts'
+import { indexKeysOf, nameListDefinition } from '../../../../src/features/names/core/name-list.ts'
 import { createPart } from '../../../../src/features/names/core/names.ts'
 import { dnsTable } from '../../../../src/features/names/core/table.ts'
 import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
@@ -58,10 +58,12 @@ const subnets = new Map([
   [c, '172.21.0.0/22'],
 ])
 
-const named = (list: string): Partial<NodeRecord> => ({ extensions: [[nameListKind.name, list]] })
+const named = (list: string): Partial<NodeRecord> => ({
+  extensions: [[nameListDefinition.name, list]],
+})
 
 const listOf = (host: Parameters<typeof published>[0]) =>
-  legacyListOf(published(host), nameListKind)
+  legacyListTextOf(published(host), nameListDefinition)
 
 /** Lets the host receive a record of b or c. */
 function publish(
@@ -159,7 +161,9 @@ describe('publishing', () => {
     cluster.pass(2_000)
     const list = listOf(host) ?? ''
     const lines = list.split('\n')
-    assert.ok(list.length <= nameListKind.bytesMax && list.length > nameListKind.bytesMax - 70)
+    assert.ok(
+      list.length <= nameListDefinition.bytesMax && list.length > nameListDefinition.bytesMax - 70,
+    )
     assert.ok(lines.every((line, at) => line.endsWith(` ${long(at)}`)))
     assert.deepEqual(host.problems('names-left-out'), [
       { code: 'names-left-out', containers: 200 - lines.length },

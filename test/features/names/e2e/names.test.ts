@@ -8,9 +8,9 @@ import { CniRuntime } from '../../../../simulations/lab/cni-runtime.ts'
 import {
   dig,
   dnsperf,
-  resolvConfOf,
+  resolvConfPathOf,
   runWithResolvConf,
-  startDnsAgent,
+  startAgentWithDns,
   startDnsmasq,
 } from '../../../../simulations/lab/dns.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
@@ -66,8 +66,8 @@ test('names', (t) =>
     const outside = await lab.addHost()
     const options = ['--seed', h1.address, ...dualStackPoolFlags]
     await using _lan = await startDnsmasq(outside, '127.0.0.1', ['--address=/www.test/192.0.2.2'])
-    await startDnsAgent(h1, options)
-    await startDnsAgent(h2, [...options, '--dns-resolver', 'none'])
+    await startAgentWithDns(h1, options)
+    await startAgentWithDns(h2, [...options, '--dns-resolver', 'none'])
     await waitUntilReady([h1, h2])
     const near = await addContainerTo(h1)
     const far = await addContainerTo(h2)
@@ -123,7 +123,7 @@ test('names', (t) =>
       assert.equal((await ask(near, 'www.test')).status, 'SERVFAIL')
       assert.match((await fetchProblems(h1)).get('dns-no-resolver') ?? '', /lists no resolver/)
       assert.ok(await isHealthy(h2))
-      await writeFile(resolvConfOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
+      await writeFile(resolvConfPathOf(h1), `nameserver ${near.at(4, 1)}\nnameserver ${common4}\n`)
       await until('it is reported', async () =>
         (await fetchProblems(h1)).get('dns-no-resolver')?.includes('only the agent itself'),
       )
@@ -132,12 +132,12 @@ test('names', (t) =>
         '--bind-interfaces',
         '--address=/www.test/192.0.2.1',
       ])
-      await writeFile(resolvConfOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')
+      await writeFile(resolvConfPathOf(h1), 'nameserver 127.0.0.53\noptions edns0\nsearch .\n')
       await answers(near, 'www.test', ['192.0.2.1'])
       await shell(h2, 'iptables -A INPUT -i eth0 -p udp --dport 53 -j DROP')
       const servers = [near.at(4, 1), h2.address, outside.address]
       const lines = servers.map((address) => `nameserver ${address}\n`)
-      await writeFile(resolvConfOf(h1), `${lines.join('')}search corp.test\n`)
+      await writeFile(resolvConfPathOf(h1), `${lines.join('')}search corp.test\n`)
       await answers(near, 'www.test', ['192.0.2.2'])
       assert.deepEqual((await ask(near, '+tcp', 'www.test')).answers, ['192.0.2.2'])
       await shell(h2, 'iptables -F INPUT')
@@ -147,16 +147,16 @@ test('names', (t) =>
     await t.test('outside go to a link-local resolver, and only over TCP with use-vc', async () => {
       const many = Array.from({ length: 60 }, (_, at) => `192.0.2.${at + 1}`)
       const records = many.map((address) => `--host-record=many.test,${address}`)
-      const before = await readFile(resolvConfOf(h1))
+      const before = await readFile(resolvConfPathOf(h1))
       await h2.ip('address add fe80::53/64 dev eth0 nodad')
       await using _near = await startDnsmasq(h2, '127.0.0.1', [...records, '--local=/many.test/'])
       const status = async () => (await ask(near, 'many.test')).status
       const use = async (text: string) => {
-        await writeFile(resolvConfOf(h1), '')
+        await writeFile(resolvConfPathOf(h1), '')
         await until('no resolver is left', async () =>
           (await fetchProblems(h1)).has('dns-no-resolver'),
         )
-        await writeFile(resolvConfOf(h1), text)
+        await writeFile(resolvConfPathOf(h1), text)
         await until(`${text} works`, async () => (await status()) === 'NOERROR')
       }
       const [{ ifindex }] = JSON.parse(await shell(h1, 'ip -json link show eth0'))
@@ -168,7 +168,7 @@ test('names', (t) =>
       assert.match(cut.output, /flags:.* tc\b/)
       assert.deepEqual((await ask(near, '+noedns', 'many.test')).answers, many.toSorted())
       await shell(h2, 'ip6tables -F INPUT')
-      await writeFile(resolvConfOf(h1), before)
+      await writeFile(resolvConfPathOf(h1), before)
       await answers(near, 'www.test', ['192.0.2.2'])
     })
 
@@ -258,7 +258,7 @@ test('names', (t) =>
         async () => !/packets 0 /.test(await shell(h1, 'nft list table inet seen')),
       )
       assert.doesNotMatch(await shell(h1, 'nft list table inet refused'), /packets [1-9]/)
-      await startDnsAgent(h1, options)
+      await startAgentWithDns(h1, options)
       const [glibc, ...digs] = await lookups
       assert.ok(glibc.includes(four), glibc)
       for (const { answers: all, output } of digs) assert.deepEqual(all, [four], output)
@@ -279,7 +279,7 @@ test('names', (t) =>
         }
       }
       assert.deepEqual((await dig(h2, near.at(4, 1), '+timeout=1', 'www.test')).answers, [])
-      await startDnsAgent(h1, options)
+      await startAgentWithDns(h1, options)
       await until('the agent answers', async () => (await isAnswered(db)) === four)
       assert.ok(!h1.lines.some(({ code }) => code === 'firewall-restored'))
     })
@@ -326,8 +326,8 @@ test('port 53 stays with other programs, and a taken port 7853 is a problem that
         "net.createServer().listen(7853, () => console.log('ready')); process.stdin.resume().on('end', process.exit)",
       ],
     ])
-    await startDnsAgent(h1, ['--seed', h1.address])
-    await startDnsAgent(h2, ['--seed', h1.address, '--dns-resolver', h1.address])
+    await startAgentWithDns(h1, ['--seed', h1.address])
+    await startAgentWithDns(h2, ['--seed', h1.address, '--dns-resolver', h1.address])
     await waitUntilReady([h1, h2])
     await using _first = await startDnsmasq(h1, '127.0.0.1', ['--address=/www.test/192.0.2.1'])
     await using _second = await startDnsmasq(h2, '127.0.0.1', ['--address=/www.test/192.0.2.2'])

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import axe from 'axe-core'
 import type { Page } from 'playwright-core'
-import { startDnsAgent } from '../../../../simulations/lab/dns.ts'
+import { startAgentWithDns } from '../../../../simulations/lab/dns.ts'
 import { PortForwarder } from '../../../../simulations/lab/forward.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { pointAt } from '../../../../src/features/page/browser/hilbert.ts'
@@ -138,7 +138,7 @@ test("the page shows the cluster's changes to everybody, and loads nothing from 
           assert.equal(await page.getByRole('region', { name: 'Names' }).count(), 0)
           await h1.stopAgent()
           await page.getByText('No word from the agent since').waitFor()
-          await startDnsAgent(h1, ['--seed', h2.address, '--seed', h3.address, ...options])
+          await startAgentWithDns(h1, ['--seed', h2.address, '--seed', h3.address, ...options])
           await page.getByText('No word from the agent since').waitFor({ state: 'hidden' })
           await legend(page, 'this node', 1)
           const down = page.getByRole('listitem').filter({ hasText: 'host h3 does not answer' })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addServer, addSite } from '../../../e2e/internet.ts'
+import { addNatSite, addServer } from '../../../e2e/internet.ts'
 import { withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
@@ -16,8 +16,8 @@ import { ServiceTestPeer } from '../../services/peer.ts'
 test('isolation judges the callers of a service as those of its container', () =>
   withLab('services-policy', async (lab) => {
     const relay = await addServer(lab, 1)
-    const [home] = await addSite(lab, 2, 1)
-    const [office] = await addSite(lab, 3, 1)
+    const [home] = await addNatSite(lab, 2, 1)
+    const [office] = await addNatSite(lab, 3, 1)
     assert.ok(home && office)
     const encrypted = ['--cluster-key', '5a'.repeat(32), '--encrypt', 'required']
     for (const host of lab.hosts) {

@@ -82,7 +82,7 @@ export const writtenRulesOf = (host: TestHost, name: string): LocalContainer | u
     .view()
     .policy?.written?.find((each) => each.name === name || each.addresses[0]?.text === name)
 
-export function admits(host: TestHost, name: string, from: string): boolean {
+export function allowsConnection(host: TestHost, name: string, from: string): boolean {
   const { ingress, addresses } = writtenRulesOf(host, name) ?? assert.fail(`no rules for ${name}`)
   const connection = { peer: addressOf(from), server: addresses[0] ?? addressOf(from) }
   return !ingress.rules || rulesAllowing(ingress.rules, connection).length > 0

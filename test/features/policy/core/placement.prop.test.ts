@@ -6,9 +6,9 @@ import type { Lease } from '../../../../src/core/addresses/lease.ts'
 import {
   type AttachedLeases,
   type ContainerIsolation,
-  openDirection,
+  unrestrictedPolicy,
 } from '../../../../src/features/policy/core/isolation.ts'
-import { ContainerPlacement } from '../../../../src/features/policy/core/placement.ts'
+import { ContainerPortMatcher } from '../../../../src/features/policy/core/placement.ts'
 import type { ObservedPort } from '../../../../src/features/policy/core/ports.ts'
 import { addressOf, prefixOf } from '../../../core/fixtures.ts'
 import { fc } from '../../../seed.ts'
@@ -54,11 +54,11 @@ const isolationOf = (kind: string): ContainerIsolation => ({
     rules: kind === 'blocks' ? [{ peers: [{ kind, blocks: [] }], ports: 'all', by: '' }] : [],
     reason: '',
   },
-  egress: openDirection(''),
+  egress: unrestrictedPolicy(''),
   ...(kind === 'wrong' && { mistake: 'wrong' }),
 })
 
-const resultOf = (placement: ContainerPlacement) => ({
+const resultOf = (placement: ContainerPortMatcher) => ({
   containers: placement.containers,
   unsettled: [...placement.unsettled],
   otherPorts: placement.otherPorts,
@@ -73,7 +73,7 @@ test('the placement equals the one made afresh, whatever changes between two upd
       const ports = new Map<number, ObservedPort>()
       let hasSpread = false
       const create = () =>
-        new ContainerPlacement(
+        new ContainerPortMatcher(
           {
             update: () => undefined,
             waitsUntil: ([{ former }]) => (former && !hasSpread ? 1 : undefined),

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fc } from '../../../seed.ts'
-import { connectionProbesFor, sceneSequence } from '../random-scenes.ts'
+import { anyClusterStateSequence, connectionProbesFor } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyCompilerFixture } from '../scene.ts'
 
 test('after each change, both nodes together pass what the policies allow', () => {
   const verdicts = { true: 0, false: 0 }
   fc.assert(
-    fc.property(sceneSequence(6), (scenes) => {
+    fc.property(anyClusterStateSequence(6), (scenes) => {
       const nodes = [new PolicyCompilerFixture(0), new PolicyCompilerFixture(1)]
       for (const scene of scenes) {
         for (const node of nodes) node.show(scene)

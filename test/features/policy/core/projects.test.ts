@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toDnsNames } from '../../../../src/core/addresses/naming.ts'
-import { legacyListOf, recordIn } from '../../../../src/core/records/record.ts'
+import { legacyListTextOf, recordIn } from '../../../../src/core/records/record.ts'
 import { legacyMemberListField } from '../../../../src/features/policy/core/fields.ts'
-import { decideStart } from '../../../../src/features/policy/core/start.ts'
+import { decideContainerStart } from '../../../../src/features/policy/core/start.ts'
 import { policyTable } from '../../../../src/features/policy/core/table.ts'
 import { formatAllocationResult, requestOf } from '../../../core/addresses/allocator-fixture.ts'
 import { TestCluster } from '../../../core/agent/harness.ts'
@@ -20,7 +20,7 @@ import {
 import { linksReadEvent } from '../links.ts'
 import {
   a,
-  admits,
+  allowsConnection,
   b,
   c,
   describeContainer,
@@ -40,16 +40,16 @@ test('another host admits a container from its lease to its release, also after 
   const namesake = runContainer([cluster, host], 'shop')
   cluster.pass(100)
   assert.deepEqual(
-    [admits(other, 'db.shop', web), admits(other, 'db.shop', namesake)],
+    [allowsConnection(other, 'db.shop', web), allowsConnection(other, 'db.shop', namesake)],
     [true, false],
   )
   other.restart().push(linksReadEvent())
   cluster.connectAll()
   cluster.pass(5_000)
-  assert.ok(admits(other, 'db.shop', web))
+  assert.ok(allowsConnection(other, 'db.shop', web))
   stopContainer(host, 'web.shop')
   cluster.pass(100)
-  assert.ok(!admits(other, 'db.shop', web))
+  assert.ok(!allowsConnection(other, 'db.shop', web))
 })
 
 test('a node lists only addresses that are routed to it, and none once it has gone', () => {
@@ -60,12 +60,15 @@ test('a node lists only addresses that are routed to it, and none once it has go
   host.receive(entry, memberListEntry(c, '172.21.0.0/22', 'projects'))
   cluster.pass(100)
   assert.deepEqual(
-    [admits(host, 'db.shop', '172.20.0.2'), admits(host, 'db.shop', '172.21.0.2')],
+    [
+      allowsConnection(host, 'db.shop', '172.20.0.2'),
+      allowsConnection(host, 'db.shop', '172.21.0.2'),
+    ],
     [true, false],
   )
   host.receive(b.seal(tombstoneOf(entry.body)))
   cluster.pass(100)
-  assert.ok(!admits(host, 'db.shop', '172.20.0.2'))
+  assert.ok(!allowsConnection(host, 'db.shop', '172.20.0.2'))
 })
 
 test('a full subnet fits into the record by project, and a flood is published within a second', () => {
@@ -81,8 +84,9 @@ test('a full subnet fits into the record by project, and a flood is published wi
   }
   cluster.pass(1_000)
   const lines =
-    legacyListOf(recordIn(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split('\n') ??
-    []
+    legacyListTextOf(recordIn(host.of('publish').at(-1)?.entry), legacyMemberListField)?.split(
+      '\n',
+    ) ?? []
   assert.equal(lines[1]?.split(',').length, 1_000)
   assert.equal(lines.filter((line) => line.startsWith('service')).length, 20)
   assert.equal(host.problems('members-left-out').length, 1)
@@ -98,11 +102,11 @@ test("Docker's container is closed until Docker has described it", () => {
   }
   const asked = host.command({ type: 'allocate', request })
   cluster.pass(100)
-  assert.ok(!admits(host, 'plain', '10.0.0.1'))
+  assert.ok(!allowsConnection(host, 'plain', '10.0.0.1'))
   const address = addressOf(formatAllocationResult(host.replies.get(asked)))
   host.command({ type: 'describe', attachment, address, details: { workload: {} } })
   cluster.pass(100)
-  assert.ok(admits(host, 'plain', '10.0.0.1'))
+  assert.ok(allowsConnection(host, 'plain', '10.0.0.1'))
 })
 
 test('the rules of the last run stay until the agent has read the links, and a purge removes them', () => {
@@ -208,7 +212,7 @@ test('only an open container starts if old connections of its address cannot be 
   const { policy = assert.fail(), ipam } = host.agent.view()
   const [isolated, open] = addresses.map((text) => {
     const lease = ipam.leases().find(({ address }) => address.text === text) ?? assert.fail()
-    return decideStart(policy, lease, 'EINVAL').refusal
+    return decideContainerStart(policy, lease, 'EINVAL').refusal
   })
   assert.match(isolated ?? '', /EINVAL.*modprobe/)
   assert.equal(open, undefined)

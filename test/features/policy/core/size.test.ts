@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { NetworkPolicy, NetworkPolicyPeer } from 'kubernetes-types/networking/v1.d.ts'
 import { flattenTableParts } from '../../../../src/core/kernel/tables/parts.ts'
 import { buildPolicyTable } from '../../../../src/features/policy/core/connection-rules.ts'
-import { PolicyCompilerFixture, type ScenePod } from '../scene.ts'
+import { PolicyCompilerFixture, type TestPod } from '../scene.ts'
 import { integersBelow, manyIpBlocks, manyPorts } from '../sizes.ts'
 
 const selectors = (count: number): NetworkPolicyPeer[] =>
@@ -27,7 +27,7 @@ function compiled(
   portOf = (_: number) => 80,
 ): PolicyCompilerFixture {
   const pods = integersBelow(podCount).map(
-    (at): ScenePod => ({
+    (at): TestPod => ({
       name: `x/p${at}`,
       labels: { app: `p${at}` },
       addresses: [`192.168.0.${at + 2}`],
@@ -108,7 +108,7 @@ test('a policy gives way while its selectors match too many Pods, and those that
   ]
   const problemsAmong = (count: number) => {
     const pods = integersBelow(count).map(
-      (at): ScenePod => ({
+      (at): TestPod => ({
         name: `x/p${at}`,
         labels: {},
         addresses: [`192.168.${at >> 8}.${at & 255}`],

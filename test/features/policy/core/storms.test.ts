@@ -7,7 +7,7 @@ import { startStoppedHosts } from '../../../../simulations/sim/faults.ts'
 import type { SimulatedHost } from '../../../../simulations/sim/host.ts'
 import { simulate } from '../../../../simulations/sim/simulate.ts'
 import { leasesOf } from '../../../../simulations/sim/stored.ts'
-import { type StormHooks, stormScenario } from '../../../../simulations/sim/storm.ts'
+import { type FaultStormHooks, faultStormScenario } from '../../../../simulations/sim/storm.ts'
 import type { FeaturePartFactory } from '../../../../src/core/feature-part.ts'
 import type { Address } from '../../../../src/core/ip/address.ts'
 import { rulesAllowing } from '../../../../src/features/policy/core/isolation.ts'
@@ -26,7 +26,7 @@ const withLinks: FeaturePartFactory = (context, base) => {
 }
 
 /** Every host has a container of one project from before the storm. */
-class IsolationRollout implements StormHooks {
+class IsolationRollout implements FaultStormHooks {
   readonly #swarm: SimulatedCluster
   readonly #isEarly: boolean
   readonly #enforcing = new Set<SimulatedHost>()
@@ -125,7 +125,7 @@ const isLeased = ({ hosts }: SimulatedCluster, address: Address): boolean =>
 
 for (let seed = first; seed < first + Number(process.env.SEEDS ?? 4); seed += 1) {
   test(`storm ${seed}: isolation cuts no project apart, and never falls back`, () => {
-    const scenario = stormScenario(
+    const scenario = faultStormScenario(
       seed,
       undefined,
       (swarm) => new IsolationRollout(swarm, seed % 2 === 1),

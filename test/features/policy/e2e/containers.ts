@@ -7,7 +7,7 @@ import {
   type TestConnection,
 } from '../../../../simulations/lab/connectivity-tester.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { addNamespace, runIn } from '../../../../simulations/lab/iproute.ts'
+import { addNamespace, runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { until } from '../../../e2e/lab.ts'
 
 export interface PolicyTestContainer {
@@ -34,7 +34,7 @@ export class PolicyTestRuntime {
    * own flags.
    */
   static async on(host: LabHost): Promise<PolicyTestRuntime> {
-    await runIn(
+    await runInNamespace(
       host.namespace,
       'sysctl',
       '-w',
@@ -62,7 +62,7 @@ export class PolicyTestRuntime {
     const id = `c${count}`
     const namespace = `${this.#cni.host.namespace}-cni${count}`
     await addNamespace(namespace)
-    await runIn(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
+    await runInNamespace(namespace, 'sysctl', '-w', 'net.ipv6.conf.default.accept_dad=0')
     const attachment = {
       id,
       ifname: 'eth0',
@@ -86,7 +86,7 @@ export class PolicyTestRuntime {
  * Tries both ports and protocols in each address family, and asserts that exactly those in `passing` get through.
  * `passing` is `all`, `none`, or a list such as `80/tcp 5432/udp`.
  */
-export async function assertPasses(
+export async function assertOpenPorts(
   from: Pick<PolicyTestContainer, 'caller'>,
   to: Pick<PolicyTestContainer, 'addresses'>,
   passing: string,
@@ -109,7 +109,7 @@ export async function assertPasses(
   )
 }
 
-export async function isAnswered(
+export async function canConnect(
   { caller }: Pick<PolicyTestContainer, 'caller'>,
   call: TestConnection,
   isExpected: boolean,

@@ -5,10 +5,10 @@ import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
 import { fc } from '../../../seed.ts'
 import {
+  anyClusterStateSequence,
   connectionProbesFor,
   podAddressesForSlot,
   podsMax,
-  sceneSequence,
 } from '../random-scenes.ts'
 import { isAllowedBySpec } from '../reference-evaluator.ts'
 import { PolicyTestbed } from '../stage.ts'
@@ -21,7 +21,7 @@ test('packets pass exactly where the policies allow', () =>
     }))
     const stage = await PolicyTestbed.build(lab, places)
     const verdicts = { true: 0, false: 0 }
-    for (const scene of fc.sample(sceneSequence(40), { numRuns: 1 }).flat()) {
+    for (const scene of fc.sample(anyClusterStateSequence(40), { numRuns: 1 }).flat()) {
       await stage.show(scene)
       const probes = connectionProbesFor(scene).map((probe) => ({
         ...probe,

@@ -9,7 +9,7 @@ import { ConnectivityTester } from '../../../../simulations/lab/connectivity-tes
 import { addNamespace } from '../../../../simulations/lab/iproute.ts'
 import { ownSubnets, shell, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags } from '../../../e2e/pair.ts'
-import { assertPasses, PolicyTestRuntime, testedPorts } from './containers.ts'
+import { assertOpenPorts, PolicyTestRuntime, testedPorts } from './containers.ts'
 
 const mac = '02:42:00:00:00:07'
 
@@ -65,15 +65,15 @@ test("Docker's container calls out before the agent has found its port, and nobo
     try {
       const targets = [{ addresses: gateways }, free, remote]
       const thief = await attach('thief', '02:42:00:00:00:08')
-      await Promise.all(targets.map((to) => assertPasses(thief, to, 'none')))
+      await Promise.all(targets.map((to) => assertOpenPorts(thief, to, 'none')))
       await h1.ip('link delete thief')
       await h1.ip('neigh flush dev starling0')
       const fresh = await attach('fresh', mac)
       await Promise.all([
-        ...targets.map((to) => assertPasses(fresh, to, 'all')),
-        assertPasses(fresh, db, 'none'),
+        ...targets.map((to) => assertOpenPorts(fresh, to, 'all')),
+        assertOpenPorts(fresh, db, 'none'),
       ])
-      await Promise.all([free, db, remote].map((from) => assertPasses(from, fresh, 'none')))
+      await Promise.all([free, db, remote].map((from) => assertOpenPorts(from, fresh, 'none')))
       assert.deepEqual([fresh.caller.received, db.caller.received], [[], []])
     } finally {
       process.kill(h1.agentPid ?? assert.fail(), 'SIGCONT')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { withLab } from '../../../e2e/lab.ts'
-import type { ScenePod } from '../scene.ts'
+import type { TestPod } from '../scene.ts'
 import { PolicyTestbed } from '../stage.ts'
 
 const places = {
@@ -17,7 +17,7 @@ test("a held container reaches its own host's containers, and with projects what
   withLab('held', async (lab) => {
     const stage = await PolicyTestbed.build(lab, Object.values(places))
     const pods = Object.entries(places).map(
-      ([name, place]): ScenePod => ({ name: `x/${name}`, labels: {}, ports: [], ...place }),
+      ([name, place]): TestPod => ({ name: `x/${name}`, labels: {}, ports: [], ...place }),
     )
     for (const mode of ['projects', 'policies'] as const) {
       await stage.show({ namespaces: {}, pods, policies: [] }, (layout) => ({

@@ -10,7 +10,7 @@ import {
 } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { manyIpBlocks, manyPorts } from '../sizes.ts'
-import { assertPasses, eventually, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, eventually, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const selecting = (app: string) => ({ podSelector: { matchLabels: { app } } })
@@ -60,7 +60,7 @@ test('Pods of two nodes', (t) =>
     const node = { caller: await ConnectivityTester.start(h2.namespace, []) }
 
     await t.test('admit each other before kubelet has reported them', async () => {
-      await Promise.all([assertPasses(web, db, 'all'), assertPasses(other, db, 'none')])
+      await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(other, db, 'none')])
     })
 
     await t.test(
@@ -77,7 +77,7 @@ test('Pods of two nodes', (t) =>
           const before = await rules()
           await put('networkpolicies', [policyOf('api', { from: [{ ipBlock }] })])
           await until('the rules change', async () => (await rules()) !== before)
-          await assertPasses(node, api, passing)
+          await assertOpenPorts(node, api, passing)
           const { stdout } = await h1.cli(
             'explain',
             api.caller.received[0] ?? '',
@@ -96,7 +96,7 @@ test('Pods of two nodes', (t) =>
       const from = [...manyIpBlocks(4_999), { ipBlock: { cidr: `${other.addresses[0]}/32` } }]
       await put('networkpolicies', [policyOf('api', { from, ports: manyPorts(20) })])
       await eventually(() =>
-        Promise.all([assertPasses(other, api, '80/tcp'), assertPasses(web, api, 'none')]),
+        Promise.all([assertOpenPorts(other, api, '80/tcp'), assertOpenPorts(web, api, 'none')]),
       )
       const listing = await shell(h1, 'nft -t list table inet starling-policy')
       assert.ok((listing.match(/ accept$/gm)?.length ?? 0) < 20, listing)
@@ -114,7 +114,7 @@ test('Pods of two nodes', (t) =>
       assert.match(problem, /shop\/api/)
       await put('networkpolicies', [policyOf('db', { from: [selecting('other')] })])
       await eventually(() =>
-        Promise.all([assertPasses(other, db, 'all'), assertPasses(other, api, 'none')]),
+        Promise.all([assertOpenPorts(other, db, 'all'), assertOpenPorts(other, api, 'none')]),
       )
     })
   }))

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { FakeKubernetes } from '../../../../simulations/lab/fake-kubernetes.ts'
 import { fetchProblems, shell, statusOf, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, eventually, isAnswered, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, canConnect, eventually, PolicyTestRuntime } from './containers.ts'
 
 const metadata = (name: string) => ({ name, namespace: 'shop', uid: name, labels: { app: name } })
 const podOf = (name: string) => ({ metadata: metadata(name), spec: { nodeName: 'h1' } })
@@ -43,7 +43,7 @@ test('Pods', (t) =>
       'of an earlier installation stay open, and status names the policies',
       async () => {
         assert.match(await problem('policies-ignored'), /shop\/db/)
-        await assertPasses(web, db, 'all')
+        await assertOpenPorts(web, db, 'all')
       },
     )
 
@@ -68,7 +68,7 @@ test('Pods', (t) =>
     const other = await run('other')
 
     await t.test('are isolated from the start, and explained by their names', async () => {
-      await Promise.all([assertPasses(web, db, 'all'), assertPasses(other, db, 'none')])
+      await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(other, db, 'none')])
       await api.put(
         'pods',
         Object.entries({ web, db }).map(([name, { addresses }]) => ({
@@ -85,10 +85,10 @@ test('Pods', (t) =>
 
     await t.test('lose their connections with the permission', async () => {
       const kept = { to: db.addresses[0] ?? '', port: 80, protocol: 'tcp', kept: 'one' } as const
-      assert.ok(await isAnswered(web, kept, true))
+      assert.ok(await canConnect(web, kept, true))
       await api.put('networkpolicies', [admitting('other')])
-      await assertPasses(other, db, 'all')
-      assert.equal(await isAnswered(web, kept, false), false)
+      await assertOpenPorts(other, db, 'all')
+      assert.equal(await canConnect(web, kept, false), false)
     })
 
     await t.test('do not start under the rules of a namesake', async () => {
@@ -110,7 +110,7 @@ test('Pods', (t) =>
     await t.test('are closed once the API server has lost them', async () => {
       await api.delete('pods', [podOf('web')])
       assert.match(await problem('container-unknown'), /shop\/web/)
-      await Promise.all([assertPasses(other, web, 'none'), assertPasses(web, other, 'none')])
+      await Promise.all([assertOpenPorts(other, web, 'none'), assertOpenPorts(web, other, 'none')])
     })
 
     await t.test('keep their rules when the agent starts without the API server', async () => {
@@ -119,6 +119,6 @@ test('Pods', (t) =>
       await restart()
       await assert.rejects(run('open'), /rules of network policy are not written yet/)
       assert.equal(await shell(host, 'nft -s list table inet starling-policy'), before)
-      await Promise.all([assertPasses(other, db, 'all'), assertPasses(web, db, 'none')])
+      await Promise.all([assertOpenPorts(other, db, 'all'), assertOpenPorts(web, db, 'none')])
     })
   }))

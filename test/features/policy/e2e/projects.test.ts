@@ -16,9 +16,9 @@ import {
 } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
-  assertPasses,
+  assertOpenPorts,
+  canConnect,
   eventually,
-  isAnswered,
   type PolicyTestContainer,
   PolicyTestRuntime,
   policyOf,
@@ -68,7 +68,7 @@ test('projects', (t) =>
     }
 
     await t.test('are open on a host that does not isolate, which both hosts report', async () => {
-      await assertPasses(blog, db, 'all')
+      await assertOpenPorts(blog, db, 'all')
       assert.doesNotMatch(
         await shell(h1, 'nft list ruleset; ip -d link show starling0'),
         /policy {|nf_call_iptables 1/,
@@ -90,19 +90,26 @@ test('projects', (t) =>
       await h1.note('policy-written')
       await waitUntilAllHealthy(lab)
       await Promise.all([
-        assertPasses(web, db, 'all'),
-        assertPasses(app, db, 'all'),
-        assertPasses(db, app, 'all'),
+        assertOpenPorts(web, db, 'all'),
+        assertOpenPorts(app, db, 'all'),
+        assertOpenPorts(db, app, 'all'),
       ])
       await Promise.all([
-        assertPasses(blog, db, 'none'),
-        assertPasses(free, db, 'none'),
-        assertPasses(db, backup, 'none'),
+        assertOpenPorts(blog, db, 'none'),
+        assertOpenPorts(free, db, 'none'),
+        assertOpenPorts(db, backup, 'none'),
       ])
-      await Promise.all([assertPasses(backup, db, '5432/tcp'), assertPasses(backup, web, 'none')])
-      await Promise.all([assertPasses(backup, free, 'all'), assertPasses(db, free, 'all')])
-      await assertPasses({ caller: await ConnectivityTester.start(h1.namespace, []) }, db, 'all')
-      await assertPasses({ caller: await ConnectivityTester.start(h2.namespace, []) }, db, 'none')
+      await Promise.all([
+        assertOpenPorts(backup, db, '5432/tcp'),
+        assertOpenPorts(backup, web, 'none'),
+      ])
+      await Promise.all([assertOpenPorts(backup, free, 'all'), assertOpenPorts(db, free, 'all')])
+      await assertOpenPorts({ caller: await ConnectivityTester.start(h1.namespace, []) }, db, 'all')
+      await assertOpenPorts(
+        { caller: await ConnectivityTester.start(h2.namespace, []) },
+        db,
+        'none',
+      )
     })
 
     await t.test(
@@ -111,9 +118,12 @@ test('projects', (t) =>
         const portMappings = [{ hostPort: 8080, containerPort: 80, protocol: 'tcp' }]
         const front = await near.run('front.shop', '', { capabilities: { portMappings } })
         assert.notEqual((await policyOf(h1, 'front.shop'))?.port, '')
-        await Promise.all([assertPasses(blog, front, 'none'), assertPasses(front, app, 'all')])
+        await Promise.all([
+          assertOpenPorts(blog, front, 'none'),
+          assertOpenPorts(front, app, 'all'),
+        ])
         for (const client of [backup, blog, front])
-          assert.ok(await isAnswered(client, { to: seed, port: 8080, protocol: 'tcp' }, true))
+          assert.ok(await canConnect(client, { to: seed, port: 8080, protocol: 'tcp' }, true))
         await front.stop()
       },
     )
@@ -150,14 +160,17 @@ test('projects', (t) =>
       const { nextHops } = await h2.ask('Status')
       const named = await near.run('named', `starling.allow=${nextHops.join()}`)
       const pooled = await near.run('pooled', 'starling.allow=172.16.0.0/12, fd00:10::/48')
-      await Promise.all([assertPasses(host, named, 'all'), assertPasses(app, named, 'none')])
-      await Promise.all([assertPasses(host, pooled, 'none'), assertPasses(app, pooled, 'all')])
+      await Promise.all([assertOpenPorts(host, named, 'all'), assertOpenPorts(app, named, 'none')])
+      await Promise.all([
+        assertOpenPorts(host, pooled, 'none'),
+        assertOpenPorts(app, pooled, 'all'),
+      ])
       await Promise.all([named.stop(), pooled.stop()])
     })
 
     await t.test('stay closed with a wrong label, which status names', async () => {
       const wrong = await near.run('wrong', 'starling.allow=ops, blog:99999')
-      await assertPasses(backup, wrong, 'none')
+      await assertOpenPorts(backup, wrong, 'none')
       assert.match(
         (await fetchProblems(h1)).get('label-wrong') ?? '',
         /^wrong .*"blog:99999": ports go from 1 to 65535/,
@@ -199,14 +212,14 @@ test('projects', (t) =>
       assert.deepEqual([db.caller.received, app.caller.received], [[], []])
       // Its answers to ARP and neighbour solicitations do not take the other's packets either.
       await shell(db, 'ip neigh flush all')
-      await assertPasses(db, web, 'all')
+      await assertOpenPorts(db, web, 'all')
       await shell(
         blog,
         taken
           .map((each) => `ip addr del ${each}/${each.includes(':') ? 128 : 32} dev eth0`)
           .join(';'),
       )
-      await assertPasses(blog, free, 'all')
+      await assertOpenPorts(blog, free, 'all')
     })
 
     await t.test('cut off and report a port until it gets a lease', async () => {
@@ -226,12 +239,12 @@ test('projects', (t) =>
         `ip addr add ${ofMachine}/22 dev tap0; ip link set tap0 up; ip route add default via ${gateway}`,
       )
       const guest = { caller: await ConnectivityTester.start(machine.namespace, testedPorts) }
-      await assertPasses(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
+      await assertOpenPorts(guest, { addresses: backup.addresses.slice(0, 1) }, 'none')
       const manual = { caller: await ConnectivityTester.start(namespace, testedPorts) }
       const target = { addresses: free.addresses.slice(0, 1) }
       await Promise.all([
-        assertPasses(manual, target, 'none'),
-        assertPasses(free, { addresses: [address] }, 'none'),
+        assertOpenPorts(manual, target, 'none'),
+        assertOpenPorts(free, { addresses: [address] }, 'none'),
       ])
       assert.doesNotMatch(await shell(free, `ip neigh show ${address}`), /lladdr/)
       const isReported = async (text = 'needs a lease') =>
@@ -240,11 +253,11 @@ test('projects', (t) =>
         )
       await until('status names the machine', () => isReported(`${ofMachine} behind tap0`), 60_000)
       await h1.cli('ip', 'allocate', 'machine', '--address', ofMachine)
-      assert.ok(await isAnswered(backup, { to: ofMachine, port: 80, protocol: 'tcp' }, true))
+      assert.ok(await canConnect(backup, { to: ofMachine, port: 80, protocol: 'tcp' }, true))
       assert.equal(await isReported('tap0'), false)
       await until('status names the port', () => isReported(), 60_000)
       await h1.cli('ip', 'allocate', 'manual', '--address', address)
-      await assertPasses(manual, target, 'all')
+      await assertOpenPorts(manual, target, 'all')
       assert.equal(await isReported(), false)
     })
 
@@ -253,7 +266,7 @@ test('projects', (t) =>
       const block = unusedSlash24In(await subnetOf(h1), taken.join())
       const unused = [`${block}.128`, six.replace(/[^:]+$/, 'beef')]
       await Promise.all(
-        [backup, free].map((from) => assertPasses(from, { addresses: unused }, 'none')),
+        [backup, free].map((from) => assertOpenPorts(from, { addresses: unused }, 'none')),
       )
       const neighbours = (await h1.ip('neigh show dev starling0')).split(/\s/)
       assert.deepEqual(
@@ -266,8 +279,8 @@ test('projects', (t) =>
       const router = await near.run('router', 'starling.routes=10.8.0.0/24')
       await shell(router, 'ip addr add 10.8.0.1/32 dev lo; ip addr add 10.9.0.1/32 dev lo')
       await h1.ip(`route add 10.8.0.0/15 via ${router.addresses[0]}`)
-      assert.ok(await isAnswered(web, { to: '10.8.0.1', port: 80, protocol: 'tcp' }, true))
-      await assertPasses(web, { addresses: ['10.9.0.1'] }, 'none')
+      assert.ok(await canConnect(web, { to: '10.8.0.1', port: 80, protocol: 'tcp' }, true))
+      await assertOpenPorts(web, { addresses: ['10.9.0.1'] }, 'none')
       await router.stop()
     })
 
@@ -277,7 +290,7 @@ test('projects', (t) =>
       for (const to of parts) {
         await shell(router, `ip addr add ${to} dev lo`)
         await h1.ip(`route add ${to} via ${router.addresses[0]}`)
-        assert.ok(await isAnswered(web, { to, port: 80, protocol: 'tcp' }, true), to)
+        assert.ok(await canConnect(web, { to, port: 80, protocol: 'tcp' }, true), to)
         await h1.ip(`route del ${to}`)
       }
       await router.stop()
@@ -287,8 +300,8 @@ test('projects', (t) =>
       const old = await far.run('old.shop')
       const [address = ''] = old.addresses
       const target = { to: free.addresses[0] ?? '', protocol: 'udp', port: 80 } as const
-      await assertPasses(old, db, 'all')
-      assert.ok(await isAnswered(old, { ...target, fromPort: 7000 }, true))
+      await assertOpenPorts(old, db, 'all')
+      assert.ok(await canConnect(old, { ...target, fromPort: 7000 }, true))
       await old.stop()
       assert.match(
         await shell(h2, `grep -F "src=${address} " /proc/net/nf_conntrack || true`),
@@ -321,7 +334,7 @@ test('projects', (t) =>
           addresses: [`10.7.0.${last}`],
         })
       }
-      for (const from of others) for (const to of others) await assertPasses(from, to, 'all')
+      for (const from of others) for (const to of others) await assertOpenPorts(from, to, 'all')
       assert.match(
         await shell(h1, 'ip -d link show other; sysctl net.bridge'),
         /nf_call_iptables 0.*call-iptables = 0/s,
@@ -330,16 +343,16 @@ test('projects', (t) =>
 
     await t.test('stay while the agent is down, and through its start', async () => {
       const kept = { to: six, port: 80, protocol: 'tcp', kept: 'through' } as const
-      assert.ok(await isAnswered(app, kept, true))
+      assert.ok(await canConnect(app, kept, true))
       await h1.stopAgent('SIGKILL')
-      await Promise.all([assertPasses(app, db, 'all'), assertPasses(blog, db, 'none')])
+      await Promise.all([assertOpenPorts(app, db, 'all'), assertOpenPorts(blog, db, 'none')])
       const listing = await shell(h1, 'nft -s list ruleset')
       assert.doesNotMatch(listing, /invalid type/)
       await shell(h1, '(echo flush ruleset; nft list ruleset) | nft -f -')
       await h1.startAgent(options)
       await h1.note('policy-written')
-      assert.ok(await isAnswered(app, kept, true))
-      await assertPasses(blog, db, 'none')
+      assert.ok(await canConnect(app, kept, true))
+      await assertOpenPorts(blog, db, 'none')
     })
 
     await t.test('come back when another program changes them', async () => {
@@ -351,16 +364,16 @@ test('projects', (t) =>
       for (const damage of damages) {
         await shell(h1, damage)
         await eventually(() =>
-          Promise.all([assertPasses(blog, db, 'none'), assertPasses(web, db, 'all')]),
+          Promise.all([assertOpenPorts(blog, db, 'none'), assertOpenPorts(web, db, 'all')]),
         )
       }
       // Without the flags, the bridge's own table keeps isolated containers closed.
       await h1.ip('link set starling0 type bridge nf_call_iptables 0 nf_call_ip6tables 0')
-      await assertPasses(blog, db, 'none')
+      await assertOpenPorts(blog, db, 'none')
       await until('the flags are back', async () =>
         /nf_call_iptables 1/.test(await h1.ip('-d link show starling0')),
       )
-      await assertPasses(web, db, 'all')
+      await assertOpenPorts(web, db, 'all')
     })
 
     await t.test('leave nothing behind when they are switched off', async () => {
@@ -371,6 +384,6 @@ test('projects', (t) =>
           /policy {|nf_call_ip6?tables 1/,
         ),
       )
-      await assertPasses(blog, db, 'all')
+      await assertOpenPorts(blog, db, 'all')
     })
   }))

@@ -15,7 +15,7 @@ import {
   waitUntilReady,
   withLab,
 } from '../../../e2e/lab.ts'
-import { assertPasses, PolicyTestRuntime } from './containers.ts'
+import { assertOpenPorts, PolicyTestRuntime } from './containers.ts'
 
 test('a release without isolation passes members on', (t) =>
   withLab('old-members', async (lab) => {
@@ -41,6 +41,6 @@ test('a release without isolation passes members on', (t) =>
     await second.note('claim-confirmed')
     await first.ip(`route add ${await subnetOf(second)} via ${second.address}`)
     const db = await (await PolicyTestRuntime.on(second)).run('db.shop')
-    await Promise.all([assertPasses(web, db, 'all'), assertPasses(blog, db, 'none')])
+    await Promise.all([assertOpenPorts(web, db, 'all'), assertOpenPorts(blog, db, 'none')])
     assert.match((await fetchProblems(second)).get('isolation-differs') ?? '', /off on h1/)
   }))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
-import { assertPasses, PolicyTestRuntime, policyOf } from './containers.ts'
+import { assertOpenPorts, PolicyTestRuntime, policyOf } from './containers.ts'
 
 test('the rules of network policy', (t) =>
   withLab('policy-repair', async (lab) => {
@@ -19,7 +19,7 @@ test('the rules of network policy', (t) =>
       const after = host.lines.length
       await shell(host, 'nft flush set inet starling-policy ingress_isolated4')
       await host.note('firewall-restored', { after })
-      await Promise.all([assertPasses(blog, db, 'none'), assertPasses(web, db, 'all')])
+      await Promise.all([assertOpenPorts(blog, db, 'none'), assertOpenPorts(web, db, 'all')])
     })
 
     await t.test('are written again by resync, which keeps the count of drops', async () => {

@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import {
   buildEarlierVersion,
-  commitBeforeExactProjects,
+  commitBeforeExactProjectNames,
 } from '../../../../simulations/chaos/earlier-version.ts'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import {
-  assertPasses,
+  assertOpenPorts,
+  canConnect,
   eventually,
-  isAnswered,
   type PolicyTestContainer,
   PolicyTestRuntime,
 } from './containers.ts'
@@ -31,7 +31,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
   withLab('policy-upgrade', async (lab) => {
     const released = await buildEarlierVersion(
       join(lab.directory, 'released'),
-      commitBeforeExactProjects,
+      commitBeforeExactProjectNames,
     )
     if (!released) return t.skip('the released version is not in the history of this clone')
     const hosts = [await lab.addHost(), await lab.addHost()] as const
@@ -71,7 +71,7 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
             {
               addresses: [to = ''],
             },
-          ]) => isAnswered(from, { to, port: 80, protocol: 'tcp', kept: to }, true),
+          ]) => canConnect(from, { to, port: 80, protocol: 'tcp', kept: to }, true),
         ),
       )
     assert.ok((await callAll()).every(Boolean))
@@ -109,9 +109,9 @@ test('a rolling upgrade drops no admitted packet, and then tells projects apart'
     const colleague = await near.run('db.Billing')
     await eventually(() =>
       Promise.all([
-        assertPasses(namesake, billing[0], 'none'),
-        assertPasses(namesake, till[0], 'none'),
-        assertPasses(colleague, billing[1], 'all'),
+        assertOpenPorts(namesake, billing[0], 'none'),
+        assertOpenPorts(namesake, till[0], 'none'),
+        assertOpenPorts(colleague, billing[1], 'all'),
       ]),
     )
     const problem = await until('status names both', async () =>

@@ -11,7 +11,7 @@ import {
 } from '../../../../src/core/lists/pages.ts'
 import type { NodeId } from '../../../../src/core/records/record.ts'
 import { ServiceDirectory } from '../../../../src/features/services/core/directory.ts'
-import { servicesListKind } from '../../../../src/features/services/core/list.ts'
+import { servicesListDefinition } from '../../../../src/features/services/core/list.ts'
 import {
   formatListingLines,
   parseContainerLine,
@@ -61,7 +61,11 @@ test('the directory equals one that is built afresh, and gives each address once
       for (const [number, lines, settles] of updates) {
         const node = `n${number}` as NodeId
         const before = latest.get(node) ?? emptyList
-        const after = replaceLines(before, servicesListKind.fromText(lines.join('\n')), hashText)
+        const after = replaceLines(
+          before,
+          servicesListDefinition.fromText(lines.join('\n')),
+          hashText,
+        )
         latest.set(node, after)
         directory.update(node, changedLines(before, after))
         if (settles) directory.settle()
@@ -82,14 +86,14 @@ test('the directory equals one that is built afresh, and gives each address once
 test('a line is read as it was written, and no text makes its reader throw', () => {
   fc.assert(
     fc.property(line, (text) => {
-      const lines = servicesListKind.fromText(text)
+      const lines = servicesListDefinition.fromText(text)
       const [first = '', ...others] = lines
       const listing = {
         ...(parseServiceLine(first) ?? assert.fail()),
         containers: others.map(parseContainerLine),
       }
       assert.deepEqual(formatListingLines(listing), lines)
-      assert.equal(servicesListKind.toText(lines).text, text)
+      assert.equal(servicesListDefinition.toText(lines).text, text)
     }),
   )
   const word = fc.tuple(fc.constantFrom(...'@=#+^&~!'), fc.string()).map((parts) => parts.join(''))

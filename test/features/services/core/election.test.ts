@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type LanCandidacy,
+  type LanAddressCandidacy,
   LanElection,
   type LanElectionAction,
   lanAddressLifetimeMs,
@@ -111,7 +111,7 @@ class Lan {
     this.heard.add(member)
   }
 
-  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): LanCandidacy {
+  #candidacyOf({ host, mac, gossip, records, hasSuccessor }: Member): LanAddressCandidacy {
     const rivals = [...records].map(([other, record]) => ({
       ...record,
       mac: other.mac,

@@ -6,7 +6,7 @@ import { type NodeRecord, recordIn } from '../../../../src/core/records/record.t
 import { createPart as createDormant } from '../../../../src/features/services/core/dormant.ts'
 import { servicesTable } from '../../../../src/features/services/core/table.ts'
 import type { TestCluster, TestHost } from '../../../core/agent/harness.ts'
-import { addressOf, claimOf, nodeOf, poolOf, prefixOf, recordOf } from '../../../core/fixtures.ts'
+import { addressOf, claimOf, poolOf, prefixOf, recordOf, testNode } from '../../../core/fixtures.ts'
 import { storedLines } from '../../../core/lists/stored-lines.ts'
 import {
   collidingServiceNames,
@@ -26,7 +26,7 @@ const slow = {
 const passHours = (cluster: TestCluster, hours: number): void => {
   for (let left = hours * 4; left > 0; left -= 1) cluster.pass(hourMs / 4)
 }
-const stranger = nodeOf(77)
+const stranger = testNode(77)
 
 function receive(
   cluster: TestCluster,
@@ -384,7 +384,7 @@ describe('an agent', () => {
 
   it('among 1,000 idle nodes, publishes each stop of a rolling update at once', () => {
     const [cluster, a] = startCluster(1)
-    const others = Array.from({ length: 1_000 }, (_, at) => nodeOf(100 + at))
+    const others = Array.from({ length: 1_000 }, (_, at) => testNode(100 + at))
     a.receive(...others.map((node) => node.seal(recordOf(node, { addresses: [], lists: [] }))))
     const old = Array.from({ length: 12 }, (_, at) => runContainer(cluster, a, `api${at}.shop`))
     for (const [at, container] of old.entries()) {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, shell, subnetOf, until, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import {
@@ -86,7 +86,7 @@ test('a service', (t) =>
 
     await t.test('is checked without a connection that its containers could see', async () => {
       const counter = async (name: string) =>
-        Number(/\s(\d+)/.exec(await runIn(b.namespace, 'nstat', '-asz', name))?.[1])
+        Number(/\s(\d+)/.exec(await runInNamespace(b.namespace, 'nstat', '-asz', name))?.[1])
       const opened = await counter('TcpPassiveOpens')
       const resets = await counter('TcpExtEmbryonicRsts')
       await until(

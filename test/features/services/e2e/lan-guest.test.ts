@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LabHost } from '../../../../simulations/lab/host.ts'
-import { runIn } from '../../../../simulations/lab/iproute.ts'
+import { runInNamespace } from '../../../../simulations/lab/iproute.ts'
 import { fetchProblems, shell, until, waitUntilReady, withLab } from '../../../e2e/lab.ts'
 import { dualStackPoolFlags, waitUntilAllHealthy } from '../../../e2e/pair.ts'
 import { assertProblem, startServiceContainer, waitForResult } from '../containers.ts'
@@ -119,7 +119,7 @@ test('a LAN address', (t) =>
           `ip link add side type veth peer name eth1 netns ${b.namespace}
         ip address add 192.168.5.1/24 dev side; ip link set side up`,
         )
-        const inside = (script: string) => runIn(b.namespace, 'sh', '-ec', script)
+        const inside = (script: string) => runInNamespace(b.namespace, 'sh', '-ec', script)
         await inside(`ip address add 192.168.5.2/24 dev eth1; ip link set eth1 up
         ip route replace default via 192.168.5.1; sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1`)
         await assertProblem(h2, 'lan-answers-dropped', /api.shop cannot answer .* strict rp_filter/)

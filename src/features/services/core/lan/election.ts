@@ -15,14 +15,14 @@ import { isHoldConfirmed, type LanAddressHold } from '../listing.ts'
 import { type ForeignMachine, ForeignMachineTracker } from './foreign-machines.ts'
 
 /** This host's candidacy for a LAN address. It exists while the host is on that LAN and has a ready container. */
-export interface LanCandidacy {
+export interface LanAddressCandidacy {
   readonly ifindex: number
   /** This host's own IP address on that LAN. `mac` is its MAC address there. */
   readonly host: Address
   readonly mac: string
   /** How many other hosts would take the address before this one. */
   readonly rank: number
-  readonly rivals: readonly LanRival[]
+  readonly rivals: readonly CompetingLanNode[]
   /** True if another node has ready containers for more of the services that share the address. */
   readonly hasSuccessor: boolean
   /**
@@ -34,7 +34,7 @@ export interface LanCandidacy {
 }
 
 /** Another node that wants the address, as its last record shows it. */
-export interface LanRival {
+export interface CompetingLanNode {
   /** The node's MAC address on the LAN. Empty for an agent of version 0.2.0. */
   readonly mac: string
   readonly tenure: LanAddressHold | undefined
@@ -150,7 +150,7 @@ export class LanElection {
    * installed.
    */
   step(
-    candidacy: LanCandidacy | undefined,
+    candidacy: LanAddressCandidacy | undefined,
     observation: LanObservation | undefined,
     now: Millis,
   ): LanElectionAction[] {
@@ -168,7 +168,7 @@ export class LanElection {
     return observation ? this.#standBy(candidacy, observation, now) : []
   }
 
-  #follow(candidacy: LanCandidacy, now: Millis): void {
+  #follow(candidacy: LanAddressCandidacy, now: Millis): void {
     const rivals = candidacy.rivals
       .map(
         ({ tenure, takenAt, served, isAway }) => `${tenure?.since} ${takenAt} ${served} ${isAway}`,
@@ -185,7 +185,11 @@ export class LanElection {
     if (!candidacy.hasSuccessor) this.#handovers = { count: 0, againAt: never }
   }
 
-  #standBy(candidacy: LanCandidacy, { claims }: LanObservation, now: Millis): LanElectionAction[] {
+  #standBy(
+    candidacy: LanAddressCandidacy,
+    { claims }: LanObservation,
+    now: Millis,
+  ): LanElectionAction[] {
     const stranger = this.#strangers.among(claims, candidacy, now)
     if (stranger) this.#strangers.heard(stranger, now)
     const isBarred = !candidacy.mayTake || this.#strangers.hasOne(now)
@@ -207,14 +211,14 @@ export class LanElection {
     return this.#afterBurst(() => this.#take(candidacy, now), now)
   }
 
-  #stateOf(candidacy: LanCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
+  #stateOf(candidacy: LanAddressCandidacy, now: Millis): 'held' | 'vacated' | 'unheld' | 'new' {
     if (holdersOf(candidacy).length > 0) return 'held'
     if (now < this.#heldAt + vacatedMs) return 'vacated'
     const wasTaken = this.#takenAt > 0 || candidacy.rivals.some(({ takenAt }) => takenAt > 0)
     return wasTaken ? 'unheld' : 'new'
   }
 
-  #take(candidacy: LanCandidacy, now: Millis): LanElectionAction[] {
+  #take(candidacy: LanAddressCandidacy, now: Millis): LanElectionAction[] {
     const { host, rivals } = candidacy
     const isGivenUp =
       this.#stateOf(candidacy, now) === 'vacated' && rivals.every(({ tenure }) => !tenure)
@@ -226,14 +230,14 @@ export class LanElection {
     return ['hold', this.#announce(now)]
   }
 
-  #confirm({ host, rivals, isCutOff }: LanCandidacy, now: Millis): void {
+  #confirm({ host, rivals, isCutOff }: LanAddressCandidacy, now: Millis): void {
     const after = rivals.map(({ tenure }) => (tenure?.since ?? 0) + 1)
     this.#tenure = { since: Math.max(1, this.#secondsAt(now), ...after), host, wasCutOff: isCutOff }
     this.#isCalled = false
   }
 
   #hold(
-    candidacy: LanCandidacy,
+    candidacy: LanAddressCandidacy,
     {
       tenure: before,
       observation,
@@ -263,7 +267,7 @@ export class LanElection {
    * the LAN is split, each part keeps its own holder.
    */
   #givesWay(
-    candidacy: LanCandidacy,
+    candidacy: LanAddressCandidacy,
     { tenure, observation }: { tenure: LanAddressHold; observation: LanObservation },
     now: Millis,
   ): boolean {
@@ -285,7 +289,7 @@ export class LanElection {
     return true
   }
 
-  #defend(candidacy: LanCandidacy, now: Millis): LanElectionAction[] {
+  #defend(candidacy: LanAddressCandidacy, now: Millis): LanElectionAction[] {
     const isContested = this.#conflictSince !== undefined || holdersOf(candidacy).length > 0
     if (now < this.#announceAt)
       return this.#probeAfter(isContested ? probeMs.answered : probeMs.holding, now)
@@ -333,7 +337,7 @@ export class LanElection {
   }
 }
 
-const holdersOf = ({ rivals }: LanCandidacy): LanAddressHold[] =>
+const holdersOf = ({ rivals }: LanAddressCandidacy): LanAddressHold[] =>
   rivals.flatMap(({ tenure, isAway }) => (tenure && !isAway ? tenure : []))
 
 /**

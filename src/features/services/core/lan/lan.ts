@@ -11,9 +11,9 @@ import { fastFlatMap } from '../../../../core/step/memoized.ts'
 import type { ServiceDirectory } from '../directory.ts'
 import { compareByLastUse, isHoldConfirmed, type ServiceListing } from '../listing.ts'
 import type { LocalServiceContainer } from '../own-containers.ts'
-import type { ServiceRulesLayout } from '../rules.ts'
+import type { ServiceRuleInputs } from '../rules.ts'
 import { lanTable, type RevisionedTableState } from '../table.ts'
-import type { LanCandidacy, LanElectionOutcome } from './election.ts'
+import type { LanAddressCandidacy, LanElectionOutcome } from './election.ts'
 import { findHostAddressOnLan, whyLanAddressReserved } from './place.ts'
 import { type LanAddressPlan, lanAddressRefusal, planLanAddress } from './plan.ts'
 import { buildLanProbeRules, type ProbedLanAddress } from './probe-rules.ts'
@@ -36,7 +36,7 @@ export interface LanFacts {
 /** An address that needs an election. */
 export interface LanElectionInput {
   readonly address: Address
-  readonly candidacy: LanCandidacy | undefined
+  readonly candidacy: LanAddressCandidacy | undefined
   /** The state from which a new election starts, as left by the previous run. */
   readonly earlier: LanElectionOutcome & { readonly ifindex: number }
 }
@@ -114,7 +114,7 @@ export class LanAddresses {
    * The LAN addresses that need firewall rules. Every address that the host still has is included, because the host's
    * own ports would otherwise be exposed on it.
    */
-  get layout(): ServiceRulesLayout['lan'] {
+  get layout(): ServiceRuleInputs['lan'] {
     const held = this.held.map(({ address }) => address)
     const served = this.#plans.filter(({ candidacy }) => candidacy)
     return distinct([...served.map(({ address }) => address), ...held]).map((address) => ({

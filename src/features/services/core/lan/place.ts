@@ -4,7 +4,7 @@ import type { Base } from '../../../../core/feature-part.ts'
 import { type Address, addressBits, includesAddress } from '../../../../core/ip/address.ts'
 import { containsAddress, prefix } from '../../../../core/ip/prefix.ts'
 import type { HostAddress } from '../../../../core/kernel/route.ts'
-import { isSameSite } from '../../../../core/records/record.ts'
+import { isSameNatSite } from '../../../../core/records/record.ts'
 
 /** Returns this host's own address on the same LAN. */
 export function findHostAddressOnLan({ kernel }: Base, address: Address): HostAddress | undefined {
@@ -41,7 +41,7 @@ export function whyLanAddressReserved(
       (record) =>
         (includesAddress(record.nextHops, address) ||
           includesAddress(record.paths?.alternates ?? [], address)) &&
-        isSameSite(record, base.own.underlay),
+        isSameNatSite(record, base.own.underlay),
     )
   if (node) return `it belongs to the node ${node.name}`
   return includesAddress(gateways, address) ? "it is a gateway in this host's routes" : undefined

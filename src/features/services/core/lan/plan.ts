@@ -13,14 +13,14 @@ import { compareStrings } from '../../../../core/text/order.ts'
 import { describeAddressGracePeriod, serviceDisplayName } from '../labels.ts'
 import type { LanAddressRequest } from '../listing.ts'
 import { type LocalServiceContainer, readyAddresses } from '../own-containers.ts'
-import type { LanCandidacy, LanElectionOutcome, LanRival } from './election.ts'
+import type { CompetingLanNode, LanAddressCandidacy, LanElectionOutcome } from './election.ts'
 import type { LanRequestIndex, PublishedLanRequest } from './requests.ts'
 import {
   compareHostsByServices,
+  type LanAddressRequester,
   type LanAddressSharing,
-  type LanApplicant,
-  resolveLanSharing,
-  seniorityOf,
+  requestSeniorityOf,
+  resolveLanAddressSharing,
 } from './sharing.ts'
 
 export interface LanAddressPlan {
@@ -28,12 +28,12 @@ export interface LanAddressPlan {
   /** This node's requests for the address, indexed by service. */
   readonly requests: ReadonlyMap<string, LanAddressRequest>
   /** The services that this host serves while it holds the address. */
-  readonly forwards: readonly LanForward[]
-  readonly candidacy: Omit<LanCandidacy, 'isCutOff'> | undefined
+  readonly forwards: readonly LanPortForward[]
+  readonly candidacy: Omit<LanAddressCandidacy, 'isCutOff'> | undefined
   readonly problems: readonly Problem[]
 }
 
-export interface LanForward {
+export interface LanPortForward {
   readonly service: string
   readonly ports: readonly PortRange[]
   readonly targets: readonly Address[]
@@ -56,7 +56,7 @@ interface PlanDeps {
   readonly requests: LanRequestIndex
 }
 
-interface Contender extends LanRival {
+interface Contender extends CompetingLanNode {
   readonly node: NodeId
   readonly isAlive: boolean
 }
@@ -70,7 +70,7 @@ export function planLanAddress(situation: LanPlanInput, deps: PlanDeps): LanAddr
   const withOwner = new Set(
     published.flatMap(({ node, service }) => (service === owner?.service ? node : [])),
   )
-  const isBesideOwner = ({ service }: LanApplicant) =>
+  const isBesideOwner = ({ service }: LanAddressRequester) =>
     requests.has(owner?.service ?? '') ||
     withOwner.has(self) ||
     published.some((each) => each.service === service && withOwner.has(each.node))
@@ -133,7 +133,7 @@ function ownRequests(
   const { self } = context.config
   const requests = new Map<string, LanAddressRequest>()
   // Ignore the running state in this node's own published requests, which may be out of date.
-  const applicants: LanApplicant[] = published
+  const applicants: LanAddressRequester[] = published
     .filter(({ node }) => all.keepsPlace(node))
     .map((each) => (each.node === self ? { ...each, isRunning: false } : each))
   for (const [service, own] of Map.groupBy(containers, (each) => each.service)) {
@@ -145,7 +145,7 @@ function ownRequests(
       .flatMap((each) => (each.address.text === address.text ? each.ports : []))
     const request = {
       address,
-      ...seniorityOf(service, applicants, Math.floor(context.wallMs / 1_000)),
+      ...requestSeniorityOf(service, applicants, Math.floor(context.wallMs / 1_000)),
       ports: [...new Map(ports.map((port) => [formatPortWithProtocol(port), port])).values()],
       mac: mac ?? old?.mac ?? '',
       takenAt: outcome?.takenAt ?? 0,
@@ -154,7 +154,7 @@ function ownRequests(
     requests.set(service, request)
     applicants.push({ ...request, service, isRunning: true })
   }
-  return { requests, sharing: resolveLanSharing(applicants) }
+  return { requests, sharing: resolveLanAddressSharing(applicants) }
 }
 
 function contendersIn(
@@ -177,7 +177,7 @@ function turnOf(
   { self, served }: { self: NodeId; served: readonly string[] },
   contenders: readonly Contender[],
   sharing: LanAddressSharing,
-): Pick<LanCandidacy, 'rank' | 'hasSuccessor'> {
+): Pick<LanAddressCandidacy, 'rank' | 'hasSuccessor'> {
   const waiting = contenders.filter(({ isAlive, tenure }) => isAlive && !tenure)
   const compared = (other: Contender) =>
     compareHostsByServices(sharing, { a: other.served, b: served })
@@ -187,7 +187,7 @@ function turnOf(
   }
 }
 
-const ownerCause = ({ service, isRunning }: LanApplicant, where: string): string =>
+const ownerCause = ({ service, isRunning }: LanAddressRequester, where: string): string =>
   isRunning
     ? `the service ${serviceDisplayName(service)} has it ${where}`
     : describeAddressGracePeriod(service)

@@ -6,7 +6,7 @@
 
 import { type Address, address as addressOf } from '../../../../core/ip/address.ts'
 import {
-  isNameUsableInRules,
+  isInterfaceNameUsableInRules,
   nftFamilyKeyword,
   type TableChain,
   type TableContents,
@@ -125,7 +125,7 @@ function discoveryOutput(probed: ProbedLanAddress): string[] {
  * exists.
  */
 const on = (side: 'iif' | 'oif', { link, ifindex }: ProbedLanAddress): string =>
-  isNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
+  isInterfaceNameUsableInRules(link) ? `${side}name "${link}"` : `${side} ${ifindex}`
 
 const collect = (kind: MacSetKind, { address }: ProbedLanAddress, mac = 'ether saddr'): string =>
   `update @${macSetName(kind, address)} { ${mac} }`

@@ -3,7 +3,7 @@
 import type { PortRange } from '../../../../core/addresses/label-text.ts'
 import type { Base } from '../../../../core/feature-part.ts'
 import { isHostGone, isNodeDown } from '../../../../core/liveness/failure-reports.ts'
-import { isSameSite, type NodeId } from '../../../../core/records/record.ts'
+import { isSameNatSite, type NodeId } from '../../../../core/records/record.ts'
 import type { Context } from '../../../../core/step/context.ts'
 import type { Millis } from '../../../../core/step/rng.ts'
 import type { ServiceDirectory } from '../directory.ts'
@@ -14,9 +14,9 @@ import {
   serviceGraceSeconds,
 } from '../listing.ts'
 import { lanAddressLifetimeMs } from './election.ts'
-import type { LanApplicant } from './sharing.ts'
+import type { LanAddressRequester } from './sharing.ts'
 
-export interface PublishedLanRequest extends LanAddressRequest, LanApplicant {
+export interface PublishedLanRequest extends LanAddressRequest, LanAddressRequester {
   readonly node: NodeId
   readonly offer: LanAddressOffer | undefined
 }
@@ -60,7 +60,7 @@ export class LanRequestIndex {
     const { cluster, own } = this.#base
     const isHere = (node: NodeId) =>
       node === this.#context.config.self ||
-      isSameSite(cluster.records.record(node) ?? {}, own.underlay)
+      isSameNatSite(cluster.records.record(node) ?? {}, own.underlay)
     const all = [...this.#services]
       .flatMap((service) => this.#directory.get(service)?.listings ?? [])
       .flatMap(([node, listing]) => (isHere(node) ? this.#publishedIn(node, listing) : []))

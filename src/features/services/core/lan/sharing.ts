@@ -8,7 +8,7 @@ import { compareStrings } from '../../../../core/text/order.ts'
 import type { LanAddressRequest } from '../listing.ts'
 
 /** One service's request for a LAN address, from one node or merged across all nodes. */
-export interface LanApplicant extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
+export interface LanAddressRequester extends Pick<LanAddressRequest, 'since' | 'ports' | 'behind'> {
   readonly service: string
   /** True if the service has a container, ready or not, on a node whose agent is running. */
   readonly isRunning: boolean
@@ -16,9 +16,9 @@ export interface LanApplicant extends Pick<LanAddressRequest, 'since' | 'ports' 
 
 export interface LanAddressSharing {
   /** The services that may use the address, starting with its owner. */
-  readonly admitted: readonly LanApplicant[]
+  readonly admitted: readonly LanAddressRequester[]
   /** Maps each rejected service to an older service that uses one of its ports. */
-  readonly clashes: ReadonlyMap<string, LanApplicant>
+  readonly clashes: ReadonlyMap<string, LanAddressRequester>
 }
 
 /**
@@ -26,15 +26,17 @@ export interface LanAddressSharing {
  * keeps its ports against services that were already waiting. It gives them up only to a new service, which is probably
  * the same service under a new name.
  */
-export function resolveLanSharing(requests: readonly LanApplicant[]): LanAddressSharing {
+export function resolveLanAddressSharing(
+  requests: readonly LanAddressRequester[],
+): LanAddressSharing {
   const all = byAge(requests)
-  const isAwaited = ({ since, ports }: LanApplicant, at: number): boolean => {
+  const isAwaited = ({ since, ports }: LanAddressRequester, at: number): boolean => {
     const younger = all.slice(at + 1).filter(({ isRunning }) => isRunning)
     const isReplaced = younger.some((each) => each.behind > since && sharePort(ports, each.ports))
     return !isReplaced && younger.some(({ behind }) => behind <= since)
   }
-  const admitted: LanApplicant[] = []
-  const clashes = new Map<string, LanApplicant>()
+  const admitted: LanAddressRequester[] = []
+  const clashes = new Map<string, LanAddressRequester>()
   for (const each of all.filter((one, at) => one.isRunning || isAwaited(one, at))) {
     const older = admitted.find(({ ports }) => sharePort(ports, each.ports))
     if (older) clashes.set(each.service, older)
@@ -44,11 +46,11 @@ export function resolveLanSharing(requests: readonly LanApplicant[]): LanAddress
 }
 
 /** Returns the seniority of a service's request. A new request always ranks last, even if clocks are skewed. */
-export function seniorityOf(
+export function requestSeniorityOf(
   service: string,
-  requests: readonly LanApplicant[],
+  requests: readonly LanAddressRequester[],
   seconds: number,
-): Pick<LanApplicant, 'since' | 'behind'> {
+): Pick<LanAddressRequester, 'since' | 'behind'> {
   const all = byAge(requests)
   const own = all.find((each) => each.service === service)
   const since = own?.since ?? Math.max(seconds, ...all.map((each) => each.since + 1))
@@ -69,7 +71,7 @@ export function compareHostsByServices(
   return a.includes(differing.service) ? -1 : 1
 }
 
-const byAge = (requests: readonly LanApplicant[]): LanApplicant[] =>
+const byAge = (requests: readonly LanAddressRequester[]): LanAddressRequester[] =>
   [...Map.groupBy(requests, ({ service }) => service)]
     .map(([service, all]) => {
       const running = all.filter(({ isRunning }) => isRunning)
