@@ -63,7 +63,7 @@ export class FakeKernel {
   readonly #routes = new RouteTable()
   /** The routing tables that a policy rule consults before the main table. */
   readonly #rules = new Set<number>()
-  /** Why forwarding cannot be switched on. Empty if it can. */
+  /** Why forwarding cannot be switched on. Undefined if it can. */
   forwardingError: string | undefined
   /** The simulated contents of the nftables table that tracks traffic activity. */
   activity: PrefixActivity = { sent: [], heard: [] }

@@ -4,18 +4,18 @@ import type { ProblemReport } from '../core/event.ts'
 import { errorMessageOf } from './errors.ts'
 
 /**
- * Returns a function to call with the current error, or with undefined or an empty string once the problem has cleared.
+ * Returns a function to call with the current error, or with undefined once the problem has cleared.
  * Only changes are reported.
  */
 export function problemReporter(
   reportProblem: (report: ProblemReport) => void,
   condition: Pick<ProblemReport, 'code' | 'subject'>,
 ): (thrown: unknown) => void {
-  let reported = ''
-  return (thrown = '') => {
-    const reason = errorMessageOf(thrown)
+  let reported: string | undefined
+  return (thrown) => {
+    const reason = thrown === undefined ? undefined : errorMessageOf(thrown)
     if (reason === reported) return
     reported = reason
-    reportProblem({ ...condition, reason, active: reason !== '' })
+    reportProblem({ ...condition, reason: reason ?? '', active: reason !== undefined })
   }
 }

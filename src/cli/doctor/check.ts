@@ -65,7 +65,7 @@ export interface DoctorFacts {
   /** Undefined if no agent answers. */
   readonly agent: AgentFacts | undefined
   /** Why no agent answers. */
-  readonly absence: string
+  readonly absence: string | undefined
   readonly ownSoftware: string
   readonly netAdmin: HostFact<boolean>
   readonly kernel: KernelModules
@@ -89,7 +89,7 @@ export interface DoctorFacts {
   readonly seeds: readonly SeedFacts[]
   /** Undefined if nothing was probed. `unprobed` explains why. */
   readonly reachability: Reachability | undefined
-  readonly unprobed: string
+  readonly unprobed: string | undefined
 }
 
 /** Kernel modules that a setting requires. */

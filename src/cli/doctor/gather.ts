@@ -91,7 +91,7 @@ export async function gatherFacts(
   const facts: DoctorFacts = {
     setup,
     agent: answering,
-    absence: typeof agent === 'string' ? agent : '',
+    absence: typeof agent === 'string' ? agent : undefined,
     ownSoftware: version,
     featureNeeds: featureChecks.flatMap(({ requiredModules }) => requiredModules?.(setup) ?? []),
     netAdmin,
@@ -114,7 +114,7 @@ export async function gatherFacts(
       answering && typeof reachability === 'object'
         ? await crossCheckWithAgent(reachability, answering, () => askAgent(socket, features))
         : undefined,
-    unprobed: typeof reachability === 'string' ? reachability : '',
+    unprobed: typeof reachability === 'string' ? reachability : undefined,
   }
   for (const { gather } of featureChecks) Object.assign(facts, await gather?.(facts))
   return facts

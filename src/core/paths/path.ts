@@ -59,7 +59,7 @@ export class Path {
   rttMs: Millis | undefined
   answeredAt: Millis | undefined
   /** Why this host could not send the probes of its last test. */
-  blockedBy = ''
+  blockedBy: string | undefined
   nat: DetectedNat | undefined
   readonly #configuredMtu: number | undefined
 
@@ -140,7 +140,7 @@ export class Path {
     const ceiling = this.#configuredMtu ? this.mtu : (this.current?.mtu ?? 0)
     this.measuredMtu = largest < ceiling ? largest : undefined
     this.state = 'works'
-    this.blockedBy = ''
+    this.blockedBy = undefined
     this.rttMs = rttMs
     this.answeredAt = now
   }

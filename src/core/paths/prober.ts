@@ -144,7 +144,11 @@ export class PathProber {
         this.tester.end(path)
       if (!isTestable) {
         this.#schedule.delete(path, (other) => records.record(other) !== undefined)
-        this.tester.change(path, { state: 'untested', measuredMtu: undefined, blockedBy: '' })
+        this.tester.change(path, {
+          state: 'untested',
+          measuredMtu: undefined,
+          blockedBy: undefined,
+        })
         continue
       }
       this.#schedule.put(path)

@@ -256,7 +256,7 @@ export class PathTester {
     occasion: PathTestReason,
   ): void {
     const { path, candidate } = test.plan
-    this.change(path, { blockedBy: this.refusal(path) ?? '' })
+    this.change(path, { blockedBy: this.refusal(path) })
     if (result === 'unknown') return
     if (result === 'unable') return this.change(path, { state: 'untested' })
     // Test once more before blaming the path. If the host is down, failure detection reports that in the meantime.

@@ -44,7 +44,8 @@ export function maintainCniNetwork(options: {
         written = await asWritten(await install({ ...places, ...host, networks: ['starling'] }))
       }
       unwritten(undefined)
-      preceded((await networksSortedBefore(written.conflist)).join(', '))
+      const earlier = await networksSortedBefore(written.conflist)
+      preceded(earlier.length > 0 ? earlier.join(', ') : undefined)
     } catch (thrown) {
       unwritten(thrown)
     }

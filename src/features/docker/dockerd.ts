@@ -43,16 +43,18 @@ export async function rootlessSocket(): Promise<string | undefined> {
 }
 
 /**
- * Checks whether daemon.json makes the agent the resolver of all containers. Returns the offending keys, or an empty
- * string. The search domain is checked too, because the configured resolver may be a gateway address that this host no
+ * Checks whether daemon.json makes the agent the resolver of all containers. Returns the offending keys, if there are
+ * any. The search domain is checked too, because the configured resolver may be a gateway address that this host no
  * longer has.
  */
-export async function findDaemonWideDnsSettings(gateways: readonly string[]): Promise<string> {
+export async function findDaemonWideDnsSettings(
+  gateways: readonly string[],
+): Promise<string | undefined> {
   const settings = parseObjectOrEmpty(await readFile(daemonJsonPath).then(decodeText, () => '{}'))
   const has = (key: string, texts: readonly string[]) =>
     [settings[key]].flat().some((value) => texts.includes(String(value)))
   const addresses = [clusterNameserver[4].text, clusterNameserver[6].text, ...gateways]
-  if (!has('dns', addresses) && !has('dns-search', [clusterDomain])) return ''
+  if (!has('dns', addresses) && !has('dns-search', [clusterDomain])) return undefined
   const keys = ['dns', 'dns-search', 'dns-opts'].filter((key) => key in settings)
   return keys.map((key) => `"${key}"`).join(', ')
 }

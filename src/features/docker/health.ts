@@ -92,8 +92,10 @@ export class DockerHealthMonitor {
     const [network] = this.#networks ?? []
     const isOutdated = (subnet: string) =>
       own.some(({ family, text }) => (family === 6) === subnet.includes(':') && text !== subnet)
-    if (network) this.#reportNetwork(network.subnets.filter(isOutdated).join(' and '))
-    else this.#reportNetwork(this.#networks && this.#name && 'removed')
+    const outdated = network?.subnets.filter(isOutdated) ?? []
+    if (outdated.length > 0) this.#reportNetwork(outdated.join(' and '))
+    else if (!network && this.#networks && this.#name) this.#reportNetwork('removed')
+    else this.#reportNetwork(undefined)
   }
 
   #rename(name: string): void {
@@ -105,6 +107,7 @@ export class DockerHealthMonitor {
   }
 
   #updateDownReport(): void {
-    this.#reportDown([...this.#down.values()].sort().join(' '))
+    const names = [...this.#down.values()].sort()
+    this.#reportDown(names.length > 0 ? names.join(' ') : undefined)
   }
 }

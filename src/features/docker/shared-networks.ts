@@ -18,7 +18,7 @@ export class SharedNetworkWarnings {
   /** The running containers that share a network namespace, by id. */
   readonly #sharers = new Map<string, Sharer>()
   readonly #labelsOf: (id: string) => readonly Label[] | undefined
-  readonly #report: (reason: string) => void
+  readonly #report: (reason: string | undefined) => void
 
   /** `labelsOf` returns undefined for a container that is not on starling's network. */
   constructor(
@@ -49,6 +49,6 @@ export class SharedNetworkWarnings {
       const counts = (label: Label) => counting?.some((each) => isEqual(each, label))
       return counting && !labels.every(counts) ? name : []
     })
-    this.#report(names.sort().join(' '))
+    this.#report(names.length > 0 ? names.sort().join(' ') : undefined)
   }
 }

@@ -96,7 +96,10 @@ function checkPolicies(
       rng: Math.random,
       // Ignore failures: older manifests do not permit this request, and routing does not need it.
       reportProblem: () => undefined,
-      changed: () => report(formatShortList([...policies.objects.keys()].sort())),
+      changed: () => {
+        const names = [...policies.objects.keys()].sort()
+        report(names.length > 0 ? formatShortList(names) : undefined)
+      },
     },
   )
   return [() => policies.round()]

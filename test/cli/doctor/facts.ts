@@ -55,7 +55,7 @@ export function healthyFacts(): DoctorFacts {
   return {
     setup: doctorSettings,
     agent: agentFacts(),
-    absence: '',
+    absence: undefined,
     ownSoftware: healthyView().own.software,
     netAdmin: knownFact(true),
     kernel: { release: '6.8.0-1010-aws', modules: mapModules(() => 'there') },
@@ -107,6 +107,6 @@ export function healthyFacts(): DoctorFacts {
       probed: [{ name: 'b', gateway: '172.16.4.1', outcome: 'answered', ms: 0.4 }],
       left: 0,
     },
-    unprobed: '',
+    unprobed: undefined,
   }
 }

@@ -121,7 +121,7 @@ const event = fc.oneof<fc.Arbitrary<Event>[]>(
     outcome: plainObjectArbitrary({
       isAbsent: fc.boolean(),
       restored: fc.constantFrom([], ['net.ipv4.ip_forward']),
-      error: fc.constantFrom('', 'EROFS'),
+      error: fc.constantFrom(undefined, 'EROFS'),
     }),
   }),
   fc.constantFrom<Event>({ type: 'seeds-are-self' }, { type: 'deadline' }),

@@ -40,10 +40,10 @@ export class CniListenerFixture {
   readonly commands: Command[] = []
   /** While true, disk writes stay pending. */
   isHeld = false
-  /** If not empty, loading the stored leases fails with this reason from the next start on. */
-  damage = ''
-  /** If not empty, disk writes fail with this error. */
-  diskError = ''
+  /** If set, loading the stored leases fails with this reason from the next start on. */
+  damage: string | undefined
+  /** If set, disk writes fail with this error. */
+  diskError: string | undefined
   #context = this.#open()
   #ipam = this.#make()
   #pending: readonly LeaseChange[] | undefined
@@ -175,7 +175,7 @@ export class CniListenerFixture {
   }
 
   #make(): Ipam {
-    const ipam = new Ipam(this.#context, this.damage || this.table.stored())
+    const ipam = new Ipam(this.#context, this.damage ?? this.table.stored())
     ipam.start()
     ipam.allocator.serve(subnets.map(prefixOf))
     return ipam
@@ -184,7 +184,7 @@ export class CniListenerFixture {
   #perform(): void {
     for (;;) {
       if (this.#pending && !this.isHeld) {
-        if (this.diskError === '') this.table.apply(this.#pending)
+        if (this.diskError === undefined) this.table.apply(this.#pending)
         this.#pending = undefined
         this.#ipam.persisted(this.diskError)
       }

@@ -162,7 +162,7 @@ describe('an ADD', () => {
     await caller.die()
     await until('it is tried', () => fixture.commands.length === 2)
     assert.equal(fixture.held().length, 1)
-    fixture.diskError = ''
+    fixture.diskError = undefined
     fixture.clock.pass(30_000)
     await until('it is released', () => fixture.held().length === 0)
   })
@@ -212,7 +212,7 @@ describe('a DEL', () => {
     fixture.diskError = 'ENOSPC'
     assert.equal(await fixture.ask('DEL'), undefined)
     assert.equal(fixture.held().length, 1)
-    fixture.diskError = ''
+    fixture.diskError = undefined
   })
 
   it('is completed if its plugin has ended, unless the container was created again', async () => {
@@ -289,7 +289,7 @@ describe('a DEL that no agent answered', () => {
     assert.equal(fixture.aside.length, 1)
     const other = await fixture.ask('ADD', netconfWith(), { CNI_CONTAINERID: 'other' })
     assert.equal(errorOf(other?.text).code, 11, 'nor another one, for want of a disk')
-    fixture.diskError = ''
+    fixture.diskError = undefined
     assert.equal((await fixture.ask('ADD'))?.exitCode, 0)
     assert.deepEqual(fixture.aside, [])
   })

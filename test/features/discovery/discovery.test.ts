@@ -214,11 +214,11 @@ describe('what others send on the LAN', () => {
 describe('an uplink', () => {
   it('that is missing is reported, and tried again', async () => {
     const { on, clock } = lan()
-    on.refuses = 'bind EADDRINUSE'
+    on.socketError = 'bind EADDRINUSE'
     const node = new Node(on, clock, 1)
     await clock.advance(1_000)
     assert.deepEqual(node.reports, ['eth0: bind EADDRINUSE'])
-    on.refuses = ''
+    on.socketError = undefined
     await clock.advance(15_000)
     assert.equal(on.listening, 1)
     assert.deepEqual(node.reports.slice(1), ['over: eth0: bind EADDRINUSE'])
@@ -226,10 +226,10 @@ describe('an uplink', () => {
 
   it('is used before a newcomer claims alone, even while the kernel still tests its address', async () => {
     const { on, clock } = lan()
-    on.refuses = 'send EADDRNOTAVAIL'
+    on.socketError = 'send EADDRNOTAVAIL'
     const node = new Node(on, clock, 1)
     await clock.advance(1_800)
-    on.refuses = ''
+    on.socketError = undefined
     new Node(on, clock, 2)
     await clock.advance(defaultTiming.discoveryMs - 1_800)
     assert.deepEqual(node.received, [7002])

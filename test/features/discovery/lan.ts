@@ -10,13 +10,14 @@ export class FakeMulticastLan {
   readonly #sockets = new Map<Listener, string>()
   /** All packets, oldest first. */
   readonly packets: { readonly from: string; readonly bytes: Uint8Array }[] = []
-  /** If not empty, opening a socket fails with this reason. */
-  refuses = ''
+  /** If set, opening a socket fails with this reason. */
+  socketError: string | undefined
 
   /** Returns an `openSocket` function for the host with this address. */
   at = (address: string): typeof openSocket => {
     return (_place, listener) => {
-      if (this.refuses !== '') queueMicrotask(() => listener.failed(this.refuses))
+      const error = this.socketError
+      if (error !== undefined) queueMicrotask(() => listener.failed(error))
       else this.#sockets.set(listener, address)
       return {
         send: async (bytes) => {

@@ -94,7 +94,7 @@ async function findLeftovers({
   return {
     users: attached.flat().map(({ name }) => name),
     obstacle:
-      keys !== '' &&
+      keys !== undefined &&
       `Docker's containers would lose their resolver: remove ${keys} from ${daemonJsonPath}, and restart Docker`,
     // Remove the network while the agent still runs. Without its IPAM driver, Docker waits 15 s for each address.
     async removeBeforeLeave(steps) {
